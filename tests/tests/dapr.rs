@@ -226,7 +226,13 @@ async fn stuck(cluster: &mut Cluster, caller: Caller, resource: &str) -> Result<
     let written = || async { (content_of(&log) != before).then_some(()) };
     let written = eventually(Duration::from_secs(3), "the acquire is in the log", written).await;
     match caller {
-        Caller::GoesAway => drop(stream),
+        Caller::GoesAway => {
+            // The node closes its side once it has noticed. A grant before that would count as delivered.
+            stream.shutdown().await?;
+            let mut answer = String::new();
+            tokio::time::timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+            ensure!(!answer.contains(r#""success":true"#), "granted without a quorum: {answer}");
+        }
         Caller::IsToldOfTheFailure => {
             let mut answer = String::new();
             tokio::time::timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
@@ -239,7 +245,9 @@ async fn stuck(cluster: &mut Cluster, caller: Caller, resource: &str) -> Result<
     cluster.wait_all_applied().await?;
     let address = cluster.node(leader).client_address();
     let free = || async { get(&address, resource).await.filter(|lock| lock.holders.is_empty()) };
-    let lock = eventually(PATIENCE, "nobody holds what nobody was given", free).await?;
+    let lock = eventually(PATIENCE, "nobody holds what nobody was given", free).await;
+    let seen = get(&address, resource).await;
+    let lock = lock.with_context(|| format!("{resource} through node {leader} is {seen:?}"))?;
     Ok(written.is_ok() && lock.last_lost() == v1::LossReason::Cancelled)
 }
 

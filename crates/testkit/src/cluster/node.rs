@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::ports::free_port;
 use crate::clock::Moment;
@@ -242,10 +242,14 @@ impl Node {
         Ok(())
     }
 
-    /// SIGSTOP: the process freezes where it is.
+    /// SIGSTOP: the process freezes where it is. Returns once all its threads have stopped: on a busy machine they run
+    /// on until the one that takes the signal gets a processor.
     pub fn pause(&mut self) -> Result<()> {
         let child = self.child.as_ref().with_context(|| format!("node {} does not run", self.id))?;
         signal(child, Signal::STOP)?;
+        // `NOWAIT` leaves an exit status for `Child` to collect.
+        let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(child)), changes)?;
         self.stopped = true;
         Ok(())
     }
