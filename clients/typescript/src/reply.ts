@@ -29,7 +29,7 @@ export type Reply =
   /** Nothing that counts: another node may do better. */
   | { readonly state: "none"; readonly problem: string };
 
-const FINAL: ReadonlySet<number> = new Set([400, 401, 403, 409, 413, 415, 429]);
+const FINAL: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
 const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expired", "forced", "cancelled", "lease_closed"]);
 /** Of a text that no node wrote. */
 const SHOWN_MAX = 200;

@@ -13,7 +13,7 @@ HOLD, RELEASE = "/v1/hold", "/v1/release"
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 
 # Errors that another node would give, too. All others are a matter of the node.
-FINAL_STATUS = frozenset((400, 401, 403, 409, 413, 415, 429))
+FINAL_STATUS = frozenset((400, 401, 403, 405, 409, 413, 415, 429))
 # How long a node may keep an answer back, as a part of the ttl and at most.
 POLL, POLL_MAX = 1 / 6, 10_000.0
 # How long an answer may take beyond that.

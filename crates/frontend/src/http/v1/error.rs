@@ -173,7 +173,7 @@ mod tests {
         }
     }
 
-    /// A client gives up after 400, 401, 403, 409, 413, 415 and 429, and asks another node after all others.
+    /// A client gives up after 400, 401, 403, 405, 409, 413, 415 and 429, and asks another node after all others.
     #[test]
     fn the_status_says_whether_another_node_may_help() {
         use leasehold_consensus::SubmitError;

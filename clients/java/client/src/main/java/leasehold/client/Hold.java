@@ -50,7 +50,7 @@ final class Hold {
     static final String RELEASE = "/v1/release";
 
     /** These are the same on every node. Any other error is that of one node. */
-    private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 409, 413, 415, 429);
+    private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
     private static final long POLL_MAX = SECONDS.toNanos(10);
     private static final long PATIENCE_MAX = MILLISECONDS.toNanos(2_500);
