@@ -29,6 +29,7 @@ mod frontend;
 pub mod fuzzing;
 mod grpc;
 mod http;
+mod id_ranges;
 mod limit_use;
 mod metrics;
 mod node_health;

@@ -31,7 +31,7 @@ impl Model {
     fn acquire_known(&mut self, acquire: &Acquire) -> Outcome {
         let id = acquire.request;
         let record = self.tables.records[&id].clone();
-        if record.body.as_ref().is_some_and(|body| *body != self.body_of(acquire)) {
+        if self.is_of_another(&record, acquire) {
             return Outcome::Refused(Refusal::BodyMismatch);
         }
         let cancelled =
@@ -93,12 +93,17 @@ impl Model {
             self.note_repeat(acquire.request);
         }
         self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
-        let waiter = &self.tables.waiters[&number];
-        let others = self.longest_queue(&waiter.claim) - 1;
-        Outcome::Queued(Queued { ahead: others, deadline: LogTime(waiter.deadline) })
+        self.tell_queued(number)
     }
 
-    fn acquire_new(&mut self, acquire: &Acquire) -> Outcome {
+    pub(crate) fn tell_queued(&self, number: u64) -> Outcome {
+        let waiter = &self.tables.waiters[&number];
+        let ahead_at = |key| self.tables.queue(&key).take_while(|(other, _)| *other != number).count();
+        let ahead = waiter.claim.keys().map(ahead_at).max().unwrap_or(0) as u32;
+        Outcome::Queued(Queued { ahead, deadline: LogTime(waiter.deadline) })
+    }
+
+    pub(crate) fn acquire_new(&mut self, acquire: &Acquire) -> Outcome {
         if let Some(refused) = self.refuse_bad(&self.check_acquire(acquire)) {
             return refused;
         }
@@ -152,7 +157,7 @@ impl Model {
         self.put_record(id, acquire.attempt, Some(self.body_of(acquire)), RequestState::Waiting(0));
         self.refresh_mark(id.client, acquire.lowest_unanswered);
         if free {
-            self.grant_claim(&claim, false, self.taker());
+            self.grant_claim(&claim, None, self.taker());
             return Outcome::Granted(self.granted(id));
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not wait") };
@@ -297,7 +302,7 @@ impl Model {
         refused
     }
 
-    fn tell_held(&mut self, acquire: &Acquire) -> Outcome {
+    pub(crate) fn tell_held(&mut self, acquire: &Acquire) -> Outcome {
         let state = RequestState::Held { until: self.remember_until() };
         self.put_record(acquire.request, acquire.attempt, Some(self.body_of(acquire)), state);
         self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_state_machine::{EventKind, FencingToken, Granted, GrantedLock, LeaseId, LossReason, Mode, RequestId};
+use leasehold_state_machine::{
+    EventKind, FencingToken, Granted, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LossReason, Mode, RequestId,
+};
 
 use crate::Model;
 use crate::access::Who;
@@ -97,7 +99,7 @@ impl Model {
                 }
                 let waiter = self.tables.remove_waiter(number).expect("it waits");
                 self.count_side_effects(waiter.claim.locks.len());
-                self.grant_claim(&waiter.claim, true, waiter.taken_by);
+                self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.taken_by);
                 // A granted waiter counted as a holder before, so it frees nothing.
                 self.tables.freed.clear();
             }
@@ -115,16 +117,19 @@ impl Model {
         }
     }
 
-    /// Grants a request its locks.
-    pub(crate) fn grant_claim(&mut self, claim: &Claim, waited: bool, taken_by: Who) {
+    /// Grants a request its locks. One that waited had its place until `place_until`.
+    pub(crate) fn grant_claim(&mut self, claim: &Claim, place_until: Option<u64>, taken_by: Who) {
         if let GrantLease::Convert { token, .. } = claim.grant_lease {
             return self.convert(claim, token);
         }
         let lease = match claim.grant_lease {
-            GrantLease::Own { ttl_ms } => self.lease_of_its_own(claim, ttl_ms, waited, taken_by),
+            GrantLease::Own { ttl_ms } => self.lease_of_its_own(claim, ttl_ms, place_until.is_some(), taken_by),
             GrantLease::Hold { ttl_ms } => {
                 let lease = self.lease_of_its_own(claim, ttl_ms, false, taken_by);
                 self.tables.leases.get_mut(&lease).expect("it was made just now").of_hold = true;
+                if let Some(until) = place_until.filter(|_| self.level >= LEVEL_HOLD_ORDER) {
+                    self.tables.set_deadline(lease, until.min(self.now + ttl_ms));
+                }
                 lease
             }
             GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => lease,

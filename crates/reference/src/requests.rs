@@ -1,7 +1,7 @@
 //! What is remembered of requests: a record for each, and a mark for each client instance.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Bounds, LEVEL_REPEATS, LeaseRequest, Outcome, REMEMBER_MS, RequestId, Wait,
+    Acquire, Attempt, Bounds, LEVEL_HOLD_ORDER, LEVEL_REPEATS, LeaseRequest, Outcome, REMEMBER_MS, RequestId, Wait,
 };
 
 use crate::rows::{Body, Mark, Record, RequestState};
@@ -14,8 +14,18 @@ impl Model {
             *ttl_ms = 0;
             asked.owner.clear();
             asked.metadata.clear();
+            if self.level >= LEVEL_HOLD_ORDER {
+                asked.locks.sort();
+            }
         }
         Body { asked, sender: self.sender() }
+    }
+
+    /// Whether a record is that of another request. A hold from below [`LEVEL_HOLD_ORDER`] has its locks unsorted.
+    pub(crate) fn is_of_another(&self, record: &Record, acquire: &Acquire) -> bool {
+        let body = self.body_of(acquire);
+        let unsorted = Body { asked: Acquire { locks: acquire.locks.clone(), ..body.asked.clone() }, ..body };
+        record.body.as_ref().is_some_and(|known| *known != body && *known != unsorted)
     }
 
     pub(crate) fn remember_until(&self) -> u64 {

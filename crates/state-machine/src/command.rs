@@ -446,15 +446,15 @@ pub struct ForceRelease {
 /// and tells of its end. It is answered like an acquire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// What to take, under [`LeaseRequest::Hold`]. Nodes make the request id from a secret of the client. An attempt of
-    /// 0 is later than all before it.
+    /// What to take, under [`LeaseRequest::Hold`]. Nodes make the request id from a secret of the client. The attempt
+    /// is its `send`: 0 counts as the newest.
     pub acquire: Acquire,
     /// A token that the client has by now. Then nothing is taken anew.
     pub token: Option<FencingToken>,
 }
 
 /// See [`Operation::EndHold`]. A hold that is ended before it is known never takes anything. It is answered like the
-/// release of one lock, which fails only if the locks had been lost before.
+/// release of one lock, which fails if the locks were lost before, or without a reason if the id is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndHold {
     /// The request id of the hold.

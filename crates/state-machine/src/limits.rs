@@ -129,6 +129,12 @@ pub const CALL_MS_MAX: u64 = 60_000;
 pub const STEP_MS_MAX: u64 = 1_000;
 /// How long marks and ended requests are remembered after their last use, in ms of log time: `call_max + max_step`.
 pub const REMEMBER_MS: u64 = CALL_MS_MAX + STEP_MS_MAX;
+/// How long a hold id is remembered that was released before its first request arrived, in ms of log time. That
+/// request has no deadline while it is in a proxy or a kernel's buffer.
+pub const REMEMBER_EARLY_RELEASE_MS: u64 = 60 * 60 * 1_000;
+/// Once one in so many places for requests is in use, such ids are remembered for [`REMEMBER_MS`] only. So they cannot
+/// fill the table.
+pub const EARLY_RELEASES_SHARE: usize = 8;
 /// The highest format level that this build can apply.
 pub const LEVEL_MAX: u32 = 4;
 /// The lowest format level. A new cluster begins with the highest that all its founding members support.
@@ -137,7 +143,7 @@ pub const LEVEL_MAX: u32 = 4;
 /// 2. the whole lock model
 /// 3. [`LEVEL_REPEATS`], [`LEVEL_SHORT_ENTRIES`], [`LEVEL_LIMITS`], [`LEVEL_RELEASES`], [`LEVEL_RENEWALS`],
 ///    [`LEVEL_REFOUND`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
-/// 4. [`LEVEL_COUNTERS`] and [`LEVEL_SHORTER_QUIET`]
+/// 4. [`LEVEL_COUNTERS`], [`LEVEL_SHORTER_QUIET`] and [`LEVEL_HOLD_ORDER`]
 pub const LEVEL_FIRST: u32 = 1;
 /// From this level on the tables note whether a request was sent several times. So a node can abandon one send without
 /// harm to the others.
@@ -161,6 +167,9 @@ pub const LEVEL_HOLDS: u32 = 3;
 pub const LEVEL_COUNTERS: u32 = 4;
 /// From this level on, an operator can shorten the quiet time of a cluster that took the place of a lost one.
 pub const LEVEL_SHORTER_QUIET: u32 = 4;
+/// From this level on, the requests of a hold count in the order of `send`, its locks may be listed in any order, a
+/// grant from the queue lasts no longer than the queue position, and releasing an unknown id reports no success.
+pub const LEVEL_HOLD_ORDER: u32 = 4;
 /// The highest number that a leader can raise the counters to. It leaves 2^43 numbers below 2^53, which is as far as
 /// JavaScript and Lua count exactly. Time reaches it in 2241.
 pub const COUNTERS_RAISED_MAX: u64 = (1 << 53) - (1 << 43);

@@ -88,8 +88,7 @@ pub struct GrantedLock {
 /// See [`Outcome::Queued`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queued {
-    /// Waiters ahead in the longest of its queues. For a request that waited before, all others in the queue count, so
-    /// fewer may be ahead.
+    /// Waiters ahead of it, in the queue that has the most.
     pub ahead: u32,
     /// The last moment of the wait.
     pub deadline: LogTime,

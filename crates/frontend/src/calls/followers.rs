@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_state_machine::{Event, EventKind, Granted, LeaseId, LossReason, RequestId};
+use leasehold_state_machine::{Event, EventKind, Granted, LeaseId, LogTime, LossReason, RequestId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -21,7 +21,8 @@ pub(super) enum Followed {
 /// What happened to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum News {
-    Granted(Granted),
+    /// With the log time of the grant.
+    Granted(Granted, LogTime),
     Lost {
         reason: LossReason,
         /// What a forced release said.
@@ -88,7 +89,7 @@ impl Followers {
         for event in events {
             match &event.kind {
                 EventKind::Granted { request, granted, .. } => {
-                    table.tell(Followed::Request(*request), || News::Granted(granted.clone()));
+                    table.tell(Followed::Request(*request), || News::Granted(granted.clone(), event.at));
                 }
                 EventKind::WaitEnded { request, reason, .. } => {
                     table.tell(Followed::Request(*request), || News::WaitEnded(*reason));
@@ -146,7 +147,7 @@ impl Drop for Follower {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{LogTime, Revision};
+    use leasehold_state_machine::Revision;
 
     use super::*;
 

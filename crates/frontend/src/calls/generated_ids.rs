@@ -6,6 +6,8 @@ use std::sync::Arc;
 use leasehold_state_machine::RequestId;
 use parking_lot::Mutex;
 
+use crate::id_ranges;
+
 /// Generates ids. The node acts as a client instance: it has a random id, a counter, and counters that are unanswered.
 #[derive(Debug)]
 pub(crate) struct RequestIds {
@@ -27,21 +29,10 @@ pub(crate) struct GeneratedId {
     lowest_unanswered: u64,
 }
 
-/// The upper half of a client id that a node generated: it says so, and which node. A client draws one of these by
-/// chance with a probability of 2^-32.
-fn mark(node: u64) -> u64 {
-    0x1ea5_e401_d000_0000 ^ (node << 32)
-}
-
-/// Whether this node generated a client id, in this process or an earlier one.
-pub(super) fn is_of_node(client: u64, node: u64) -> bool {
-    client >> 32 == mark(node) >> 32
-}
-
 impl RequestIds {
     /// `random` tells this process of the node from earlier ones.
     pub(crate) fn new(node: u64, random: u32) -> Arc<Self> {
-        Arc::new(Self { client: mark(node) >> 32 << 32 | u64::from(random), counters: Mutex::default() })
+        Arc::new(Self { client: id_ranges::of_node(node, random), counters: Mutex::default() })
     }
 
     pub(super) fn client(&self) -> u64 {
@@ -79,6 +70,7 @@ impl Drop for GeneratedId {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id_ranges::is_of_node;
 
     #[test]
     fn the_lowest_unanswered_counter_waits_for_the_oldest_request() {

@@ -96,6 +96,7 @@ impl Calls {
         let end = time.begun() + patience;
         let names = hold.acquire.locks.iter().map(|lock| lock.name.clone()).collect::<Vec<_>>();
         let namespace = hold.acquire.namespace.clone();
+        let waiting = waiting.map(|follower| (follower, hold.clone()));
         let operation = Operation::Hold(hold);
         match self.node.submit_for(caller.principal, operation, time.deadline()).await?.outcome {
             Outcome::Granted(granted) if has_it && !patience.is_zero() => {
@@ -105,13 +106,28 @@ impl Calls {
                 if let RequestView::Ended { ended, .. } = known {
                     return Ok(self.lost(ended, &namespace, &names));
                 }
-                Ok(until_lost(follower, end, granted).await)
+                Ok(until_lost(follower, end, held(&granted, &names, granted.left_ms)).await)
             }
-            Outcome::Granted(granted) => Ok(held(&granted, granted.left_ms)),
+            Outcome::Granted(granted) => Ok(held(&granted, &names, granted.left_ms)),
             Outcome::Queued(queued) => {
-                let kept = State::Waiting(v1::HoldWaiting { ttl_ms: safe(place_ms), ahead: queued.ahead });
-                let Some(waiting) = waiting else { return Ok(kept) };
-                Ok(until_granted(waiting, end, ttl_ms, kept).await)
+                let kept = |ahead| State::Waiting(v1::HoldWaiting { ttl_ms: safe(place_ms), ahead });
+                let Some((mut follower, hold)) = waiting else { return Ok(kept(queued.ahead)) };
+                Ok(match timeout_at(end, follower.news()).await {
+                    // The lease lasts as long as the queue position, which this request extended by the whole TTL.
+                    Ok(News::Granted(granted, at))
+                        if ttl_ms <= place_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
+                    {
+                        held(&granted, &names, ttl_ms)
+                    }
+                    Ok(News::Granted(granted, _)) => {
+                        let granted = self.extend(hold, granted, &caller).await;
+                        held(&granted, &names, ttl_ms.min(granted.left_ms))
+                    }
+                    Ok(News::WaitEnded(LossReason::Released)) => lost(Some(LossReason::Released), String::new()),
+                    Ok(News::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
+                    // Waiters ahead may have left meanwhile.
+                    _ => kept(self.node.state().ahead_of(request).map_or(queued.ahead, |now| now.min(queued.ahead))),
+                })
             }
             Outcome::Ended(ended) => Ok(self.lost(ended, &namespace, &names)),
             Outcome::Held(held) => Ok(self.refused(&caller, convert::held(held))),
@@ -120,12 +136,24 @@ impl Calls {
             // A later send counts, and this one was on its way for long.
             Outcome::Refused(Refusal::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Refused(Refusal::BodyMismatch) => {
-                let problem = "is that of another hold: of other locks, with another namespace, lock-delay or actor, or of \
-                               another caller. Take a new id for this one";
+                let problem = "belongs to a hold with other locks, another namespace, lock delay, actor or principal: use a \
+                               new id";
                 Err(CallError::invalid("id", problem))
             }
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "Hold" }),
+        }
+    }
+
+    /// Extends a grant from the queue to the full TTL, because its client is still waiting for the answer. If that
+    /// fails, the client gets the shorter time, and its next request extends it.
+    async fn extend(&self, hold: Hold, granted: Granted, caller: &Caller) -> Granted {
+        // The wait may have used up the time of the call.
+        let time = CallTime::begin(None, self.options());
+        let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
+        match self.node.submit_for(caller.principal, renewal, time.deadline()).await.map(|done| done.outcome) {
+            Ok(Outcome::Granted(extended)) => extended,
+            _ => granted,
         }
     }
 
@@ -174,21 +202,10 @@ impl Calls {
 }
 
 /// Waits until locks are lost that the client has.
-async fn until_lost(mut follower: Follower, end: Instant, granted: Granted) -> State {
+async fn until_lost(mut follower: Follower, end: Instant, held: State) -> State {
     match timeout_at(end, follower.news()).await {
         Ok(News::Lost { reason, note }) => lost(Some(reason), note),
-        _ => held(&granted, granted.left_ms),
-    }
-}
-
-/// Waits for the grant of a hold. Whatever else comes, the client asks again.
-async fn until_granted(mut follower: Follower, end: Instant, ttl_ms: u64, kept: State) -> State {
-    match timeout_at(end, follower.news()).await {
-        // The lease began after this send, so it lasts for as long after it. The first send may have named another ttl.
-        Ok(News::Granted(granted)) => held(&granted, ttl_ms.min(granted.left_ms)),
-        Ok(News::WaitEnded(LossReason::Released)) => lost(Some(LossReason::Released), String::new()),
-        Ok(News::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
-        _ => kept,
+        _ => held,
     }
 }
 
@@ -201,8 +218,11 @@ fn answer(state: State) -> v1::HoldResponse {
     v1::HoldResponse { state: Some(state) }
 }
 
-fn held(granted: &Granted, ttl_ms: u64) -> State {
-    State::Held(v1::HoldHeld { grants: convert::grants(&granted.grants), ttl_ms: safe(ttl_ms) })
+/// The grants in the order of `names`, which may differ between the requests of a hold.
+fn held(granted: &Granted, names: &[String], ttl_ms: u64) -> State {
+    let mut grants = convert::grants(&granted.grants);
+    grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
+    State::Held(v1::HoldHeld { grants, ttl_ms: safe(ttl_ms) })
 }
 
 fn lost(reason: Option<LossReason>, note: String) -> State {

@@ -9,11 +9,8 @@ use sha2::{Digest, Sha256};
 use super::acquire::{delay, locks};
 use super::lease::ttl;
 use super::{TTL_MS_DEFAULT, length, text};
-use crate::CallError;
+use crate::{CallError, id_ranges};
 
-/// The client instances of all holds begin with these 48 bits. So each hold needs no instance of its own, which would be
-/// remembered for a minute.
-const CLIENTS: u64 = 0x6c68_6f6c_6473_0000;
 const ID_DIGITS: usize = 32;
 
 /// The request id of a hold. Who sees it cannot tell the id, which is a secret of the client.
@@ -35,7 +32,7 @@ pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
     }
     let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(digits).finalize();
     let number = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[at + byte]));
-    Ok(RequestId { client: CLIENTS | (number(0) & 0xffff), counter: number(8).max(1) })
+    Ok(RequestId { client: id_ranges::of_hold(number(0) as u16), counter: number(8).max(1) })
 }
 
 /// Checks a hold. `address` is that of its client.

@@ -21,8 +21,8 @@ pub(crate) use self::acquire::acquire;
 pub(crate) use self::hold::{hold, hold_id};
 pub(crate) use self::lease::{open_session, renewals};
 pub(crate) use self::limits::limit_changes;
-use crate::CallError;
 use crate::watch::{Filter, Target};
+use crate::{CallError, id_ranges};
 
 /// The namespace of requests that name none.
 const NAMESPACE_DEFAULT: &str = "default";
@@ -135,7 +135,7 @@ pub(crate) fn request_id(value: v1::RequestId) -> Result<RequestId, CallError> {
     if value.counter == 0 {
         return Err(CallError::invalid("request_id.counter", "must be at least 1"));
     }
-    Ok(RequestId { client: value.client, counter: value.counter })
+    Ok(RequestId { client: id_ranges::of_client(value.client), counter: value.counter })
 }
 
 /// The number of an attempt, from 1. 0 means the first.

@@ -11,7 +11,7 @@ use leasehold_state_machine::{LeaseId, Role};
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
-use crate::server::{Server, bad_field, eventually, soon, verdict};
+use crate::server::{Server, acquire, bad_field, eventually, soon, verdict};
 
 const TTL_MS: u64 = 60_000;
 
@@ -89,6 +89,57 @@ async fn a_wait_is_answered_with_its_grant() {
     assert!(token(&soon(second).await.unwrap().unwrap()) > first);
 }
 
+/// A grant from the queue lasts 30 s at most, unless its client is there.
+#[tokio::test]
+async fn a_client_that_waits_for_its_answer_gets_the_full_ttl() {
+    let server = Server::start().await;
+    for (number, ttl_ms) in [(2, 30_000), (3, 3_600_000)] {
+        let (first, _) = server.hold("a").await;
+        let call = begin(&server, v1::HoldRequest { ttl_ms, ..waiting(number, &["a"], 10_000) });
+        eventually("queued", || server.queue_length("a") == 1).await;
+        server.release("a", first.token).await;
+        let State::Held(held) = soon(call).await.unwrap().unwrap() else { panic!("not held") };
+        assert_eq!(held.ttl_ms, ttl_ms - ttl_ms / 500);
+        end(&server, number).await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_is_gone_blocks_the_lock_for_half_a_minute_at_most() {
+    let server = Server::start().await;
+    send(&server, hold(1, &["a"])).await.unwrap();
+    send(&server, v1::HoldRequest { ttl_ms: 3_600_000, ..waiting(2, &["a"], 0) }).await.unwrap();
+    end(&server, 1).await;
+    let holder = server.get("a").await.holders.remove(0);
+    assert!(holder.owner == "holder 2" && holder.left_ms <= 30_000, "{holder:?}");
+}
+
+#[tokio::test]
+async fn grants_come_in_the_order_of_each_request() {
+    let server = Server::start().await;
+    let first = token(&send(&server, hold(1, &["b", "a"])).await.unwrap());
+    assert_eq!(token(&send(&server, hold(1, &["a", "b"])).await.unwrap()), first + 1);
+}
+
+#[tokio::test]
+async fn a_client_cannot_raise_the_low_water_mark_of_holds() {
+    let server = Server::start().await;
+    send(&server, hold(1, &["a"])).await.unwrap();
+    send(&server, waiting(2, &["a"], 0)).await.unwrap();
+    let _generated = crate::server::wait_for(&server, acquire("a", Some(30_000))).await;
+    // The numbers that this node derived: for a hold, and for a request without an id.
+    let derived = server.node.state().waits_of(|_| true);
+    assert_eq!(derived.len(), 2);
+    for (number, (request, _)) in derived.into_iter().enumerate() {
+        let request_id = Some(v1::RequestId { client: request.client, counter: u64::MAX });
+        let lock = acquire(&format!("own-{number}"), None);
+        server.take(v1::AcquireRequest { request_id, lowest_unanswered: u64::MAX, ..lock }).await;
+    }
+    end(&server, 2).await;
+    assert_eq!(lost(send(&server, waiting(2, &["a"], 0)).await.unwrap()).0, v1::LossReason::Released);
+    server.take(acquire("b", None)).await;
+}
+
 /// Two nodes may see the same client under two addresses.
 #[tokio::test]
 async fn a_hold_is_the_same_for_another_owner_and_ttl() {
@@ -164,7 +215,12 @@ async fn whoever_has_a_lock_hears_of_its_loss_at_once() {
 #[tokio::test]
 async fn a_hold_that_is_ended_before_it_is_known_takes_nothing() {
     let server = Server::start().await;
-    assert!(end(&server, 1).await.released, "nothing was lost");
+    let unknown = end(&server, 1).await;
+    assert_eq!(
+        (unknown.released, unknown.reason()),
+        (false, v1::LossReason::Unspecified),
+        "it may have expired long ago"
+    );
     assert_eq!(lost(send(&server, hold(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
     assert!(server.get("a").await.holders.is_empty());
 }
@@ -204,7 +260,7 @@ async fn no_answer_shows_what_others_could_use() {
     let lease: LeaseId = server.get("a").await.holders[0].lease.parse().unwrap();
     let guessed = v1::EndHoldRequest { id: format!("{:032x}", lease.0) };
     let ended = HoldServiceClient::new(server.channel()).end_hold(guessed).await.unwrap().into_inner();
-    assert!(ended.released && server.get("a").await.holders.len() == 1, "it is the id of no hold");
+    assert!(!ended.released && server.get("a").await.holders.len() == 1, "it is the id of no hold");
 }
 
 fn as_caller<T>(name: &str, message: T) -> Request<T> {

@@ -133,8 +133,9 @@ fn step() -> impl Strategy<Value = Step> {
         acquire(),
         prop_oneof![3 => Just(0u32), 3 => 1..5u32],
         prop::option::weighted(0.15, token()),
+        0..7u8,
     )
-        .prop_map(|(back, new, send, token)| Step::Hold { back, new, send, token });
+        .prop_map(|(back, new, send, token, change)| Step::Hold { back, new, send, token, change });
     prop_oneof![
         30 => acquire().prop_map(Step::Acquire),
         9 => convert,

@@ -208,10 +208,10 @@ impl Sent {
                     unless_renewed: *unless_renewed,
                 })
             }
-            Step::Hold { back, new, send, token } => {
+            Step::Hold { back, new, send, token, change } => {
                 let known = back.and_then(|back| self.holds.len().checked_sub(1 + back));
                 let acquire = match known {
-                    Some(at) => self.holds[at].clone(),
+                    Some(at) => changed_hold(self.holds[at].clone(), *change),
                     None => self.new_hold(new, model),
                 };
                 let token = token.as_ref().map(|token| lock_of(token, model).1);
@@ -429,4 +429,16 @@ fn renewal(one: &steps::RenewLease, model: &Model) -> RenewLease {
         Exact::Other(token) => Some(lock_of(token, model).1),
     };
     RenewLease { lease, ttl_ms: one.ttl_ms, exact }
+}
+
+/// Another request of a hold, with a change of what may differ between its requests.
+fn changed_hold(mut hold: Acquire, change: u8) -> Acquire {
+    match (change, &mut hold.lease) {
+        (0, LeaseRequest::Hold { ttl_ms }) => *ttl_ms = ttl_ms.saturating_mul(3),
+        (1, _) => hold.wait = Wait::Try,
+        (2, _) => hold.wait = Wait::For { wait_ms: 150 },
+        (3, _) => hold.locks.reverse(),
+        _ => {}
+    }
+    hold
 }

@@ -127,6 +127,8 @@ pub enum Step {
     },
     /// An earlier hold again, or a new one.
     Hold {
+        /// What differs from the first request of a known hold.
+        change: u8,
         back: Option<usize>,
         new: Acquire,
         send: u32,

@@ -9,8 +9,8 @@ use super::ledger::{BodyHash, Stamp, salted_hash};
 use super::rows::{Claim, Extra, Extras, RememberedRefusal, Request, RequestState, Waiter, Wanted};
 use super::{rows, validate, validate::limit_reached};
 use crate::{
-    Acquire, Ended, EventKind, HELD_HOLDERS_MAX, Held, HolderView, LEVEL_REPEATS, LeaseId, LeaseRequest, LossReason,
-    Outcome, Queued, Refusal, Wait, codec,
+    Acquire, Ended, EventKind, HELD_HOLDERS_MAX, Held, HolderView, LEVEL_HOLD_ORDER, LEVEL_REPEATS, LeaseId,
+    LeaseRequest, LockRequest, LossReason, Outcome, Queued, Refusal, Wait, codec,
 };
 
 impl StateMachine {
@@ -25,7 +25,7 @@ impl StateMachine {
         }
         let body = self.body_of(acquire);
         match self.tables.requests.get(&id) {
-            Some(known) if known.body.is_some_and(|known| known != body) => Err(Refusal::BodyMismatch),
+            Some(known) if !self.is_same_body(known, acquire, body) => Err(Refusal::BodyMismatch),
             Some(known) => {
                 let known = known.clone();
                 match self.acquire_known(acquire, &known)? {
@@ -87,15 +87,10 @@ impl StateMachine {
 
     /// The request waits. A later attempt re-arms its deadline and keeps its place. A later try gives up the place.
     fn wait_again(&mut self, acquire: &Acquire, known: &Request, waiter: WaiterId) -> Result<Outcome, Refusal> {
-        let wanted = wanted(acquire);
         if acquire.attempt > known.attempt {
             validate::wait(acquire.wait, &self.tables.limits(&acquire.namespace))?;
             let Wait::For { wait_ms } = acquire.wait else {
-                self.end_waiter(waiter, LossReason::Cancelled, false);
-                self.hand_over();
-                let state = RequestState::Held { until: self.remember_until() };
-                self.record_request(acquire, Request::new(acquire.attempt, known.body, state));
-                return Ok(Outcome::Held(self.held_answer(acquire, &wanted)));
+                return Ok(self.leave_queue(acquire, known.body, waiter));
             };
             self.tables.set_waiter_deadline(waiter, self.now().plus_ms(wait_ms));
             // The event ends the calls of earlier attempts, so only this call still waits.
@@ -109,13 +104,29 @@ impl StateMachine {
             let state = known.state.clone().asked_again(self.notes_repeats());
             self.record_request(acquire, Request { state, ..known.clone() });
         }
-        let deadline = self.tables.waiters.get(&waiter).expect("a waiting request has a waiter").deadline;
-        Ok(Outcome::Queued(Queued { ahead: self.longest_queue(&wanted).saturating_sub(1), deadline }))
+        Ok(Outcome::Queued(self.queued(waiter)))
+    }
+
+    /// Ends a wait because its client now only tries.
+    pub(super) fn leave_queue(&mut self, acquire: &Acquire, body: Option<BodyHash>, waiter: WaiterId) -> Outcome {
+        self.end_waiter(waiter, LossReason::Cancelled, false);
+        self.hand_over();
+        let state = RequestState::Held { until: self.remember_until() };
+        self.record_request(acquire, Request::new(acquire.attempt, body, state));
+        Outcome::Held(self.held_answer(acquire, &wanted(acquire)))
+    }
+
+    /// The position and the deadline of a waiter.
+    pub(super) fn queued(&self, id: WaiterId) -> Queued {
+        let Waiter { claim, deadline, .. } = self.tables.waiters.get(&id).expect("a waiting request has a waiter");
+        let ahead = |wanted: &Wanted| self.tables.locks.get(&wanted.lock).map_or(0, |lock| lock.count_ahead_of(id));
+        let ahead = claim.wanted.iter().map(ahead).max().unwrap_or(0);
+        Queued { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }
     }
 
     /// Tries a request that has had no effect so far. Everything is checked before anything changes. A refusal that
     /// could turn out differently later is remembered.
-    fn acquire_new(&mut self, acquire: &Acquire, body: BodyHash) -> Result<Outcome, Refusal> {
+    pub(super) fn acquire_new(&mut self, acquire: &Acquire, body: BodyHash) -> Result<Outcome, Refusal> {
         validate::acquire(acquire, &self.tables.limits(&acquire.namespace))?;
         let wanted = wanted(acquire);
         let session = match acquire.lease {
@@ -157,7 +168,7 @@ impl StateMachine {
         }
         let claim = self.claim(acquire, wanted);
         if at_once {
-            let granted = self.grant(claim, acquire.attempt, Some(body), false);
+            let granted = self.grant(claim, acquire.attempt, Some(body), None);
             self.own_lease(acquire.lease, granted.lease, self.taker());
             // After the grant, so that the client always has a known request. Otherwise its entry in the table of
             // requests would be removed and made again each time.
@@ -274,10 +285,26 @@ impl StateMachine {
     pub(super) fn body_of(&self, acquire: &Acquire) -> BodyHash {
         let Acquire { namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value, .. } = acquire;
         if let LeaseRequest::Hold { .. } = lease {
-            return salted_hash(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), self.salt());
+            return self.body_of_hold(acquire, self.level() >= LEVEL_HOLD_ORDER);
         }
         let body = codec::encode(&(namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value));
         salted_hash(body, self.salt())
+    }
+
+    fn body_of_hold(&self, acquire: &Acquire, sorts_locks: bool) -> BodyHash {
+        let Acquire { namespace, locks, actor, lock_delay_ms, value, .. } = acquire;
+        let mut locks: Vec<&LockRequest> = locks.iter().collect();
+        if sorts_locks {
+            locks.sort_unstable();
+        }
+        salted_hash(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), self.salt())
+    }
+
+    /// Whether an acquire with this hash is the known request. A hold that began below [`LEVEL_HOLD_ORDER`] was hashed
+    /// with its locks in the order of the request.
+    pub(super) fn is_same_body(&self, known: &Request, acquire: &Acquire, body: BodyHash) -> bool {
+        let is_hold = matches!(acquire.lease, LeaseRequest::Hold { .. });
+        known.body.is_none_or(|known| known == body || (is_hold && known == self.body_of_hold(acquire, false)))
     }
 
     fn notes_repeats(&self) -> bool {
@@ -285,7 +312,7 @@ impl StateMachine {
     }
 
     /// Stores what is known of the request now, and refreshes the mark of its client instance.
-    fn record_request(&mut self, acquire: &Acquire, request: Request) {
+    pub(super) fn record_request(&mut self, acquire: &Acquire, request: Request) {
         self.tables.put_request(acquire.request, request);
         self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
     }

@@ -15,7 +15,8 @@ use super::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestSt
 use super::slots::SlotId;
 use super::tokens::Tokens;
 use crate::{
-    Attempt, EventKind, FencingToken, Granted, GrantedLock, LeaseId, LeaseRequest, LogTime, LossReason, RequestId,
+    Attempt, EventKind, FencingToken, Granted, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LeaseRequest, LogTime,
+    LossReason, RequestId,
 };
 
 impl StateMachine {
@@ -91,7 +92,7 @@ impl StateMachine {
         let asked = waiter.claim.lease;
         let granted = match waiter.claim.converts() {
             Some(token) => self.replace_grant(token, &waiter.claim, attempt, body),
-            None => self.grant(waiter.claim, attempt, body, true),
+            None => self.grant(waiter.claim, attempt, body, Some(waiter.deadline)),
         };
         self.own_lease(asked, granted.lease, owner);
         if asked_again {
@@ -108,16 +109,28 @@ impl StateMachine {
         }
     }
 
-    /// Makes a grant for each lock, a lease if the request names none, and the record of the request.
-    pub(super) fn grant(&mut self, claim: Claim, attempt: Attempt, body: Option<BodyHash>, waited: bool) -> Granted {
+    /// Makes a grant for each lock, a lease if the request names none, and the record of the request. `queued_until` is
+    /// the deadline of the wait that this ends.
+    pub(super) fn grant(
+        &mut self,
+        claim: Claim,
+        attempt: Attempt,
+        body: Option<BodyHash>,
+        queued_until: Option<LogTime>,
+    ) -> Granted {
+        let waited = queued_until.is_some();
         let first = FencingToken(self.tables.header.next_token);
         self.tables.header.next_token += claim.wanted.len() as u64;
         let lease = match claim.lease {
             LeaseRequest::Own { ttl_ms } => {
                 let contact = if waited { HolderContact::UNCONFIRMED } else { HolderContact::ANSWERED };
-                self.make_lease(&claim, ttl_ms, contact)
+                self.make_lease(&claim, ttl_ms, None, contact)
             }
-            LeaseRequest::Hold { ttl_ms } => self.make_lease(&claim, ttl_ms, HolderContact::OF_HOLD),
+            LeaseRequest::Hold { ttl_ms } => {
+                // Its client may be gone. If not, its next request extends the lease to the full TTL.
+                let latest = queued_until.filter(|_| self.level() >= LEVEL_HOLD_ORDER);
+                self.make_lease(&claim, ttl_ms, latest, HolderContact::OF_HOLD)
+            }
             LeaseRequest::Session { session } => self.tables.leases.find(&session).expect("a claim's session is open"),
             LeaseRequest::Convert { .. } => unreachable!("a convert replaces a grant"),
         };
@@ -170,14 +183,15 @@ impl StateMachine {
         self.emit(namespace, EventKind::Granted { request, attempt, granted: granted.clone(), owner });
     }
 
-    /// Makes a lease for the grants of one request.
-    fn make_lease(&mut self, claim: &Claim, ttl_ms: u64, contact: HolderContact) -> SlotId {
+    /// Makes a lease for the grants of one request. Its first deadline is no later than `latest`.
+    fn make_lease(&mut self, claim: &Claim, ttl_ms: u64, latest: Option<LogTime>, contact: HolderContact) -> SlotId {
+        let deadline = self.now().plus_ms(ttl_ms);
         let id = LeaseId(u128::from(self.tables.header.next_lease));
         self.tables.header.next_lease += 1;
         let lease = Lease {
             namespace: self.tables.find_or_add_namespace(&claim.namespace),
             ttl_ms,
-            deadline: self.now().plus_ms(ttl_ms),
+            deadline: latest.map_or(deadline, |latest| latest.min(deadline)),
             contact,
             forced: 0,
             session: None,

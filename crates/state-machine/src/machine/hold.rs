@@ -7,11 +7,11 @@ use std::borrow::Cow;
 
 use super::StateMachine;
 use super::ledger::BodyHash;
-use super::rows::{self, RequestState};
+use super::rows::{self, Request, RequestState};
 use super::validate::{self, invalid};
 use crate::{
-    Acquire, Attempt, Denied, EndHold, Ended, FencingToken, Hold, LeaseRequest, LossReason, Outcome, Refusal, Released,
-    RenewLease, Renewed, RequestId, Wait,
+    Acquire, Attempt, Denied, EARLY_RELEASES_SHARE, EndHold, Ended, FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest,
+    LogTime, LossReason, Outcome, REMEMBER_EARLY_RELEASE_MS, Refusal, Released, RenewLease, Renewed, RequestId, Wait,
 };
 
 /// The attempt with which the end of a hold is remembered. No other one follows it.
@@ -29,31 +29,59 @@ impl StateMachine {
         self.tables.set_current_client(id.client);
         self.touch_request(id);
         self.hand_over();
-        let known = self.tables.requests.get(&id).map(|known| (known.attempt, known.body, &known.state));
-        let attempt = match known {
-            Some((_, body, _)) if body.is_some_and(|body| body != self.body_of(acquire)) => {
-                return Err(Refusal::BodyMismatch);
-            }
-            Some((_, _, RequestState::Granted { .. })) => return self.keep(id, ttl_ms),
+        let known = self.tables.requests.get(&id);
+        if known.is_some_and(|known| !self.is_same_body(known, acquire, self.body_of(acquire))) {
+            return Err(Refusal::BodyMismatch);
+        }
+        match known.map(|known| (known.attempt, known.body, &known.state)) {
+            Some((_, _, RequestState::Granted { .. })) => self.keep(id, ttl_ms),
             Some((attempt, body, RequestState::Ended { reason, token, .. })) if attempt == ENDED || token.is_some() => {
                 let ended = Ended { reason: *reason, token: rows::token(*token) };
                 self.close_request(id, body, ended);
-                return Ok(Outcome::Ended(ended));
+                Ok(Outcome::Ended(ended))
             }
-            _ if hold.token.is_some() => return Err(self.no_longer_held(hold)),
-            // A client that waits goes on with it by each send, even if it does not count them.
-            Some((attempt, ..)) if acquire.attempt == 0 || acquire.wait != Wait::Try => (attempt + 1).min(ENDED - 1),
-            _ => acquire.attempt.max(1),
-        };
-        if attempt == ENDED {
-            return Err(invalid("send", format!("is above {}", ENDED - 1)));
+            _ if hold.token.is_some() => Err(self.no_longer_held(hold)),
+            Some(_) if self.level() >= LEVEL_HOLD_ORDER => self.ask_again(acquire),
+            // Below that level, requests count in the order of their arrival.
+            Some((attempt, ..)) if acquire.attempt == 0 || acquire.wait != Wait::Try => {
+                self.acquire(&*as_attempt(acquire, (attempt + 1).min(ENDED - 1))?)
+            }
+            _ => self.acquire(&*as_attempt(acquire, acquire.attempt.max(1))?),
         }
-        let acquire: Cow<'_, Acquire> = if attempt == acquire.attempt {
-            Cow::Borrowed(acquire)
-        } else {
-            Cow::Owned(Acquire { attempt, ..acquire.clone() })
-        };
-        self.acquire(&acquire)
+    }
+
+    /// Another request of a hold that does not have its locks. The one with the greatest `send` decides whether the
+    /// hold waits, and with which TTL. A request without a `send`, or with the same one, counts as the newest.
+    fn ask_again(&mut self, sent: &Acquire) -> Result<Outcome, Refusal> {
+        let known = self.tables.requests.get(&sent.request).expect("the hold is known").clone();
+        let is_late = (1..known.attempt).contains(&sent.attempt);
+        let is_same_try = sent.attempt == known.attempt && sent.wait == Wait::Try;
+        let acquire = as_attempt(sent, sent.attempt.max(known.attempt))?;
+        match known.state {
+            RequestState::Waiting { waiter, .. } => {
+                validate::acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
+                match acquire.wait {
+                    Wait::Try if !is_late => return Ok(self.leave_queue(&acquire, known.body, waiter)),
+                    Wait::Try => {}
+                    // As with a lease, every request extends the time, and none takes back what was promised.
+                    Wait::For { wait_ms } => {
+                        let deadline = self.queued(waiter).deadline.max(self.now().plus_ms(wait_ms));
+                        self.tables.set_waiter_deadline(waiter, deadline);
+                    }
+                }
+                if !is_late {
+                    self.tables.set_waiter_lease(waiter, acquire.lease);
+                }
+                self.record_request(&acquire, Request { attempt: acquire.attempt, ..known });
+                Ok(Outcome::Queued(self.queued(waiter)))
+            }
+            // The refusal stands. A copy must not take a lock that its client has given up on.
+            RequestState::Held { .. } | RequestState::Refused { .. } if is_late || is_same_try => {
+                self.acquire(&acquire)
+            }
+            _ if is_late => Err(Refusal::Superseded { attempt: sent.attempt, by: known.attempt }),
+            _ => self.acquire_new(&acquire, self.body_of(&acquire)),
+        }
     }
 
     /// The request has its locks. An earlier attempt that comes late renews them, too, which does no harm.
@@ -106,19 +134,40 @@ impl StateMachine {
             Some(RequestState::Ended { .. }) => (LossReason::Released, None),
         };
         self.close_request(id, body, Ended { reason, token });
-        let is_released = reason == LossReason::Released;
-        Ok(Outcome::Released(vec![Released {
-            released: is_released,
-            reason: (!is_released).then_some(reason),
-            still_held: false,
-        }]))
+        let reason = (reason != LossReason::Released).then_some(reason);
+        // An unknown id may belong to a hold that expired long ago.
+        let is_unknown = body.is_none() && self.level() >= LEVEL_HOLD_ORDER;
+        Ok(Outcome::Released(vec![Released { released: reason.is_none() && !is_unknown, reason, still_held: false }]))
     }
 
     /// Remembers the end of a hold as that of its last possible attempt.
     fn close_request(&mut self, id: RequestId, body: Option<BodyHash>, ended: Ended) {
         if self.answered_mark(id).is_none() {
-            self.put_tombstone(id, ENDED, body, ended.reason, ended.token);
+            let until = if body.is_none() { self.remember_early_release_until(id) } else { self.remember_until() };
+            let state = RequestState::ended(ended.reason, ended.token, until);
+            self.tables.put_request(id, Request::new(ENDED, body, state));
         }
         self.refresh_mark(id.client, 0);
+    }
+
+    /// Until when an id is remembered that was released before any of its requests arrived.
+    fn remember_early_release_until(&self, id: RequestId) -> LogTime {
+        if self.level() < LEVEL_HOLD_ORDER {
+            return self.remember_until();
+        }
+        if self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASES_SHARE {
+            return self.now().plus_ms(REMEMBER_EARLY_RELEASE_MS);
+        }
+        let promised = self.tables.requests.get(&id).and_then(Request::forget_after);
+        promised.unwrap_or(LogTime(0)).max(self.remember_until())
+    }
+}
+
+/// The same acquire as this attempt.
+fn as_attempt(acquire: &Acquire, attempt: Attempt) -> Result<Cow<'_, Acquire>, Refusal> {
+    match attempt {
+        ENDED => Err(invalid("send", format!("is above {}", ENDED - 1))),
+        _ if attempt == acquire.attempt => Ok(Cow::Borrowed(acquire)),
+        _ => Ok(Cow::Owned(Acquire { attempt, ..acquire.clone() })),
     }
 }

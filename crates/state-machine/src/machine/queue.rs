@@ -14,7 +14,7 @@
 //!   ([`QueuedWaiter::woken_here`]).
 //! - An entry checks each holder and waiter at most once for whether it is due ([`DueScan`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use super::keys::WaiterId;
@@ -101,6 +101,8 @@ pub(super) struct LockQueue {
     upgrade: Option<WaiterId>,
     /// In queue order.
     waiters: BTreeMap<WaiterId, QueuedWaiter>,
+    /// The keys of `waiters`, so that a position is found without walking the queue.
+    order: VecDeque<WaiterId>,
     unblocked: UnblockedFront,
     /// A lock-delay or an upgrade has ended since waiters were last woken. Either of them blocks the whole queue.
     reopened: bool,
@@ -116,6 +118,15 @@ impl LockQueue {
     /// Whether the holders and the queue itself block none of the waiters.
     fn all_unblocked(&self) -> bool {
         self.waiters.last_key_value().is_none_or(|(last, _)| Some(*last) <= self.unblocked.last)
+    }
+
+    /// The index that a waiter has in `order`, or would have. Most waiters join at the back and leave at the front.
+    fn position(&self, waiter: WaiterId) -> usize {
+        match (self.order.front(), self.order.back()) {
+            (Some(first), _) if waiter <= *first => 0,
+            (_, Some(last)) if waiter <= *last => self.order.partition_point(|other| *other < waiter),
+            _ => self.order.len(),
+        }
     }
 
     fn count_permit_user(&mut self, mode: Mode) {
@@ -274,6 +285,12 @@ impl Lock {
         first.into_iter().chain(queued.filter(move |_| !is_upgrade))
     }
 
+    /// How many waiters are ahead of a waiter.
+    pub(super) fn count_ahead_of(&self, waiter: WaiterId) -> usize {
+        let queue = self.busy().filter(|queue| queue.upgrade != Some(waiter));
+        queue.map_or(0, |queue| usize::from(queue.upgrade.is_some()) + queue.position(waiter))
+    }
+
     pub(super) fn upgrade(&self) -> Option<WaiterId> {
         self.busy()?.upgrade
     }
@@ -310,6 +327,7 @@ impl Lock {
             queue.unblocked.extend(waiter, mode, queue.load);
         }
         queue.waiters.insert(waiter, QueuedWaiter { mode, woken_here: true });
+        queue.order.insert(queue.position(waiter), waiter);
         queue.count_permit_user(mode);
     }
 
@@ -319,6 +337,7 @@ impl Lock {
             queue.upgrade = None;
             queue.reopened = true;
         } else if let Some(QueuedWaiter { mode, .. }) = queue.waiters.remove(&waiter) {
+            queue.order.remove(queue.position(waiter));
             if Some(waiter) <= queue.unblocked.last {
                 queue.unblocked.load.remove(mode);
             }

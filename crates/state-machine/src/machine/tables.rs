@@ -351,6 +351,13 @@ impl Tables {
         waiter.deadline = deadline;
     }
 
+    /// Replaces the lease that a waiter will get with its grant by another one of the same kind.
+    pub(super) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
+        let waiter = self.waiters.get_mut(&id).expect("a waiter that is re-armed exists");
+        waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || codec::encode(waiter));
+        waiter.claim.lease = lease;
+    }
+
     pub(super) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
         let waiter = self.waiters.remove(&id)?;
         self.ledger.note_removed(waiter.stamp, || RowKey::Waiter(id), || codec::encode(&waiter));

@@ -208,6 +208,13 @@ impl StateMachine {
         }
     }
 
+    /// How many waiters are ahead of a request, if it waits.
+    #[must_use]
+    pub fn ahead_of(&self, request: RequestId) -> Option<u32> {
+        let RequestState::Waiting { waiter, .. } = self.tables.requests.get(&request)?.state else { return None };
+        Some(self.queued(waiter).ahead)
+    }
+
     pub(super) fn holder_view(&self, token: FencingToken) -> Option<HolderView> {
         let grant = self.tables.grants.get(&token)?;
         let Row { key: id, value: lease } = self.tables.lease_of(grant);

@@ -10,6 +10,7 @@ mod converts;
 mod dead_waiters;
 mod deadlocks;
 mod expiry;
+mod holds;
 mod late_attempts;
 mod limits;
 mod log;
