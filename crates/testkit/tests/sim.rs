@@ -61,6 +61,17 @@ fn a_disk_that_pauses_moves_no_leadership() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
+/// Level 3 applies holds as the builds did that had these bugs. The seed has no access tokens, so it has the client.
+#[test]
+fn broken_promises_of_holds_are_found() {
+    let calm = ["--seed", "6", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
+    let (_, summary) = sim(&[&calm[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
+    let problems = problems(&summary);
+    for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
+        assert!(problems.contains(problem), "{problem}: {problems}");
+    }
+}
+
 #[test]
 fn bad_words_are_named() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();

@@ -87,14 +87,14 @@ fn build(programs: &str) -> Step {
 }
 
 fn simulation() -> Part {
-    let slices = (1..=SEEDS)
-        .step_by(usize::try_from(SEEDS_AT_ONCE).unwrap_or(usize::MAX))
-        .map(|first| {
-            let run = format!("--seeds {SEEDS_AT_ONCE} --steps 10000 --seed {first}");
-            slice("simulation", &format!("seed-{first}"), vec![build("--bin sim"), Step::Program("sim", words(&run))])
-        })
-        .collect();
-    Part { name: "simulation", slices }
+    let slices = (1..=SEEDS).step_by(usize::try_from(SEEDS_AT_ONCE).unwrap_or(usize::MAX)).map(|first| {
+        let run = format!("--seeds {SEEDS_AT_ONCE} --steps 10000 --seed {first}");
+        slice("simulation", &format!("seed-{first}"), vec![build("--bin sim"), Step::Program("sim", words(&run))])
+    });
+    // Long enough for the cluster to forget holds.
+    let long = words("--seeds 4 --seed 6 --steps 75000 --clients 1 --once");
+    let long = slice("simulation", "long", vec![build("--bin sim"), Step::Program("sim", long)]);
+    Part { name: "simulation", slices: slices.chain([long]).collect() }
 }
 
 fn planted() -> Result<Part> {

@@ -10,6 +10,7 @@ mod callers;
 mod clock;
 mod disk;
 mod faults;
+mod holder;
 mod host;
 mod links;
 mod members;

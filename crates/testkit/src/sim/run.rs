@@ -63,6 +63,8 @@ pub struct SimOptions {
     /// The members stay as they are. Otherwise nodes lose their data and join again, a fourth one joins and is removed,
     /// and the leadership is transferred. These changes are drawn apart from the faults.
     pub fixed_members: bool,
+    /// The format level of the cluster. None: drawn from the seed.
+    pub level: Option<u32>,
 }
 
 impl SimOptions {
@@ -86,6 +88,7 @@ impl SimOptions {
             without: BTreeSet::new(),
             only: None,
             fixed_members: false,
+            level: None,
         }
     }
 }

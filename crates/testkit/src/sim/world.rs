@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_REPEATS};
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_HOLD_ORDER, LEVEL_HOLDS, LEVEL_REPEATS};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
@@ -17,6 +17,7 @@ use turmoil::Sim;
 use super::callers::Admin;
 use super::clock::HostClock;
 use super::disk::{Contents, DiskOptions, Loss, SimDisk};
+use super::holder::{self, Holder};
 use super::host::{ClientHost, NodeHost, client_name, data_dir, endpoint, node_name};
 use super::links::{Link, Links, Pair};
 use super::net;
@@ -113,6 +114,7 @@ impl World<'_> {
         };
         // In some seeds one node is of an older build: the level of the cluster is that of the oldest.
         let oldest = if random.random_ratio(1, 4) { random.random_range(LEVEL_FIRST..=LEVEL_MAX) } else { LEVEL_MAX };
+        let oldest = options.level.unwrap_or(oldest);
         world.is_new = oldest == LEVEL_MAX;
         world.stage.note(format_args!("latency {latency:?} level {oldest} {:?}", world.tuning));
         for id in 1..=NODES {
@@ -126,6 +128,10 @@ impl World<'_> {
             let admin = Admin::new(of_callers, options.clients, folder, stage, stop);
             admin.move_in(&mut world.sim);
             world.admin = Some(admin);
+        }
+        // It has no token, and lower levels do not keep all promises of `Hold`.
+        if world.admin.is_none() && options.level.map_or(oldest >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS) {
+            world.add_holder(StdRng::seed_from_u64(!options.seed));
         }
         let mut workload = WorkloadOptions::new(options.seed);
         workload.locks = random.random_range(LOCKS);
@@ -250,6 +256,18 @@ impl World<'_> {
     pub(super) fn add_operator(&mut self, operator: &Operator, random: &mut StdRng) {
         let (operator, clock, stage) = (operator.clone(), clock(self.options.clock_ppm, random), self.stage.clone());
         self.sim.host(operator::NAME, move || operator.clone().run(clock, stage.clone()));
+    }
+
+    fn add_holder(&mut self, mut random: StdRng) {
+        let options = self.options_of_client(&mut random, (1..=NODES).map(endpoint));
+        let (stage, stop) = (self.stage.clone(), self.stop.clone());
+        self.sim.host(holder::NAME, move || {
+            let (holder, stop) = (Holder::new(&options, random.clone(), stage.clone()), stop.clone());
+            async move {
+                stop.run_until_cancelled(Box::pin(holder.run())).await;
+                Ok(())
+            }
+        });
     }
 
     fn add_client(&mut self, number: u32, options: &SimOptions, workload: &WorkloadOptions, random: &mut StdRng) {

@@ -6,6 +6,7 @@ mod foreign;
 mod wire;
 mod worker;
 
+pub(crate) use foreign::Connections;
 pub use foreign::drive_foreign;
 pub use wire::Wire;
 

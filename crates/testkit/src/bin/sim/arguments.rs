@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use leasehold_state_machine::LEVEL_MAX;
 use leasehold_testkit::sim::{SimFault, SimOptions};
 
 /// Shown when that cannot be understood.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -15,6 +16,7 @@ pub(super) const USAGE: &str =
   --clock-ppm N clocks run up to so much fast or slow (500; above half of drift-max, 1000, leases may end early)
   --lying-disks syncs are reported and not done (what was acknowledged may be lost)
   --fixed-members  no node joins, leaves or loses its data, and no leadership is transferred
+  --level L     the format level of the cluster (drawn from the seed); at level 3, Hold breaks promises
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
   --once        run each seed once only, without comparing
@@ -39,6 +41,7 @@ pub(super) struct Arguments {
     pub(super) clock_ppm: u32,
     pub(super) lying_disks: bool,
     pub(super) fixed_members: bool,
+    pub(super) level: Option<u32>,
     pub(super) without: BTreeSet<SimFault>,
     pub(super) only: Option<SimFault>,
     pub(super) once: bool,
@@ -62,6 +65,7 @@ impl Arguments {
             clock_ppm: SimOptions::CLOCK_PPM,
             lying_disks: false,
             fixed_members: false,
+            level: None,
             without: BTreeSet::new(),
             only: None,
             once: false,
@@ -82,6 +86,7 @@ impl Arguments {
                 "--clock-ppm" => arguments.clock_ppm = number(&word, &value()?, CLOCK_PPM_MAX)? as u32,
                 "--lying-disks" => arguments.lying_disks = true,
                 "--fixed-members" => arguments.fixed_members = true,
+                "--level" => arguments.level = Some(number(&word, &value()?, LEVEL_MAX.into())? as u32),
                 // What it asks for is done in every run.
                 "--emptied" => {}
                 "--jobs" => arguments.jobs = number(&word, &value()?, 1_024)? as usize,
@@ -115,6 +120,7 @@ impl Arguments {
         }
         words.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));
         words.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
+        words.extend(self.level.iter().flat_map(|level| ["--level".to_owned(), level.to_string()]));
         if !self.without.is_empty() {
             let names: Vec<String> = self.without.iter().map(ToString::to_string).collect();
             words.extend(["--without".to_owned(), names.join(",")]);

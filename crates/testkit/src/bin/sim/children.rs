@@ -21,6 +21,7 @@ pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
         fixed_members: arguments.fixed_members,
         without: arguments.without.clone(),
         only: arguments.only,
+        level: arguments.level,
         ..SimOptions::new(arguments.first, arguments.steps)
     };
     let outcome = run(&options, arguments.trace.as_deref())?;

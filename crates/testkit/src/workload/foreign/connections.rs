@@ -14,7 +14,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One connection to each node, which all tasks share, and others that are used once.
-pub(super) struct Connections {
+pub(crate) struct Connections {
     dialer: Dialer,
     endpoints: Vec<String>,
     patience: Duration,
@@ -22,7 +22,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn new(through: &ClientOptions) -> Self {
+    pub(crate) fn new(through: &ClientOptions) -> Self {
         Self {
             dialer: through.dialer.clone(),
             endpoints: through.endpoints.clone(),
@@ -32,12 +32,17 @@ impl Connections {
     }
 
     /// How many nodes it knows.
-    pub(super) fn nodes(&self) -> usize {
+    pub(crate) fn nodes(&self) -> usize {
         self.endpoints.len()
     }
 
     /// The stub of a node, on the shared connection or on one that ends with it. None: the node is not reached.
-    pub(super) async fn to(&self, node: usize, alone: bool) -> Option<LockServiceClient<NamedChannel>> {
+    pub(crate) async fn to(&self, node: usize, alone: bool) -> Option<LockServiceClient<NamedChannel>> {
+        self.channel(node, alone).await.map(LockServiceClient::new)
+    }
+
+    /// The same for any service.
+    pub(crate) async fn channel(&self, node: usize, alone: bool) -> Option<NamedChannel> {
         let known = || self.shared.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
         let channel = match known().filter(|_| !alone) {
             Some(channel) => channel,
@@ -46,12 +51,12 @@ impl Connections {
         if !alone {
             self.shared.lock().unwrap_or_else(PoisonError::into_inner).insert(node, channel.clone());
         }
-        Some(LockServiceClient::new(channel))
+        Some(channel)
     }
 
     /// A connection that gave no answer may be dead, and one that was denied has a token that has ended: the next call
     /// has a new one.
-    pub(super) fn forget(&self, node: usize) {
+    pub(crate) fn forget(&self, node: usize) {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
     }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use leasehold_client::{CancellationToken, ClientOptions};
 
+pub(crate) use self::connections::Connections;
 use self::instance::Instance;
 use self::task::Task;
 use super::{FOREIGN_ONE_IN, WorkloadOptions};
