@@ -37,6 +37,9 @@ const PATHS: [&str; 8] = [
 /// Variables that are passwords. They may have any characters in them, and no error shows them.
 const SECRETS: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
 
+/// Variables that were renamed, with their former names. The former name counts if the new one is not set.
+const RENAMED: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_QUIET")];
+
 const PREFIX: &str = "LEASEHOLD_";
 /// Variables without a flag: the filter of the log, those that `lock` sets for its command, and the one that names the
 /// program to the scripts in `deploy`.
@@ -118,6 +121,7 @@ fn misspelt(name: &str) -> Option<String> {
         return None;
     }
     let mut known: BTreeSet<String> = OTHER_VARIABLES.iter().map(|name| PREFIX.to_owned() + name).collect();
+    known.extend(RENAMED.map(|(_, former)| former.to_owned()));
     collect_variables(&Cli::command(), &mut known);
     if known.contains(name) {
         return None;
@@ -184,8 +188,13 @@ fn put_in(command: Command, lookup: &dyn Fn(&str) -> Option<OsString>, variables
         let Some(name) = flag.get_env().and_then(OsStr::to_str).map(str::to_owned) else { return flag };
         let id = flag.get_id().to_string();
         let flag = flag.env(None);
-        let Some(raw) = lookup(&name) else { return flag };
-        let meaning = meaning(&flag, &name, &raw, lookup);
+        let read = |name: &str| {
+            let raw = lookup(name)?;
+            let meaning = meaning(&flag, name, &raw, lookup);
+            (!matches!(meaning, Ok(None))).then(|| (name.to_owned(), raw, meaning))
+        };
+        let former = || read(RENAMED.iter().find(|(new, _)| *new == name)?.1);
+        let Some((name, raw, meaning)) = read(&name).or_else(former) else { return flag };
         let text = meaning.as_ref().ok().and_then(Option::as_ref).map(|meaning| meaning.text.clone());
         variables.push(Variable { name, flag: id, raw, meaning });
         match text {
@@ -338,4 +347,4 @@ pub(crate) fn remark_on_name(setting: &str, typed: &str) -> Option<String> {
 
 #[cfg(test)]
 #[path = "command_line_tests.rs"]
-mod tests;
+pub(crate) mod tests;

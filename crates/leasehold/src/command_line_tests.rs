@@ -5,7 +5,7 @@ use leasehold_cli::args::ClientArgs;
 use super::*;
 
 /// Reads this line with these variables.
-fn read(line: &str, variables: &[(&str, &str)]) -> Result<CommandLine, String> {
+pub(crate) fn read(line: &str, variables: &[(&str, &str)]) -> Result<CommandLine, String> {
     let line = std::iter::once("leasehold").chain(line.split(' ')).map(Into::into).collect();
     let lookup = |name: &str| {
         let found = variables.iter().find(|(variable, _)| name == *variable);

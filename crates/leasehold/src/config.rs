@@ -152,7 +152,7 @@ impl Settings {
         let mut remarks = given.remarks.clone();
         let members = Members::resolve(&mut args, &mut file, given, &mut remarks)?;
         let Members { node_id, data_dir, peers, is_alone } = members;
-        let quiet = if args.holders_stopped == Some(true) { Some(Duration::ZERO) } else { args.quiet };
+        let quiet = if args.holders_stopped == Some(true) { Some(Duration::ZERO) } else { args.grace_period };
         let anew = anew(args.restore.as_deref(), quiet, &data_dir, &mut remarks)?;
         let own_peer_address = peers.get(&node_id).filter(|_| peers.len() > 1);
         let Listen { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen } =

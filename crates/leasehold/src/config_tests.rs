@@ -29,6 +29,20 @@ fn refused(line: &[&str]) -> String {
 }
 
 #[test]
+fn the_grace_period_is_read_from_its_former_variable_too() {
+    use crate::command_line::tests::read;
+    let given = |line: &str, variables: &[(&str, &str)]| {
+        let crate::cli::Verb::Serve(args) = read(line, variables).unwrap().verb else { panic!("serve") };
+        (args.grace_period.map(|period| period.as_secs()), args.given.variable("grace-period").map(str::to_owned))
+    };
+    let (new, former) = (("LEASEHOLD_GRACE_PERIOD", "1s"), ("LEASEHOLD_QUIET", "2s"));
+    assert_eq!(given("serve", &[]), (None, None));
+    assert_eq!(given("serve", &[former]), (Some(2), Some(former.0.to_owned())));
+    assert_eq!(given("serve", &[new, former]), (Some(1), Some(new.0.to_owned())));
+    assert_eq!(given("serve --quiet 3s", &[new, former]), (Some(3), None));
+}
+
+#[test]
 fn flags_win_over_the_file_and_that_over_defaults() {
     let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\nbootstrap = true\n[tuning]\nheartbeat = '70ms'";
     let mut line = ENOUGH.to_vec();
@@ -412,14 +426,24 @@ fn a_restore_is_checked_before_anything_starts() {
         assert!(refusal.starts_with("restore: ") && refusal.contains(why), "{refusal}");
     }
     let quiet = refused(&[&ENOUGH[..], &["--quiet", "1h"]].concat());
-    assert!(quiet.starts_with("quiet: ") && quiet.contains("bootstrap"), "{quiet}");
+    assert!(quiet.starts_with("grace-period: ") && quiet.contains("bootstrap"), "{quiet}");
     let anew = |more: &[&str]| {
         let line = [&ENOUGH[..], &["--bootstrap"], more].concat();
         Settings::merge(flags(&line), File::default()).unwrap().node.anew.map(|anew| anew.quiet)
     };
     assert_eq!(anew(&[]), None);
     assert_eq!(anew(&["--quiet", "1h"]), Some(Some(Duration::from_secs(3_600))));
+    assert_eq!(anew(&["--grace-period", "1h"]), Some(Some(Duration::from_secs(3_600))));
     assert_eq!(anew(&["--holders-stopped"]), Some(Some(Duration::ZERO)));
+}
+
+#[test]
+fn plaintext_is_allowed_or_denied_in_both_spellings() {
+    use encryption::Unencrypted::{Refused, Taken};
+    for (word, meaning) in [("allow", Taken), ("taken", Taken), ("deny", Refused), ("Refused", Refused)] {
+        assert_eq!(flags(&["--plaintext", word]).encryption.plaintext, Some(meaning), "{word}");
+        assert_eq!(file(&format!("plaintext = '{word}'")).unwrap().plaintext, Some(meaning), "{word}");
+    }
 }
 
 #[test]

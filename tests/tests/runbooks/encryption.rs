@@ -61,7 +61,7 @@ async fn restart_under_load(site: &mut Site, during: &str) -> Result<()> {
 }
 
 pub(crate) async fn convert(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
-    restart_with(site, "taken", "a restart with a secret, of clients without one").await?;
+    restart_with(site, "allow", "a restart with a secret, of clients without one").await?;
     site.give_secret_to_clients()?;
     restart_under_load(site, "a restart, of clients with the secret").await?;
     // Who still needs plaintext: nobody but those who ask for metrics.
@@ -72,7 +72,7 @@ pub(crate) async fn convert(site: &mut Site, runbook: &mut Runbook) -> Result<()
             ensure!(metrics.contains(&unused), "node {id} lacks {unused}");
         }
     }
-    restart_with(site, "refused", "the last step").await?;
+    restart_with(site, "deny", "the last step").await?;
     let open = StatusClient::ask_by(&Dialer::tcp(), &site.endpoints()[0]).await;
     ensure!(open.is_none(), "a client without TLS is answered");
     runbook.has_ended()

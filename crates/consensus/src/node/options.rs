@@ -132,7 +132,7 @@ impl NodeOptions {
             return refuse("level-max", format!("{} is not between {LEVEL_FIRST} and {LEVEL_MAX}", self.level_max));
         }
         if let Some(anew) = &self.anew {
-            let field = if anew.backup.is_some() { "restore" } else { "quiet" };
+            let field = if anew.backup.is_some() { "restore" } else { "grace-period" };
             if !self.bootstrap {
                 return refuse(field, "works only with bootstrap, on the node that founds the cluster anew".into());
             }

@@ -76,7 +76,7 @@ async fn nothing_is_granted_as_long_as_an_old_lease_can_last() {
     }
 }
 
-/// Somebody has forgotten `--quiet`, or has stopped all programs since.
+/// Somebody has forgotten `--grace-period`, or has stopped all programs since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_restarted_with_a_shorter_quiet_time_opens_the_cluster() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;

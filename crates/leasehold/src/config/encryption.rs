@@ -21,7 +21,8 @@ pub(crate) struct EncryptionArgs {
     // The variable may have the secret itself, which help must not show.
     #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
-    /// What becomes of connections without TLS (default: refused in a new data folder, otherwise taken)
+    /// Whether to accept connections without TLS (default: deny if the data directory is new or began that way,
+    /// otherwise allow)
     #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
     pub(super) plaintext: Option<Unencrypted>,
     /// Names and addresses of balancers by which clients reach this node, for its certificate
@@ -43,11 +44,14 @@ pub(crate) struct EncryptionArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
 pub(super) enum Unencrypted {
     /// They are served beside those with TLS
+    #[serde(rename = "allow", alias = "taken")]
+    #[value(name = "allow", alias = "taken")]
     Taken,
     /// They are told to use TLS; /livez, /readyz, /metrics and /version still answer
+    #[serde(rename = "deny", alias = "refused")]
+    #[value(name = "deny", alias = "refused")]
     Refused,
 }
 
@@ -121,7 +125,7 @@ impl EncryptionArgs {
         };
         if plaintext == Plaintext::Taken {
             remarks.push(
-                "connections without TLS are taken, too: when all nodes and clients use it, say --plaintext refused"
+                "connections without TLS are taken, too: when all nodes and clients use it, say --plaintext deny"
                     .to_owned(),
             );
         }

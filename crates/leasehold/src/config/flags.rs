@@ -70,11 +70,12 @@ pub(crate) struct ServeArgs {
     pub(super) restore: Option<PathBuf>,
     /// Found the cluster anew, on this node alone, and grant nothing for so long: holders of a lost cluster may still
     /// believe in their locks (default with --restore: the longest time to live that the lost cluster allowed)
-    #[arg(long, env = "LEASEHOLD_QUIET", value_name = "DUR", value_parser = leasehold_cli::args::duration)]
-    pub(super) quiet: Option<Duration>,
-    /// All programs that held locks of the lost cluster are stopped; the same as --quiet 0s
+    #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
+          value_parser = leasehold_cli::args::duration)]
+    pub(super) grace_period: Option<Duration>,
+    /// All programs that held locks of the lost cluster are stopped; the same as --grace-period 0s
     #[arg(long, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          value_name = "BOOL", value_parser = BoolishValueParser::new(), conflicts_with = "quiet")]
+          value_name = "BOOL", value_parser = BoolishValueParser::new(), conflicts_with = "grace_period")]
     pub(super) holders_stopped: Option<bool>,
     /// Offer a store of Dapr's lock API with this name, in the namespace "default", to every app
     #[arg(long, env = "LEASEHOLD_DAPR_STORE", value_name = "NAME")]

@@ -6,7 +6,7 @@ fullnameOverride: shop-locks
 persistence: {storageClass: fast, size: 20Gi}
 # tests/chart replaces it by a real one.
 secret: {value: a secret}
-plaintext: taken
+plaintext: allow
 tlsNames: [locks.example.org, 10.0.0.9]
 console: {password: not a secret, origins: ["https://ops.example.org"]}
 config: |

@@ -11,13 +11,14 @@ use toml::{Table, Value};
 const CONFIG_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLES: &str = "leasehold-";
 /// Those whose values are copied. Of all others, the file says only that they are set.
-const HARMLESS: [&str; 25] = [
+const HARMLESS: [&str; 26] = [
     "advertise",
     "bootstrap",
     "config",
     "data-dir",
     "discover",
     "endpoints",
+    "grace-period",
     "holders-stopped",
     "http-listen",
     "insecure",
