@@ -138,7 +138,7 @@ func (e *DeadlockError) Is(target error) bool { return target == ErrDeadlock }
 // RejectedError means that the cluster does not accept the request. Repeating it does not help.
 type RejectedError struct {
 	Names []string
-	// Reason is for programs, such as ACCESS_DENIED or LIMIT_REACHED. docs/errors.md of Leasehold explains them.
+	// Reason is for programs, such as ACCESS_DENIED or LIMIT_REACHED. docs/reference/errors.md of Leasehold explains them.
 	Reason  string
 	Message string
 }

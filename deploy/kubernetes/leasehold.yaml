@@ -1,7 +1,7 @@
 # Three nodes of Leasehold: kubectl apply --namespace locks --filename leasehold.yaml
 # Programs connect to leasehold.locks:7400, or to leasehold.locks:7403 with a Redis library.
 #
-# Change the image and the size of the disks before you apply it. docs/operations.md says more.
+# Change the image and the size of the disks before you apply it. docs/run.md says more.
 #
 # Rendered from the Helm chart in deploy/kubernetes/leasehold by `tests/chart --renew`.
 

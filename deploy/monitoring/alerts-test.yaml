@@ -21,7 +21,7 @@ tests:
             exp_annotations: &no_leader
               summary: "c has no leader: locks cannot be acquired, renewed or released"
               action: "Start the nodes that are down: `leasehold cluster status` lists them."
-              runbook: docs/operations.md#a-lost-majority
+              runbook: docs/runbook.md#loss-of-quorum
   - name: no node answers
     interval: 15s
     input_series:
@@ -47,7 +47,7 @@ tests:
             exp_annotations:
               summary: "c cannot tolerate another node failure"
               action: "Start the node that is down. If only two members are left, add a third one."
-              runbook: docs/operations.md#one-failure-from-an-outage
+              runbook: docs/runbook.md#no-failure-tolerance-left
   - name: a single node tolerates no failure, and that is no news
     interval: 15s
     input_series:
@@ -81,7 +81,7 @@ tests:
             exp_annotations:
               summary: "sick had 15 elections in 15 minutes"
               action: "Check for a slow disk, an overloaded machine, or high network latency."
-              runbook: docs/operations.md#slow-disks-and-elections
+              runbook: docs/runbook.md#frequent-elections-or-slow-writes
   - name: calls that fail count, and locks that are held do not
     interval: 1m
     input_series:
@@ -97,7 +97,7 @@ tests:
             exp_annotations:
               summary: "10% of the calls to sick fail"
               action: "Check the results in leasehold_calls_total, then the log of the leader."
-              runbook: docs/operations.md#calls-fail
+              runbook: docs/runbook.md#calls-fail
   - name: a disk that is slow, and one that is nearly full
     interval: 1m
     input_series:
@@ -114,7 +114,7 @@ tests:
             exp_annotations:
               summary: "Log writes on 1 take 460ms at the 99th percentile"
               action: "Check what else uses this disk, or move the data folder to a faster one."
-              runbook: docs/operations.md#slow-disks-and-elections
+              runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - eval_time: 20m
         alertname: LeaseholdDiskFills
         exp_alerts:
@@ -122,7 +122,7 @@ tests:
             exp_annotations:
               summary: "The data disk of 1 has 10% left"
               action: "Enlarge the file system, or delete files outside the data folder. Check the other nodes, too."
-              runbook: docs/operations.md#a-full-disk
+              runbook: docs/runbook.md#disk-full
   - name: the other alerts
     interval: 1m
     input_series:
@@ -166,7 +166,7 @@ tests:
             exp_annotations:
               summary: "Other machines can connect to 1 without TLS"
               action: "Turn on TLS, or set `insecure` if the network is trusted."
-              runbook: docs/operations.md#not-encrypted
+              runbook: docs/runbook.md#plaintext-connections
   - name: a certificate that nobody renews, and one that is always new
     interval: 4m
     input_series:
@@ -181,4 +181,4 @@ tests:
             exp_annotations:
               summary: "The certificate of 1 expires in 6d 0h 0m 0s"
               action: "Replace the certificate and its key. No restart is needed."
-              runbook: docs/operations.md#a-certificate-runs-out
+              runbook: docs/runbook.md#certificate-about-to-expire

@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} has no leader: locks cannot be acquired, renewed or released"
           action: "Start the nodes that are down: `leasehold cluster status` lists them."
-          runbook: docs/operations.md#a-lost-majority
+          runbook: docs/runbook.md#loss-of-quorum
       - alert: LeaseholdNoFailureTolerated
         # A node that restarts again and again is a member that keeps up for moments, so each minute counts as its worst.
         expr: |
@@ -24,14 +24,14 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} cannot tolerate another node failure"
           action: "Start the node that is down. If only two members are left, add a third one."
-          runbook: docs/operations.md#one-failure-from-an-outage
+          runbook: docs/runbook.md#no-failure-tolerance-left
       - alert: LeaseholdStatesDiffer
         expr: leasehold_states_differ_total > 0
         labels: {severity: page}
         annotations:
           summary: "The state of {{ $labels.instance }} has diverged from that of other members"
           action: "Keep the data folder of the node that has stopped, and report the bug."
-          runbook: docs/operations.md#a-node-that-differs-from-the-others
+          runbook: docs/runbook.md#state-divergence
       - alert: LeaseholdCallsFail
         expr: |
           sum by (cluster) (
@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.cluster }} fail"
           action: "Check the results in leasehold_calls_total, then the log of the leader."
-          runbook: docs/operations.md#calls-fail
+          runbook: docs/runbook.md#calls-fail
       - alert: LeaseholdNodeDown
         # Up for less than half of the time: a node that restarts again and again may answer a scrape.
         expr: avg_over_time(up{job="leasehold"}[4m]) < 0.5
@@ -51,7 +51,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down, or restarts again and again"
           action: "Check why it stopped: `journalctl -u leasehold -n 50`. Then start the node, or its machine."
-          runbook: docs/operations.md#a-node-is-down-or-not-ready
+          runbook: docs/runbook.md#a-node-is-down-or-not-ready
       - alert: LeaseholdNotReady
         # A node that cannot reach the others knows no leader, so any node of the cluster may know it.
         expr: |
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready although the cluster has a leader"
           action: "Read /readyz of this node: it reports what the node is waiting for."
-          runbook: docs/operations.md#a-node-is-down-or-not-ready
+          runbook: docs/runbook.md#a-node-is-down-or-not-ready
       - alert: LeaseholdLeaderChanges
         # A rolling restart of five nodes changes the leader up to five times.
         expr: max by (cluster) (max_over_time(leasehold_term[15m]) - min_over_time(leasehold_term[15m])) > 7
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} had {{ $value }} elections in 15 minutes"
           action: "Check for a slow disk, an overloaded machine, or high network latency."
-          runbook: docs/operations.md#slow-disks-and-elections
+          runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (cluster, instance, le) (rate(leasehold_log_sync_seconds_bucket[5m]))) > 0.1
@@ -79,14 +79,14 @@ groups:
         annotations:
           summary: "Log writes on {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
           action: "Check what else uses this disk, or move the data folder to a faster one."
-          runbook: docs/operations.md#slow-disks-and-elections
+          runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdTimeHeldBack
         expr: increase(leasehold_log_time_dropped_seconds[10m]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "The leader {{ $labels.instance }} stalled: leases are extended by {{ $value | humanizeDuration }}"
           action: "Check the disk and the CPU of this machine, and pauses of the virtual machine."
-          runbook: docs/operations.md#slow-disks-and-elections
+          runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdDiskFills
         # Over a range, because a node without room restarts again and again, and reports this in few scrapes.
         expr: max_over_time(leasehold_disk_free_bytes[10m]) / max_over_time(leasehold_disk_bytes[10m]) < 0.2
@@ -94,14 +94,14 @@ groups:
         annotations:
           summary: "The data disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
           action: "Enlarge the file system, or delete files outside the data folder. Check the other nodes, too."
-          runbook: docs/operations.md#a-full-disk
+          runbook: docs/runbook.md#disk-full
       - alert: LeaseholdConnectionsRefused
         expr: increase(leasehold_connections_refused_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} rejects client connections"
           action: "Raise the limit that the log names, or share connections in clients."
-          runbook: docs/operations.md#clients-are-turned-away
+          runbook: docs/runbook.md#connection-limit-reached
       - alert: LeaseholdVersionsMixed
         expr: count by (cluster) (count by (cluster, version) (leasehold_build_info)) > 1
         for: 1d
@@ -109,7 +109,7 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.cluster }} have run different versions for a day"
           action: "Finish the upgrade: install the new version on the remaining nodes."
-          runbook: docs/operations.md#stop-restart-upgrade
+          runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdPlaintext
         # While a cluster is converted, this is news only if nobody finishes it.
         expr: leasehold_open_in_plaintext == 1
@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: "Other machines can connect to {{ $labels.instance }} without TLS"
           action: "Turn on TLS, or set `insecure` if the network is trusted."
-          runbook: docs/operations.md#not-encrypted
+          runbook: docs/runbook.md#plaintext-connections
       - alert: LeaseholdCertificateEnds
         expr: leasehold_certificate_expires_seconds < 7 * 86400
         for: 1h
@@ -126,4 +126,4 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Replace the certificate and its key. No restart is needed."
-          runbook: docs/operations.md#a-certificate-runs-out
+          runbook: docs/runbook.md#certificate-about-to-expire

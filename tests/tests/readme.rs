@@ -51,7 +51,7 @@ fn curl_takes_keeps_and_releases_a_lock() -> Result<()> {
         eprintln!("SKIPPED: curl is not installed; its commands in the README are not run");
         return Ok(());
     }
-    let told = Dev::start()?.shell(&block("Take a lock from any language")?)?;
+    let told = Dev::start()?.shell(&block("Acquire a lock from any language")?)?;
     let answers = Deserializer::from_str(&told).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
     let [taken, kept, released] = &answers[..] else { anyhow::bail!("not three answers: {told}") };
     ensure!(taken["state"] == "held" && kept["state"] == "held" && released["released"] == true, "{told}");
@@ -62,11 +62,11 @@ fn curl_takes_keeps_and_releases_a_lock() -> Result<()> {
 #[test]
 fn the_programs_in_python_and_typescript_hold_a_lock() -> Result<()> {
     let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let python = programs::python(&block("Clients keep it for you")?, &[], folder.path())?;
+    let python = programs::python(&block("In [Python")?, &[], folder.path())?;
     let typescript = programs::typescript(&block("In [TypeScript")?, folder.path())?;
     for mut program in [python, typescript].into_iter().flatten() {
         let said = dev.run(&mut program)?;
-        ensure!(said.starts_with("nobody else is in here, token "), "{said}");
+        ensure!(said.starts_with("fencing token "), "{said}");
         ensure!(dev.token("orders").is_none(), "it is still held");
     }
     Ok(())

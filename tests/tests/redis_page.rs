@@ -1,5 +1,5 @@
-//! The commands and programs of docs/redis.md, run as they stand against a node of `leasehold dev`: what the page shows
-//! is what they print.
+//! Runs the commands and programs of docs/redis.md and tests/transcripts/redis.md against `leasehold dev`, and compares
+//! the output.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -97,14 +97,20 @@ fn without_client_ports(text: &str) -> String {
 }
 
 #[test]
-fn the_page_shows_what_its_commands_print() -> Result<()> {
+fn the_page_and_the_transcript_show_what_their_commands_print() -> Result<()> {
     let clients = (tools::redis_server()?, tools::python(&["redis"])?, tools::node(&["ioredis", "redlock"])?);
     let (Some(_), Some(_), Some(_)) = clients else { return Ok(()) };
     if Command::new("curl").arg("--version").output().is_err() {
         eprintln!("SKIPPED: curl is not installed; the commands of docs/redis.md are not run");
         return Ok(());
     }
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/redis.md"))?;
+    follow("docs/redis.md", 4)?;
+    follow("tests/transcripts/redis.md", 7)
+}
+
+/// Runs a page, which must have at least `blocks_min` blocks of commands.
+fn follow(path: &str, blocks_min: usize) -> Result<()> {
+    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))?;
     let dev = Dev::start()?;
     let mut ids = Ids::default();
     let mut ran = 0;
@@ -117,9 +123,9 @@ fn the_page_shows_what_its_commands_print() -> Result<()> {
         ensure!(next == "text", "what this prints is not shown:\n{lines}");
         let printed = dev.run(language, lines)?;
         ids.compare(&without_client_ports(shown), &without_client_ports(&printed))
-            .with_context(|| format!("{lines}prints\n{printed}"))?;
+            .with_context(|| format!("{path}: {lines}prints\n{printed}"))?;
         ran += 1;
     }
-    ensure!(ran >= 7, "only {ran} blocks were found");
+    ensure!(ran >= blocks_min, "only {ran} blocks were found");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! docs/walkthrough.md, run as it stands against a cluster of three processes: what it shows is what is printed.
+//! Runs docs/tutorial.md and tests/transcripts/walkthrough.md against three real nodes, and compares the output.
 //!
 //! `LEASEHOLD_WALKTHROUGH=write cargo test -p leasehold-tests --test walkthrough` puts what is printed into the page;
 //! read the difference before you keep it.
@@ -182,9 +182,19 @@ impl Reader {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_walkthrough_does_what_it_says() -> Result<()> {
+async fn the_tutorial_shows_what_its_commands_print() -> Result<()> {
+    follow("docs/tutorial.md", 7).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_transcript_shows_what_its_commands_print() -> Result<()> {
+    follow("tests/transcripts/walkthrough.md", 30).await
+}
+
+/// Runs a page, which must have at least `blocks_min` blocks of commands.
+async fn follow(path: &str, blocks_min: usize) -> Result<()> {
     let _turn = turn().await;
-    let file = root().join("docs/walkthrough.md");
+    let file = root().join(path);
     let page = std::fs::read_to_string(&file)?;
     let blocks = blocks(&page)?;
     let (port, data) = (free_port()?, tempfile::tempdir()?);
@@ -204,7 +214,7 @@ async fn the_walkthrough_does_what_it_says() -> Result<()> {
             Block::Commands { at, .. } | Block::Output { at: (at, _), .. } => *at,
         };
         ran += usize::from(matches!(block, Block::Commands { .. }));
-        verdict = reader.read(block, blocks.get(number + 1)).with_context(|| format!("docs/walkthrough.md, line {at}"));
+        verdict = reader.read(block, blocks.get(number + 1)).with_context(|| format!("{path}, line {at}"));
         if verdict.is_err() {
             break;
         }
@@ -214,7 +224,7 @@ async fn the_walkthrough_does_what_it_says() -> Result<()> {
     let down = Command::new("bash").arg(script).arg("down").env("LEASEHOLD_LOCAL_DIR", &data).output();
     verdict?;
     down?;
-    ensure!(ran >= 30, "only {ran} blocks of commands were found");
+    ensure!(ran >= blocks_min, "only {ran} blocks of commands were found");
     if let Some(written) = reader.written {
         std::fs::write(&file, rewritten(&page, &written))?;
     }

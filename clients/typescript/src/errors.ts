@@ -37,7 +37,7 @@ export class DeadlockError extends Error {
 /** The cluster refuses the request, or no node can be asked. Nothing is held. */
 export class ClusterError extends Error {
   override readonly name = "ClusterError";
-  /** `unreachable`, or one of the reasons that docs/errors.md explains, such as `LIMIT_REACHED`. */
+  /** `unreachable`, or one of the reasons that docs/reference/errors.md explains, such as `LIMIT_REACHED`. */
   readonly reason: string;
 
   /** @internal */

@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 import { Locks } from "../src/index.js";
 import { FakeCluster } from "./cluster.js";
 
-const SMALLEST = fileURLToPath(new URL("../../../../tests/clients/hold/smallest.mjs", import.meta.url));
+const SMALLEST = fileURLToPath(new URL("../../../../clients/examples/smallest.mjs", import.meta.url));
 
 test("the smallest safe program waits in line, goes on to the next node, and gives the lock back", async () => {
   await using cluster = await FakeCluster.start(2);

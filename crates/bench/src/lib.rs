@@ -1,4 +1,4 @@
-//! `leasehold bench`: puts load on a cluster, and does the same work on other systems. docs/bench.md explains the
+//! `leasehold bench`: puts load on a cluster, and does the same work on other systems. crates/bench/README.md explains the
 //! numbers.
 //!
 //! The load shares the machine with the nodes that it measures, so it must be cheap. It uses the generated gRPC stubs.

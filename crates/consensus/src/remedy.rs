@@ -11,13 +11,13 @@ use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 /// For a node whose own data are of no use.
 pub(crate) const REPLACE: &str = "Run `leasehold cluster status` at another node. If it reports a leader and no trouble, \
                                   the cluster has all locks: move this data folder away and start this node again, and it joins anew. \
-                                  Otherwise this folder may be the only copy: keep it, and see \"A lost majority\" in \
-                                  docs/operations.md";
+                                  Otherwise this folder may be the only copy: keep it, and see \"Loss of quorum\" in \
+                                  docs/runbook.md";
 
 /// For a node that does not reach a majority.
 pub(crate) const ASK_OTHERS: &str = "Run `leasehold cluster status` at every other node before you change anything. If one \
                                      reports a leader and no trouble, the cluster works, and only this node is cut off. Otherwise see \
-                                     \"A lost majority\" in docs/operations.md";
+                                     \"Loss of quorum\" in docs/runbook.md";
 
 /// What to do about a file that cannot be used. Only its content can be damaged. A missing permission, too many open
 /// files or a failing disk say nothing about that.

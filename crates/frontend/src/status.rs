@@ -1,5 +1,5 @@
 //! What a client sees of a [`CallError`]: a gRPC status with google.rpc details, or the `Error` in an answer of a
-//! `Connect` stream. Both say the same. docs/errors.md explains each reason.
+//! `Connect` stream. Both say the same. docs/reference/errors.md explains each reason.
 
 use std::collections::HashMap;
 
@@ -273,13 +273,13 @@ mod tests {
 
     #[test]
     fn every_reason_is_explained() {
-        let page = include_str!("../../../docs/errors.md");
+        let page = include_str!("../../../docs/reference/errors.md");
         let source = include_str!("status.rs").split("#[cfg(test)]").next().unwrap();
         let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
         let reasons: Vec<&str> = source.split('"').skip(1).step_by(2).filter(is_reason).collect();
         assert!(reasons.len() > 30, "{reasons:?}");
         for reason in reasons {
-            assert!(page.contains(&format!("`{reason}`")), "docs/errors.md says nothing of {reason}");
+            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md says nothing of {reason}");
         }
     }
 

@@ -23,7 +23,7 @@ fn search(worlds: Vec<World>) {
 }
 
 /// These take longer than all others together, a minute on two cores. The long evidence has a slice for them
-/// (docs/correctness.md).
+/// (docs/development.md).
 const SLOW: [&str; 9] = [
     "permits",
     "several locks",

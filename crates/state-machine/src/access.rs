@@ -1,4 +1,4 @@
-//! Who calls, and what callers may do. [`crate::StateMachine`] checks it for each command (docs/model.md, M88 to M94).
+//! Who calls, and what callers may do. [`crate::StateMachine`] checks it for each command (RULES.md, M88 to M94).
 
 use std::fmt;
 use std::str::FromStr;

@@ -36,7 +36,7 @@ pub struct Command {
     pub operation: Operation,
 }
 
-/// What a command does. docs/model.md has the rules that `apply` keeps.
+/// What a command does. RULES.md has the rules that `apply` keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Founds the cluster. It comes before any other command, and only the first one counts.

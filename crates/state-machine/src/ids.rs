@@ -63,7 +63,7 @@ impl<'de> Deserialize<'de> for LeaseId {
 }
 
 impl LeaseId {
-    /// Whether a client chose this id, so that it is that of a session (docs/model.md, M53).
+    /// Whether a client chose this id, so that it is that of a session (RULES.md, M53).
     #[must_use]
     pub fn is_session(self) -> bool {
         self.0 > u128::from(u64::MAX)

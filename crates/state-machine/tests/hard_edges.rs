@@ -1,4 +1,4 @@
-//! The state machine is deterministic (docs/model.md, M64), only its storage knows sled, and one module encodes bytes.
+//! The state machine is deterministic (RULES.md, M64), only its storage knows sled, and one module encodes bytes.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};

@@ -46,12 +46,12 @@ fn cited(text: &str) -> Vec<&str> {
 
 #[test]
 fn every_planted_bug_breaks_a_rule_of_the_model() {
-    let model = std::fs::read_to_string(workspace().join("docs/model.md")).unwrap();
+    let model = std::fs::read_to_string(workspace().join("crates/state-machine/RULES.md")).unwrap();
     for patch in patches().unwrap() {
         let rules = cited(&patch.rule);
-        assert!(!rules.is_empty(), "{}: its head cites no rule of docs/model.md", patch.name);
+        assert!(!rules.is_empty(), "{}: its head cites no rule of RULES.md", patch.name);
         for rule in rules {
-            assert!(model.contains(&format!("- **{rule}.** ")), "{}: docs/model.md has no rule {rule}", patch.name);
+            assert!(model.contains(&format!("- **{rule}.** ")), "{}: RULES.md has no rule {rule}", patch.name);
         }
     }
 }

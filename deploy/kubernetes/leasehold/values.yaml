@@ -29,7 +29,7 @@ secret:
   value: ""
   existingSecret: ""
   existingSecretKey: secret
-# Connections without TLS if there is a secret: `taken` or `refused`. Default: see docs/operations.md.
+# Connections without TLS if there is a secret: `allow` or `deny`. Default: see docs/reference/settings.md.
 plaintext: ""
 # Names and addresses of load balancers, for the certificate.
 tlsNames: []

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 
-use crate::links::RELEASES;
 use crate::page::{comments, names};
 use crate::report;
 use crate::repository::{CHECKOUT, Repository};
@@ -17,9 +16,9 @@ const KNOWN_BY_NAME: [&str; 2] = ["md", "rs"];
 /// The same if there is a folder before the name. Users have files with these endings, too.
 const KNOWN_BY_PATH: [&str; 5] = ["patch", "proto", "py", "sh", "toml"];
 
-/// Rules of docs/model.md and invariants of docs/correctness.md.
+/// Rules of RULES.md and invariants of docs/correctness.md.
 fn rules(repository: &Repository) -> BTreeSet<&str> {
-    let model = repository.text("docs/model.md").lines().filter(|line| line.starts_with("- **M"));
+    let model = repository.text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
     let invariants = repository.text("docs/correctness.md").lines().filter(|line| line.starts_with("| C"));
     model.chain(invariants).filter_map(|line| names(line).find(|name| is_rule(name))).collect()
 }
@@ -32,7 +31,7 @@ fn is_rule(word: &str) -> bool {
 /// What is wrong with a word of a page or comment.
 fn flaw(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<String> {
     if is_rule(word) && !rules.contains(word) {
-        return Some(format!("{word} is no rule of docs/model.md or docs/correctness.md: cite one that is there"));
+        return Some(format!("{word} is no rule of RULES.md or docs/correctness.md: cite one that is there"));
     }
     if NOT_HERE.iter().any(|start| word.starts_with(start)) {
         return Some(format!("{word} is not in this repository: say here what it says"));
@@ -44,7 +43,7 @@ fn flaw(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<S
 
 /// Whether a word is meant as a path of this repository. NAME stands for any name.
 fn is_path(repository: &Repository, word: &str) -> bool {
-    if word.starts_with(['/', '~', '$']) || word.contains("NAME") || word == RELEASES {
+    if word.starts_with(['/', '~', '$']) || word.contains("NAME") {
         return false;
     }
     let (folder, name) = word.rsplit_once('/').unwrap_or(("", word));
@@ -77,14 +76,16 @@ fn what_is_cited_is_there() -> Result<()> {
 fn what_is_not_there_is_found() {
     let cited = |text: &str| {
         let files = [
-            ("docs/model.md", "- **M1.** A lock is a name."),
+            ("crates/state-machine/RULES.md", "- **M1.** A lock is a name."),
             ("docs/correctness.md", "| C1 | tokens rise |"),
             ("crates/cli/src/args.rs", ""),
             ("a.toml", text),
         ];
         flaws(&Repository::made_up(&files)).len()
     };
-    for there in ["M1 and C1", "docs/model.md.", "`src/args.rs`", "../docs", "crates/cli/", "/etc/a.toml", ".toml"] {
+    for there in
+        ["M1 and C1", "docs/correctness.md.", "`src/args.rs`", "../docs", "crates/cli/", "/etc/a.toml", ".toml"]
+    {
         assert_eq!(cited(&format!("# See {there}")), 0, "{there}");
     }
     for gone in ["M2", "C2", "TESTING.md", "src/old.rs", "docs/old", "../notes", "/home/me/a", "DESIGN 3"] {

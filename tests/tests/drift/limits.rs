@@ -1,120 +1,162 @@
-//! docs/operations.md has the limits that errors name, and the values of the code.
+//! docs/reference/limits.md, generated from the values and doc comments in the code.
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use leasehold_frontend::FrontendOptions;
-use leasehold_state_machine::{
-    ACCESS_BYTES_MAX, ACCESS_ENTRIES_MAX, ACCESS_PATTERNS_MAX, INSTANCES_MAX, LEASES_MAX, LISTED_MAX, LOCK_DELAYS_MAX,
-    Limit, LimitUnit, Limits, NAMESPACE_BYTES_MAX, RELEASES_MAX, RENEWALS_MAX, REQUESTS_MAX,
-};
+use leasehold_state_machine::{Limit, LimitUnit, Limits};
 
-use crate::operations::{PAGE, differences, documented};
-use crate::page::{code, section};
-use crate::report;
+use crate::reference::{check, table, ticked};
 use crate::repository::{CHECKOUT, Repository};
+use crate::source::{constants, evaluate, fields, without_tests};
 
-const LIMITS: &str = "## Limits";
+const LIMITS: &str = "crates/state-machine/src/limits.rs";
+const OPTIONS: &str = "crates/frontend/src/options.rs";
+const CALL_LIMITS: &str = "crates/frontend/src/accept/call_limits.rs";
 
-/// The limits that errors name: texts of the product that end in `_max`.
-fn named(repository: &Repository) -> BTreeSet<String> {
+/// Limits whose name in errors is neither that of a field of [`FrontendOptions`] nor that of a constant: the name, and
+/// the file and constant that have the value.
+const RENAMED: &[(&str, &str, &str)] = &[
+    ("cluster_leases_max", LIMITS, "LEASES_MAX"),
+    ("connection_streams_max", CALL_LIMITS, "STREAMS_MAX"),
+    ("connection_waits_max", CALL_LIMITS, "WAITS_MAX"),
+];
+
+/// Limits that errors do not name: what is limited, and the file and constant that have the value.
+const UNNAMED: &[(&str, &str, &str)] = &[
+    ("Duration of a call", LIMITS, "CALL_MS_MAX"),
+    ("Length of a namespace name", LIMITS, "NAMESPACE_BYTES_MAX"),
+    ("Locks in one release", LIMITS, "RELEASES_MAX"),
+    ("Leases in one renewal", LIMITS, "RENEWALS_MAX"),
+    ("Holders, waiters or locks of a session that a response lists; its counts are complete", LIMITS, "LISTED_MAX"),
+    ("Size of a gRPC request", "crates/frontend/src/grpc/mod.rs", "REQUEST_BYTES_MAX"),
+    ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
+    ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
+    ("Concurrent commands of a Redis pipeline; more wait", "crates/frontend/src/redis/pipeline.rs", "TOGETHER_MAX"),
+    ("Concurrent pipelined Redis commands on a node; more wait", "crates/frontend/src/redis/server.rs", "JOINED_MAX"),
+];
+
+/// The sources that can name a limit in an error.
+fn sources(repository: &Repository) -> impl Iterator<Item = &str> {
     let crates = ["crates/frontend/src/", "crates/state-machine/src/"];
-    let of_product = |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
-    let is_limit = |text: &&str| text.ends_with("_max") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-    let sources = repository.0.iter().filter(|(path, _)| of_product(path));
-    sources.flat_map(|(_, text)| text.split('"').filter(is_limit)).map(str::to_owned).collect()
+    let of_product = move |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
+    repository.0.iter().filter(move |(path, _)| of_product(path)).map(|(_, text)| without_tests(text))
 }
 
-/// A number with commas, as pages write it.
-fn number(value: impl ToString) -> String {
+/// The limits that errors name: strings of the product that end in `_max`.
+fn named(repository: &Repository) -> BTreeSet<&str> {
+    let is_limit = |text: &&str| text.ends_with("_max") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
+    sources(repository).flat_map(|text| text.split('"').filter(is_limit)).collect()
+}
+
+/// A number with thousands separators.
+fn number(value: u64) -> String {
     let digits = value.to_string();
     let groups: Vec<&[u8]> = digits.as_bytes().rchunks(3).rev().collect();
     String::from_utf8_lossy(&groups.join(&b',')).into_owned()
 }
 
-/// How the page writes the value of a limit.
+/// A value in the largest unit that divides it.
 fn value(unit: LimitUnit, value: u64) -> String {
-    match unit {
-        LimitUnit::Count => number(value),
-        LimitUnit::Bytes => format!("{} bytes", number(value)),
-        LimitUnit::Millis if value.is_multiple_of(3_600_000) => format!("{} h", value / 3_600_000),
-        LimitUnit::Millis if value.is_multiple_of(1_000) => format!("{} s", value / 1_000),
-        LimitUnit::Millis => format!("{value} ms"),
+    let units: &[(u64, &str)] = match unit {
+        LimitUnit::Count => &[],
+        LimitUnit::Bytes => &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")],
+        LimitUnit::Millis => &[(86_400_000, "d"), (3_600_000, "h"), (1_000, "s"), (1, "ms")],
+    };
+    let unit = units.iter().find(|(size, _)| value > 0 && value.is_multiple_of(*size));
+    unit.map_or_else(|| number(value), |(size, unit)| format!("{} {unit}", number(value / size)))
+}
+
+/// The unit that the name of a field or constant implies.
+fn unit_of(name: &str) -> LimitUnit {
+    match name.to_lowercase() {
+        name if name.contains("bytes") => LimitUnit::Bytes,
+        name if name.contains("_ms_") => LimitUnit::Millis,
+        _ => LimitUnit::Count,
     }
 }
 
-/// The rows of the limits that operators can change, by the names that they type.
-fn changeable() -> Vec<String> {
-    let can_change = |limit: &Limit| limit.range().lowest < limit.range().highest;
+/// The value and the doc comment of a constant.
+fn constant(source: &str, name: &str) -> Option<[String; 2]> {
+    let constant = constants(source).into_iter().find(|constant| constant.name == name)?;
+    Some([value(unit_of(name), evaluate(constant.rest.split_once(" = ")?.1)?), constant.doc])
+}
+
+/// The default and the doc comment of a field of [`FrontendOptions`].
+fn option(name: &str) -> Option<[String; 2]> {
+    let field = fields(CHECKOUT.text(OPTIONS), "FrontendOptions").into_iter().find(|field| field.name == name)?;
+    let defaults = format!("{:#?}", FrontendOptions::default());
+    let default = defaults.lines().find_map(|line| line.strip_prefix(&format!("    {name}: "))?.strip_suffix(','))?;
+    Some([evaluate(default).map_or_else(|| default.to_owned(), |default| value(unit_of(name), default)), field.doc])
+}
+
+/// The limits that operators can change, by the names that they type.
+fn adjustable() -> Result<String> {
+    let fields = fields(CHECKOUT.text(LIMITS), "Limits");
     let row = |limit: Limit| {
         let name = limit.name().replace("_ms", "").replace("_bytes", "").replace('_', "-");
-        format!("| `{name}` | {} |", value(limit.unit(), limit.of(&Limits::default())))
+        let field = fields.iter().find(|field| field.name == limit.name()).context(limit.name())?;
+        let [default, lowest, highest] = [limit.of(&Limits::default()), limit.range().lowest, limit.range().highest]
+            .map(|number| value(limit.unit(), number));
+        let range = if lowest == highest { "fixed".to_owned() } else { format!("{lowest} to {highest}") };
+        let doc = field.doc.replace(", in ms", "").replace(", in bytes", "");
+        Ok([ticked(&name), ticked(limit.name()), default, range, doc])
     };
-    Limit::ALL.into_iter().filter(can_change).map(row).collect()
+    let rows = Limit::ALL.into_iter().map(row).collect::<Result<Vec<_>>>()?;
+    Ok(table(["Limit", "Name in errors and metrics", "Default", "Range", "Description"], rows))
 }
 
-/// What the page says of the other limits, with the values of the code.
-fn fixed() -> Vec<String> {
-    let (lock, node) = (Limits::default(), FrontendOptions::default());
-    vec![
-        format!("One wait up to {} s", lock.wait_ms_max / 1_000),
-        format!("one call up to {} s", node.call_max.as_secs()),
-        format!("{} locks to release", number(RELEASES_MAX)),
-        format!("{} leases to renew", number(RENEWALS_MAX)),
-        format!("Its name has {} bytes", number(NAMESPACE_BYTES_MAX)),
-        format!("{} leases (`cluster_leases_max`)", number(LEASES_MAX)),
-        format!("{} clients (`instances_max`)", number(INSTANCES_MAX)),
-        format!("{} requests (`requests_max`)", number(REQUESTS_MAX)),
-        format!("{} lock-delays (`lock_delays_max`)", number(LOCK_DELAYS_MAX)),
-        format!("{} callers (`access_entries_max`)", number(ACCESS_ENTRIES_MAX)),
-        format!("{} patterns each (`access_patterns_max`)", number(ACCESS_PATTERNS_MAX)),
-        format!("{} MiB of names in all (`access_bytes_max`)", ACCESS_BYTES_MAX >> 20),
-        format!("{} holders", number(LISTED_MAX)),
-        format!("{} connections on each port", number(node.connections_max)),
-        format!("{} waits (`waits_max`)", number(node.waits_max)),
-        format!("{} watches (`watches_max`)", number(node.watches_max)),
-        format!("{} events for watches that lag (`watch_events_max`)", number(node.watch_events_max)),
-        format!("{} MiB of unread answers (`unread_bytes_max`)", node.unread_bytes_max >> 20),
-        format!("{} waits (`stream_waits_max`)", number(node.stream_waits_max)),
-        format!("{} watches (`stream_watches_max`)", number(node.stream_watches_max)),
-        format!("{} MiB of unread answers (`stream_unread_bytes_max`)", node.stream_unread_bytes_max >> 20),
-    ]
+/// The value and description of a limit that is one principal's share of another.
+fn share(name: &str) -> [String; 2] {
+    let of = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
+    ["a share".to_owned(), format!("The share of this node's {of} that one principal may use.")]
 }
 
-/// The values that a section does not have.
-fn missing(section: &[(usize, &str)], values: &[String]) -> Vec<String> {
-    let first = section.first().map_or(1, |(number, _)| *number);
-    let is_missing = |value: &&String| !section.iter().any(|(_, line)| line.contains(value.as_str()));
-    let missing = values.iter().filter(is_missing);
-    missing
-        .map(|value| format!("{PAGE}:{first}: the code has \"{value}\": correct the section, or the words here"))
-        .collect()
+/// The other limits that errors name.
+fn fixed() -> Result<String> {
+    let connections = FrontendOptions::default().connections_max as u64;
+    let row = |name: &str| {
+        let found = match RENAMED.iter().find(|(renamed, ..)| *renamed == name) {
+            Some((_, file, renamed)) => constant(CHECKOUT.text(file), renamed),
+            None if name == "http_waits_max" => {
+                Some([number(connections - connections / 4), "HTTP requests of this node that wait or watch.".into()])
+            }
+            None if name.starts_with("principal_") => Some(share(name)),
+            None => option(name).or_else(|| sources(&CHECKOUT).find_map(|text| constant(text, &name.to_uppercase()))),
+        };
+        let [value, doc] = found.with_context(|| format!("no value was found for {name}: add it to RENAMED"))?;
+        Ok([ticked(name), value, doc])
+    };
+    let is_fixed = |name: &&str| Limit::ALL.iter().all(|limit| limit.name() != *name);
+    let rows = named(&CHECKOUT).into_iter().filter(is_fixed).map(row).collect::<Result<Vec<_>>>()?;
+    Ok(table(["Name in errors", "Value", "Description"], rows))
 }
 
-#[test]
-fn limits_that_errors_name_are_documented() -> Result<()> {
-    let mut limits = named(&CHECKOUT);
-    // Those that operators can change stand there under other names.
-    let is_fixed = |name: &String| Limit::ALL.iter().all(|limit| limit.name() != name);
-    limits.retain(is_fixed);
-    let is_limit = |name: &&str| name.ends_with("_max");
-    let mut page = documented(LIMITS, |line| code(line).into_iter().filter(is_limit).map(str::to_owned).collect());
-    page.retain(|name, _| is_fixed(name));
-    report(&differences(&page, &limits))
+fn unnamed() -> Result<String> {
+    let node = FrontendOptions::default();
+    let mut rows = vec![
+        ["Connections on each port".to_owned(), number(node.connections_max as u64)],
+        ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_max.as_secs())],
+    ];
+    for &(what, file, name) in UNNAMED {
+        let [value, _] = constant(CHECKOUT.text(file), name).with_context(|| format!("{file} has no {name}"))?;
+        rows.push([what.to_owned(), value]);
+    }
+    Ok(table(["Limit", "Value"], rows))
 }
 
 #[test]
-fn limits_are_documented_with_their_values() -> Result<()> {
-    report(&missing(&section(CHECKOUT.text(PAGE), LIMITS), &[changeable(), fixed()].concat()))
+fn reference_of_limits_is_current() -> Result<()> {
+    check("limits", &[("adjustable", adjustable()?), ("fixed", fixed()?), ("unnamed", unnamed()?)])
 }
 
 #[test]
-fn limits_and_values_are_compared_as_they_are_written() {
+fn limits_are_found_and_written_with_units() {
     let source = "refuse(\"waits_max\", \"of waits_max\", options.other_max)";
     let files = [("crates/frontend/src/a.rs", source), ("crates/cli/src/a.rs", "\"level_max\"")];
-    assert_eq!(named(&Repository::made_up(&files)), BTreeSet::from(["waits_max".to_owned()]));
-    assert_eq!(value(LimitUnit::Millis, 100), "100 ms");
-    assert_eq!([number(64), number(1_024), number(8_000_000)], ["64", "1,024", "8,000,000"]);
-    let found = missing(&[(3, "## Limits"), (4, "| a lock | owner 256 |")], &["owner 256".into(), "owner 512".into()]);
-    assert!(found.len() == 1 && found[0].contains("md:3: the code has \"owner 512\""), "{found:?}");
+    assert_eq!(named(&Repository::made_up(&files)), BTreeSet::from(["waits_max"]));
+    assert_eq!([100, 60_000, 0].map(|ms| value(LimitUnit::Millis, ms)), ["100 ms", "60 s", "0"]);
+    assert_eq!([64, 1_024, 8_000_000].map(number), ["64", "1,024", "8,000,000"]);
+    let found = constant("/// Size.\nconst A_BYTES_MAX: usize = 4 << 20;", "A_BYTES_MAX");
+    assert_eq!(found, Some(["4 MiB", "Size."].map(str::to_owned)));
 }

@@ -6,9 +6,6 @@ use crate::page::prose;
 use crate::report;
 use crate::repository::{CHECKOUT, Repository};
 
-/// GitHub shows the releases there.
-pub(crate) const RELEASES: &str = "../../releases";
-
 /// The anchors that GitHub gives to the headings of a page.
 fn anchors(page: &str) -> Vec<String> {
     let anchor = |heading: &str| {
@@ -37,7 +34,7 @@ fn resolve(page: &str, link: &str) -> Option<String> {
 
 /// What is wrong with a link.
 fn flaw(repository: &Repository, page: &str, link: &str) -> Option<String> {
-    if link.contains("://") || link == RELEASES {
+    if link.contains("://") {
         return None;
     }
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));

@@ -2,14 +2,17 @@
 
 mod architecture;
 mod citations;
+mod cli;
+mod errors;
 mod form;
 mod limits;
 mod links;
 mod metrics;
-mod operations;
 mod page;
+mod reference;
 mod repository;
 mod settings;
+mod source;
 
 use anyhow::{Result, ensure};
 

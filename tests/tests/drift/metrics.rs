@@ -1,61 +1,72 @@
-//! docs/operations.md has all metrics of a node, with their types.
+//! docs/reference/metrics.md, generated from what a node exports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions};
 
-use crate::operations::{Documented, differences, documented};
-use crate::page::{cells, code, names};
-use crate::report;
+use crate::page::names;
+use crate::reference::{check, table, ticked};
 use crate::repository::CHECKOUT;
+use crate::source::{constants, without_tests};
 
-/// The names in the code. A node prints some of them only after something has happened.
-fn in_code(source: &str) -> BTreeSet<String> {
+/// Type and help text, by name.
+type Metrics = BTreeMap<String, [String; 2]>;
+
+/// The names in a source.
+fn in_code(source: &str) -> BTreeSet<&str> {
     let is_name = |text: &&str| text.starts_with("leasehold_") && names(text).count() == 1;
-    source.split('"').filter(is_name).map(str::to_owned).collect()
+    without_tests(source).split('"').filter(is_name).collect()
 }
 
-/// Metrics that a node prints, as `name type`.
-fn typed(metrics: &str) -> BTreeSet<String> {
-    metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(str::to_owned).collect()
+/// The metrics in the text format of Prometheus.
+fn exported(text: &str) -> Metrics {
+    let lines = |prefix| text.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '));
+    let help: BTreeMap<&str, &str> = lines("# HELP ").collect();
+    let metric = |(name, kind): (&str, &str)| Some((name.to_owned(), [kind, help.get(name)?].map(str::to_owned)));
+    lines("# TYPE ").filter_map(metric).collect()
 }
 
-/// The rows of the table, each by what `cell` makes of it.
-fn rows(cell: impl Fn(&[&str]) -> String) -> Documented {
-    documented("## Metrics", |line| match &cells(line)[..] {
-        row @ [name, _, _] if name.starts_with('`') => vec![cell(row)],
-        _ => Vec::new(),
-    })
-}
-
-#[test]
-fn metrics_of_the_code_are_documented() -> Result<()> {
-    let sources = ["metrics", "node_metrics", "limit_use"];
-    let names = sources.iter().flat_map(|name| in_code(CHECKOUT.text(&format!("crates/frontend/src/{name}.rs"))));
-    report(&differences(&rows(|row| code(row[0]).concat()), &names.collect()))
+/// The metrics that a source declares with `describe_counter!` and the like. A node exports them only after their
+/// first event.
+fn described(source: &str) -> Metrics {
+    let constants = constants(source);
+    let metric = |call: &str| {
+        let (kind, arguments) = call.split_once("!(").filter(|(kind, _)| names(kind).count() == 1)?;
+        let first = arguments.split(',').next()?.trim();
+        let name = constants.iter().find(|constant| constant.name == first).map_or(first, |constant| constant.rest);
+        let help: Vec<&str> = arguments.split_once(',')?.1.split('"').nth(1)?.split("\\\n").map(str::trim).collect();
+        Some((name.split('"').nth(1)?.to_owned(), [kind.to_owned(), help.join(" ")]))
+    };
+    source.split("describe_").skip(1).filter_map(metric).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_that_a_node_prints_are_documented_with_their_types() -> Result<()> {
+async fn reference_of_metrics_is_current() -> Result<()> {
     let cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let mut stream = TcpStream::connect(cluster.node(1).http_address())?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let printed = typed(&answer);
-    ensure!(printed.contains("leasehold_ready gauge"), "{answer}");
-    let mut page = rows(|row| format!("{} {}", code(row[0]).concat(), row[1]));
-    page.retain(|metric, _| printed.contains(metric));
-    report(&differences(&page, &printed))
+    let mut metrics = exported(&answer);
+    let sources = ["metrics", "node_metrics", "limit_use"];
+    let sources = sources.map(|name| CHECKOUT.text(&format!("crates/frontend/src/{name}.rs")));
+    metrics.extend(sources.into_iter().flat_map(described));
+    let unknown: Vec<&str> =
+        sources.into_iter().flat_map(in_code).filter(|name| !metrics.contains_key(*name)).collect();
+    ensure!(unknown.is_empty(), "{unknown:?} are in the code, but a new node exports no help text for them:\n{answer}");
+    let rows = metrics.into_iter().map(|(name, [kind, help])| [ticked(&name), kind, help]);
+    check("metrics", &[("metrics", table(["Metric", "Type", "Description"], rows))])
 }
 
 #[test]
 fn metrics_are_read_from_code_and_from_a_node() {
-    let source = "const READY: &str = \"leasehold_ready\";\nlet text = \"leasehold_ready is 1\";";
-    assert_eq!(in_code(source), BTreeSet::from(["leasehold_ready".to_owned()]));
-    let printed = "# HELP leasehold_ready 1 while it is\n# TYPE leasehold_ready gauge\nleasehold_ready 1\n";
-    assert_eq!(typed(printed), BTreeSet::from(["leasehold_ready gauge".to_owned()]));
+    let source = "const READY: &str = \"leasehold_ready\";\ndescribe_gauge!(READY, \"leasehold_ready is 1\");";
+    let ready = Metrics::from([("leasehold_ready".to_owned(), ["gauge", "leasehold_ready is 1"].map(str::to_owned))]);
+    assert_eq!(in_code(source), BTreeSet::from(["leasehold_ready"]));
+    assert_eq!(described(source), ready);
+    let text = "# HELP leasehold_ready leasehold_ready is 1\n# TYPE leasehold_ready gauge\nleasehold_ready 1\n";
+    assert_eq!(exported(text), ready);
 }

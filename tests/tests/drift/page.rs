@@ -11,18 +11,6 @@ pub(crate) fn prose<'a>(page: &'a str) -> Vec<(usize, &'a str)> {
     (1..).zip(page.lines()).map(unfenced).collect()
 }
 
-/// The lines from this heading to the next one of its level.
-pub(crate) fn section<'a>(page: &'a str, heading: &str) -> Vec<(usize, &'a str)> {
-    let mut lines = prose(page).into_iter().skip_while(|(_, line)| *line != heading);
-    lines.next().into_iter().chain(lines.take_while(|(_, line)| !line.starts_with("## "))).collect()
-}
-
-/// The cells of a row of a table. Other lines have none.
-pub(crate) fn cells(line: &str) -> Vec<&str> {
-    let row = line.strip_prefix('|').and_then(|line| line.strip_suffix('|'));
-    row.map_or(Vec::new(), |row| row.split('|').map(str::trim).collect())
-}
-
 /// What stands between backticks.
 pub(crate) fn code(line: &str) -> Vec<&str> {
     line.split('`').skip(1).step_by(2).collect()
@@ -57,18 +45,14 @@ pub(crate) fn comments<'a>(path: &str, text: &'a str) -> Vec<(usize, &'a str)> {
 }
 
 #[test]
-fn fenced_blocks_are_no_prose_and_end_no_section() {
+fn fenced_blocks_are_no_prose() {
     let page = "# Page\n## One\ntext\n```sh\n## a comment\n```\nmore\n## Two\n";
     assert_eq!(prose(page)[3..6], [(4, ""), (5, ""), (6, "")]);
-    assert_eq!(section(page, "## One").last(), Some(&(7, "more")));
-    assert_eq!(section(page, "## Three"), []);
 }
 
 #[test]
-fn cells_and_code_are_taken_out_of_a_row() {
-    assert_eq!(cells("| `a`, `b` | | c |"), ["`a`, `b`", "", "c"]);
+fn code_is_taken_out_of_a_row() {
     assert_eq!(code("| `a`, `b` | | c |"), ["a", "b"]);
-    assert_eq!(cells("a | b"), [""; 0]);
 }
 
 #[test]

@@ -1,23 +1,18 @@
-//! docs/operations.md has all keys, flags and variables of the program, and no others.
+//! docs/reference/settings.md, generated from `serve --help` and from the doc comments of the config file's structs.
 
-use std::collections::BTreeSet;
-use std::process::Command;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
-use leasehold_testkit::cluster::leasehold_binary;
+use anyhow::{Context, Result, ensure};
 
-use crate::operations::{PAGE, differences, documented};
-use crate::page::{cells, code, names};
+use crate::cli::{Help, printed};
+use crate::page::{code, names};
+use crate::reference::{check, table, ticked};
 use crate::report;
 use crate::repository::{CHECKOUT, Repository};
+use crate::source::fields;
 
-const SETTINGS: &str = "## Settings";
-
-/// What the program prints.
-fn printed(arguments: &[&str]) -> Result<String> {
-    let output = Command::new(leasehold_binary()?).args(arguments).output()?;
-    Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
-}
+/// The folder with the structs of the config file. Their names start with `File`.
+const CONFIG: &str = "crates/leasehold/src/config/";
 
 /// The keys that a table of the config file can have, as the refusal of an unknown key lists them. A key that is no
 /// table has none.
@@ -48,17 +43,16 @@ fn collect_keys(table: &str, found: &mut BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-/// The flags of a help text, each with its variable behind it.
-fn flags(help: &str) -> BTreeSet<String> {
-    let mut flags: Vec<String> = Vec::new();
-    for line in help.lines() {
-        if let Some(flag) = line.strip_prefix("      --") {
-            flags.push(format!("--{}", flag.split([' ', '[']).next().unwrap_or_default()));
-        } else if let (Some(variable), Some(flag)) = (line.trim().strip_prefix("[env: "), flags.last_mut()) {
-            *flag += &format!(" {}", variable.split(['=', ']']).next().unwrap_or_default());
+/// Adds the doc comments of a struct and of the structs in it, by `table.key`.
+fn collect_docs(name: &str, prefix: &str, found: &mut BTreeMap<String, String>) {
+    let sources = CHECKOUT.0.iter().filter(|(path, _)| path.starts_with(CONFIG));
+    for field in sources.flat_map(|(_, source)| fields(source, name)) {
+        let key = format!("{prefix}{}", field.name.replace('_', "-"));
+        match names(field.rest).find(|name| name.starts_with("File")) {
+            Some(table) => collect_docs(table, &format!("{key}."), found),
+            None => drop(found.insert(key, field.doc)),
         }
     }
-    flags.into_iter().collect()
 }
 
 /// The variables that a text names.
@@ -84,32 +78,25 @@ fn tuning(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn keys_of_the_config_file_are_documented() -> Result<()> {
-    let mut keys = BTreeSet::new();
+fn reference_of_settings_is_current() -> Result<()> {
+    let (mut keys, mut docs) = (BTreeSet::new(), BTreeMap::new());
     collect_keys("", &mut keys)?;
-    let first_cell = |line| cells(line).first().map_or(Vec::new(), |cell| code(cell));
-    let page = documented(SETTINGS, |line| first_cell(line).into_iter().map(str::to_owned).collect());
-    report(&[differences(&page, &keys), unknown(&CHECKOUT, tuning, &keys)].concat())
-}
-
-#[test]
-fn flags_of_serve_are_documented_with_their_variables() -> Result<()> {
-    let flag = |line| match cells(line)[..] {
-        [_, flag, variable, _, _] if flag.starts_with("`--") => vec![[code(flag), code(variable)].concat().join(" ")],
-        _ => Vec::new(),
-    };
-    report(&differences(&documented(SETTINGS, flag), &flags(&printed(&["serve", "--help"])?)))
-}
-
-#[test]
-fn variables_are_documented() -> Result<()> {
-    let help = printed(&["--help"])?;
-    let verbs = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let mut known = BTreeSet::new();
-    for verb in verbs.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).filter(|verb| !verb.is_empty()) {
-        known.extend(variables(&printed(&[verb, "--help"])?));
+    report(&unknown(&CHECKOUT, tuning, &keys))?;
+    collect_docs("File", "", &mut docs);
+    let mut flags = Vec::new();
+    for option in Help::of(&["serve"])?.options {
+        let key = keys.iter().find(|key| key.replace('.', "-") == option.flag()).cloned().unwrap_or_default();
+        keys.remove(&key);
+        let (variable, description) = option.described();
+        flags.push([ticked(&option.syntax), ticked(&key), ticked(variable), description]);
     }
-    report(&differences(&documented(SETTINGS, variables), &known))
+    ensure!(!flags.is_empty(), "no flags were found in the help of serve");
+    let row = |key: &String| {
+        let doc = docs.remove(key).filter(|doc| !doc.is_empty());
+        Ok([ticked(key), doc.with_context(|| format!("{key} has no flag: give its field in {CONFIG} a doc comment"))?])
+    };
+    let file_only = table(["Key", "Description"], keys.iter().map(row).collect::<Result<Vec<_>>>()?);
+    check("settings", &[("flags", table(["Flag", "Key", "Variable", "Description"], flags)), ("file", file_only)])
 }
 
 /// Pages also tell of variables that only tests and scripts read.
@@ -130,11 +117,9 @@ fn unknown_names_are_found_on_every_page() {
 }
 
 #[test]
-fn keys_and_flags_are_read_from_what_the_program_says() -> Result<()> {
-    assert!(keys_of("tuning")?.contains(&"heartbeat".to_owned()), "{PAGE} is compared with nothing");
+fn keys_are_read_from_what_the_program_reports() -> Result<()> {
+    assert!(keys_of("tuning")?.contains(&"heartbeat".to_owned()));
     assert!(keys_of("dapr.stores")?.contains(&"name".to_owned()), "a list of tables has keys, too");
     assert_eq!(keys_of("listen")?, [""; 0]);
-    let help = "      --node-id <ID>\n          Number\n          [env: LEASEHOLD_NODE_ID=]\n      --check\n";
-    assert_eq!(flags(help), BTreeSet::from(["--check".to_owned(), "--node-id LEASEHOLD_NODE_ID".to_owned()]));
     Ok(())
 }

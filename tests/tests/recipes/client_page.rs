@@ -1,4 +1,4 @@
-//! docs/write-a-client.md: the smallest programs in each language, and the calls over gRPC.
+//! The minimal clients in clients/examples, and the gRPC calls of docs/http.md.
 
 use std::process::Command;
 
@@ -9,22 +9,19 @@ use leasehold_tests::Dev;
 use crate::host::{Host, wait_for_waiters};
 use crate::page::shown;
 
-const PAGE: &str = "write-a-client.md";
+const PAGE: &str = "http.md";
+const EXAMPLES: &str = "clients/examples";
 const LOCK: &str = "orders";
-/// By their headings.
+/// By language.
 const PROGRAMS: [(&str, &str); 4] =
     [("Python", "smallest.py"), ("JavaScript", "smallest.mjs"), ("Go", "smallest.go"), ("Java", "Smallest.java")];
 
 #[test]
-fn the_page_shows_the_programs_and_counts_their_lines() -> Result<()> {
-    let fences = shown(PAGE)?;
+fn the_page_links_to_the_programs() -> Result<()> {
     let page = std::fs::read_to_string(tools::programs().join("../../docs").join(PAGE))?;
-    for (heading, file) in PROGRAMS {
-        let program = std::fs::read_to_string(tools::programs().join("hold").join(file))?;
-        let fence = fences.iter().find(|fence| fence.heading == heading).with_context(|| format!("no {heading}"))?;
-        ensure!(fence.text == program, "docs/{PAGE} shows another {file}: copy it");
-        let row = format!("| [{heading}](#{}) | {} |", heading.to_lowercase(), program.lines().count());
-        ensure!(page.contains(&row), "docs/{PAGE} counts the lines of {file} wrongly: {row}");
+    for (language, file) in PROGRAMS {
+        let link = format!("[{language}](../{EXAMPLES}/{file})");
+        ensure!(page.contains(&link), "docs/{PAGE} lacks the link {link}");
     }
     Ok(())
 }
@@ -36,7 +33,7 @@ fn programs() -> Result<Vec<(&'static str, Command)>> {
     let command = |(name, file, runner): (&'static str, &str, tools::Runner)| {
         let mut command = runner.command();
         if name != "Go" {
-            command.arg(tools::programs().join("hold").join(file));
+            command.arg(tools::programs().join("../..").join(EXAMPLES).join(file));
         }
         (name, command)
     };
@@ -69,7 +66,7 @@ fn the_grpcurl_commands_work_as_they_stand() -> Result<()> {
         return Ok(());
     }
     let fences = shown(PAGE)?;
-    let commands = fences.iter().find(|fence| fence.language == "sh").context("there are commands")?;
+    let commands = fences.iter().find(|fence| fence.text.starts_with("grpcurl")).context("there are commands")?;
     let told = Dev::start()?.shell(&commands.text)?;
     ensure!(told.contains("granted") && told.contains("\"owner\": \"me\""), "{told}");
     Ok(())

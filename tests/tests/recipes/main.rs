@@ -1,4 +1,4 @@
-//! docs/recipes.md and docs/write-a-client.md: what they show is run as it stands, by real nodes and processes.
+//! docs/recipes.md and docs/http.md: what they show is run as it stands, by real nodes and processes.
 
 mod client_page;
 mod cron;

@@ -8,10 +8,10 @@ use leasehold_tests::{Fence, fences};
 
 /// Each has a test of its own.
 pub(crate) const SCHEDULER: &str = "One scheduler for several hosts";
-pub(crate) const MIGRATIONS: &str = "Migrations when several pods start";
+pub(crate) const MIGRATIONS: &str = "Migrations at pod startup";
 pub(crate) const CRON: &str = "Cron jobs and scripts";
-pub(crate) const DEPLOY: &str = "A lock around a deploy or Terraform";
-pub(crate) const LEADER: &str = "One leader among replicas";
+pub(crate) const DEPLOY: &str = "Deploys and Terraform";
+pub(crate) const LEADER: &str = "Leader election";
 
 /// What a page shows.
 pub(crate) fn shown(page: &str) -> Result<Vec<Fence>> {

@@ -1,4 +1,4 @@
-//! "Failures".
+//! The procedures of docs/runbook.md.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{PATIENCE, eventually};

@@ -1,5 +1,5 @@
-//! The runbooks of docs/operations.md and docs/security.md, followed on real clusters: the commands are those of the
-//! pages, in their order.
+//! The runbooks of docs/run.md, docs/runbook.md and docs/security.md, followed on real clusters: the commands are
+//! those of the pages, in their order.
 //!
 //! After each runbook the cluster must be whole, serve without the nodes that it should be able to lose, and still know
 //! a lock that was held before. A command that is not run fails the test. So does one that has changed where the test
@@ -22,30 +22,28 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use leasehold_tests::turn;
 
-use page::{PAGE, Runbook, SECURITY, runbooks};
+use page::{RUN, RUNBOOK, Runbook, SECURITY, runbooks};
 use site::Site;
 
-/// The first one that is about failures.
-const FAILURES: &str = "Failures";
 /// Runbooks that say what to do, and give no command.
-const WITHOUT_COMMANDS: [&str; 1] = ["Slow disks and elections"];
+const WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
 
 async fn follow(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
     match runbook.heading.as_str() {
         "One node" => Box::pin(forming::one_node(site, runbook)).await,
         "Three nodes" => Box::pin(forming::three_nodes(site, runbook)).await,
-        "Stop, restart, upgrade" => Box::pin(changing::upgrade(site, runbook)).await,
+        "Upgrade" => Box::pin(changing::upgrade(site, runbook)).await,
         "Add, remove and move nodes" => Box::pin(changing::members(site, runbook)).await,
-        "A full disk" => Box::pin(failures::full_disk(site, runbook)).await,
-        "One failure from an outage" => Box::pin(failures::one_failure(site, runbook)).await,
-        "Slow disks and elections" => Box::pin(failures::slow_disks(site)).await,
+        "Disk full" => Box::pin(failures::full_disk(site, runbook)).await,
+        "No failure tolerance left" => Box::pin(failures::one_failure(site, runbook)).await,
+        "Frequent elections or slow writes" => Box::pin(failures::slow_disks(site)).await,
         "A node lost its data" => Box::pin(failures::lost_data(site, runbook)).await,
-        "A node that differs from the others" => Box::pin(failures::differing_node(site, runbook)).await,
-        "An older copy of the data came back" => Box::pin(failures::older_copy(site, runbook)).await,
-        "A damaged folder" => Box::pin(failures::damaged_folder(site, runbook)).await,
+        "State divergence" => Box::pin(failures::differing_node(site, runbook)).await,
+        "A node was rolled back" => Box::pin(failures::older_copy(site, runbook)).await,
+        "Corrupt data directory" => Box::pin(failures::damaged_folder(site, runbook)).await,
         "Nodes of different clusters" => Box::pin(failures::different_clusters(site, runbook)).await,
-        "A lost majority" => Box::pin(failures::lost_majority(site, runbook)).await,
-        "Recover from a lost majority" => Box::pin(failures::recovered(site, runbook)).await,
+        "Loss of quorum" => Box::pin(failures::lost_majority(site, runbook)).await,
+        "Restore the cluster" => Box::pin(failures::recovered(site, runbook)).await,
         _ => Box::pin(site.run_all(1, runbook)).await,
     }
 }
@@ -62,7 +60,7 @@ async fn follow_one(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
 async fn follow_all(mut site: Site, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut flaws = Vec::new();
     for mut runbook in runbooks.filter(|it| it.has_commands() || WITHOUT_COMMANDS.contains(&it.heading.as_str())) {
-        let place = format!("{PAGE}:{}: {}", runbook.line, runbook.heading);
+        let place = format!("{}:{}: {}", runbook.page, runbook.line, runbook.heading);
         eprintln!("{place}");
         if let Err(flaw) = follow_one(&mut site, &mut runbook).await {
             flaws.push(format!("{place}: {flaw:#}"));
@@ -81,16 +79,9 @@ fn parts(page: &'static str) -> Result<Vec<Runbook>> {
     Ok(runbooks(page, &text))
 }
 
-/// All runbooks of the page, and the place of the first one about failures.
-fn read() -> Result<(Vec<Runbook>, usize)> {
-    let runbooks = parts(PAGE)?;
-    let failures = runbooks.iter().position(|runbook| runbook.heading == FAILURES);
-    Ok((runbooks, failures.with_context(|| format!("{PAGE} has no {FAILURES:?}"))?))
-}
-
 /// The runbook that forms a cluster of three nodes.
 fn forming() -> Result<Runbook> {
-    let forming = parts(PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
+    let forming = parts(RUN)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
     forming.context("a cluster can be formed")
 }
 
@@ -104,18 +95,16 @@ async fn form(site: &mut Site) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_formed_upgraded_and_changed_as_the_page_says() -> Result<()> {
     let _turn = turn().await;
-    let (runbooks, failures) = read()?;
-    follow_all(Site::new()?, runbooks.into_iter().take(failures)).await
+    follow_all(Site::new()?, parts(RUN)?.into_iter()).await
 }
 
 /// Takes longer than 5 s: nodes fail in many ways.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_survives_failures_as_the_page_says() -> Result<()> {
     let _turn = turn().await;
-    let (runbooks, failures) = read()?;
     let mut site = Site::new()?;
     form(&mut site).await?;
-    follow_all(site, runbooks.into_iter().skip(failures)).await
+    follow_all(site, parts(RUNBOOK)?.into_iter()).await
 }
 
 /// Takes longer than 5 s: all nodes are restarted six times.

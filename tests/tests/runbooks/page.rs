@@ -1,10 +1,11 @@
-//! The runbooks of docs/operations.md, and the commands in them.
+//! The procedures of docs/run.md and docs/runbook.md, and the commands in them.
 
 use std::collections::VecDeque;
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub(crate) const PAGE: &str = "docs/operations.md";
+pub(crate) const RUN: &str = "docs/run.md";
+pub(crate) const RUNBOOK: &str = "docs/runbook.md";
 pub(crate) const SECURITY: &str = "docs/security.md";
 
 /// What begins a command where it stands in a sentence. Commands in blocks need not be here.
@@ -143,7 +144,7 @@ fn commands_are_found_in_blocks_and_sentences() {
                 ```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
     let commands = |heading: &str| {
         let mut found =
-            runbooks(PAGE, page).into_iter().find(|runbook| runbook.heading == heading).expect("it is there");
+            runbooks(RUN, page).into_iter().find(|runbook| runbook.heading == heading).expect("it is there");
         std::iter::from_fn(|| found.next_of_all()).collect::<Vec<_>>()
     };
     assert_eq!(commands("One"), ["leasehold get a", "date", "a   b", "c"]);
@@ -152,10 +153,10 @@ fn commands_are_found_in_blocks_and_sentences() {
 
 #[test]
 fn a_command_that_is_left_or_has_changed_is_told() {
-    let mut runbook = runbooks(PAGE, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
+    let mut runbook = runbooks(RUN, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
     assert!(runbook.next("leasehold get").is_ok());
     let left = runbook.has_ended().expect_err("one is left").to_string();
-    assert!(left.contains("operations.md:2: no test runs `leasehold ls b`"), "{left}");
+    assert!(left.contains("run.md:2: no test runs `leasehold ls b`"), "{left}");
     let changed = runbook.next("leasehold get").expect_err("it is another one").to_string();
     assert!(changed.contains("not `leasehold get …` but `leasehold ls b`"), "{changed}");
     assert!(runbook.next("leasehold get").is_err(), "there are no more");

@@ -42,7 +42,7 @@ class Unavailable(LeaseholdError):
 
 
 class Refused(LeaseholdError):
-    """The cluster does not take such a request. docs/errors.md explains the reasons."""
+    """The cluster does not take such a request. docs/reference/errors.md explains the reasons."""
 
     def __init__(self, message: str, reason: str) -> None:
         super().__init__(message, reason)

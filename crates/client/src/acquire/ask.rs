@@ -18,7 +18,7 @@ use crate::types::Acquired;
 use crate::wire::call::{RESEND_AFTER, Troubles, millis};
 use crate::wire::stream::{Broken, Stream};
 
-/// One attempt waits in the queue for at most this long (`wait_max` of the cluster; docs/model.md, M14).
+/// One attempt waits in the queue for at most this long (`wait_max` of the cluster; RULES.md, M14).
 const WAIT_SLICE: Duration = Duration::from_secs(30);
 /// A longer wait sends its next attempt after this time, while it still has its place in the queue (M15).
 const REARM_AFTER: Duration = Duration::from_secs(20);
@@ -243,7 +243,7 @@ impl<'a> Ask<'a> {
     }
 
     /// Returns a grant with a deadline that the caller can count on. If need be, it renews the lease first
-    /// (docs/model.md, M50).
+    /// (RULES.md, M50).
     pub(crate) async fn confirmed(&self, request: &Request, granted: &v1::Granted) -> Result<Obtained, Error> {
         let inner = self.inner;
         let grants: Vec<GrantInfo> = granted.grants.iter().map(GrantInfo::from).collect();

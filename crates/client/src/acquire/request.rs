@@ -140,7 +140,7 @@ impl Request {
         })
     }
 
-    /// Returns when the id was first sent. A lease of its own counts from then (docs/model.md, M49).
+    /// Returns when the id was first sent. A lease of its own counts from then (RULES.md, M49).
     pub(crate) fn first_sent(&self) -> Option<Moment> {
         self.first_sent
     }

@@ -80,7 +80,7 @@ impl HeldLease {
     }
 
     /// Takes in an answer: it lives until this moment at least. Answers can come in any order, so the latest moment
-    /// counts (docs/model.md, M49).
+    /// counts (RULES.md, M49).
     pub(crate) fn extend(&self, deadline: Moment) {
         let mut state = self.state.lock();
         state.deadline = state.deadline.max(deadline);

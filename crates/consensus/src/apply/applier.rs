@@ -1,4 +1,13 @@
 //! Applies committed entries to the tables: openraft's state machine on this node.
+//!
+//! Rejected optimizations, with their throughput relative to this code on two cores:
+//!
+//! - Followers that yield while applying: 1.13 to 1.28, but with late heartbeats and a p99 of 22.8 instead of 18.7 ms.
+//! - Followers that acknowledge an entry before applying the previous one: 0.92.
+//! - Followers that apply on a dedicated thread: 0.73 with 16 clients.
+//! - `block_in_place` for large entries: 0.67 to 0.75.
+//! - Decoding without bincode's size limit: 1.02.
+//! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more per handover.
 
 use std::io;
 use std::path::PathBuf;

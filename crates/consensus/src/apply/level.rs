@@ -1,4 +1,4 @@
-//! Format levels: what this node may put into the log, and what it may take out of it (docs/model.md, M73).
+//! Format levels: what this node may put into the log, and what it may take out of it (RULES.md, M73).
 //!
 //! Nothing above the level in force is proposed, so a node that supports that level can always follow. If an entry or a
 //! snapshot still needs more than this node supports, the node stops before it applies it. Otherwise its tables would

@@ -1,4 +1,4 @@
-//! What this node has promised, and lost with its data (docs/model.md, M102).
+//! What this node has promised, and lost with its data (RULES.md, M102).
 //!
 //! An operator may put back an older copy of a data folder, or the snapshot of a virtual machine. If the node then voted
 //! as if nothing had happened, a node without its entries could win, and locks that were granted would be forgotten. So

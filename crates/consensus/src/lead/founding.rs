@@ -69,7 +69,7 @@ impl Founding {
         let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
         let quiet = anew.quiet.unwrap_or_else(|| {
             let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
-            // As long as a lease can last (docs/model.md, M40).
+            // As long as a lease can last (RULES.md, M40).
             ttl_max + ttl_max * (2 * self.drift_max_ppm) / 1_000_000
         });
         Ok(Operation::Refound(Refound {

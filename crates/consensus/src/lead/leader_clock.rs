@@ -1,4 +1,4 @@
-//! The clock that a leader writes into the log (docs/model.md, M44 to M47).
+//! The clock that a leader writes into the log (RULES.md, M44 to M47).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What time it is, by the clocks of several nodes (docs/model.md, M99).
+//! What time it is, by the clocks of several nodes (RULES.md, M99).
 //!
 //! A new leader raises the counters of tokens to the present time. If its clock is years ahead, it would use up the
 //! numbers of these years, and the raises of later leaders would have no effect until then. So no clock counts that is

@@ -37,7 +37,7 @@ use crate::types::{BatchBytes, Callback, leader_id};
 
 /// The most entries that are proposed and not yet applied.
 const ENTRIES_IN_FLIGHT_MAX: usize = 8;
-/// While anything can end, log time is written at least this often (docs/model.md, M48). An entry moves it by 1 s at
+/// While anything can end, log time is written at least this often (RULES.md, M48). An entry moves it by 1 s at
 /// most, so this leaves a busy machine some time. Nodes also need it: they count the time of a call from the last entry
 /// that they have applied.
 const TICK_INTERVAL: Duration = Duration::from_millis(750);

@@ -1,5 +1,5 @@
 //! The number of an election, which is greater than that of every election before it, also of those that this node has
-//! lost with its data (docs/model.md, M101).
+//! lost with its data (RULES.md, M101).
 //!
 //! Operators put back older copies of data folders. If such nodes counted on from what they have, two leaders of
 //! different times could write different entries under one id, and a node that has the lost ones could win an election

@@ -1,4 +1,4 @@
-//! How long log time went on after the last entry, for the node that leads next (docs/model.md, M44).
+//! How long log time went on after the last entry, for the node that leads next (RULES.md, M44).
 //!
 //! A leader writes the time into the log only now and then, but its followers hear from it all the time. Without this,
 //! each change of leader would give all holders the time since the last entry once more.

@@ -1,6 +1,12 @@
 //! Group commit: one fsync serves all appends that wait for one.
 //!
 //! An append that finds no fsync under way starts one at once; those that come while it runs share the next.
+//!
+//! Rejected optimizations, with their throughput relative to this code on two cores:
+//!
+//! - Writing short entries without waking a thread: 0.93 to 1.07 on followers only, 0.87 on all nodes.
+//! - Delaying the leader's write until the entry has been sent to the followers: 0.79 to 0.94, or 1.2 for contended
+//!   locks.
 
 use std::io;
 use std::sync::Arc;

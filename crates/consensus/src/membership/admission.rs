@@ -1,4 +1,4 @@
-//! How the leader takes a node in (docs/model.md, M69).
+//! How the leader takes a node in (RULES.md, M69).
 //!
 //! The node drives this: it repeats its call until it is a voter. Each step looks at the membership anew, so nothing is
 //! lost if the node, the leader or the call ends in between.

@@ -63,7 +63,7 @@ impl Strangers {
             format!(
                 "{named}, so this node grants no new locks. Find the node whose locks count with `leasehold ls` at each of \
                  them, and keep its data folder. Start the others with empty folders and --join: see \"Nodes of different \
-                 clusters\" in docs/operations.md"
+                 clusters\" in docs/runbook.md"
             )
         })
     }
@@ -127,7 +127,7 @@ impl Lookout {
             return;
         }
         match self.strangers.named() {
-            Some(named) => tracing::warn!("{named}: see \"Nodes of different clusters\" in docs/operations.md"),
+            Some(named) => tracing::warn!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"),
             None => tracing::info!("no node in --peers belongs to another cluster any more"),
         }
     }

@@ -1,4 +1,4 @@
-//! How a new node finds its cluster, or forms one (docs/model.md, M58 and M69).
+//! How a new node finds its cluster, or forms one (RULES.md, M58 and M69).
 //!
 //! This runs beside openraft until the node is a member. Only the node with the lowest listed id initialises the group,
 //! and only after all listed peers have said that they are new. If the cluster was formed without this data folder, the
@@ -309,7 +309,7 @@ impl Formation {
         if !is_anew {
             tracing::info!(
                 "this cluster is new. If it takes the place of a lost one, holders may still believe in their locks: see \
-                 docs/operations.md, \"Recover from a lost majority\""
+                 docs/runbook.md, \"Restore the cluster\""
             );
         }
         let listed = members.iter().map(|(id, member)| format!("{id}={}", member.peer_address));
@@ -340,7 +340,7 @@ fn two_clusters(answers: &Answers) -> String {
     };
     let all: Vec<String> = answers.iter().filter_map(belongs).collect();
     format!(
-        "the peers belong to different clusters: {}. See \"Nodes of different clusters\" in docs/operations.md, or take those \
+        "the peers belong to different clusters: {}. See \"Nodes of different clusters\" in docs/runbook.md, or take those \
          of the wrong one out of --peers",
         all.join(", ")
     )

@@ -1,4 +1,4 @@
-//! How one node founds a cluster in the place of a lost one (docs/model.md, M84). The others join it.
+//! How one node founds a cluster in the place of a lost one (RULES.md, M84). The others join it.
 //!
 //! It asks first who else is there. So a lost cluster that is not lost stays, and of several nodes that were told to
 //! found the cluster anew, one does it.

@@ -383,7 +383,7 @@ impl Parts {
         let left_ms = self.shared.state.read().quiet_left_ms()?;
         let awaited = opening::awaited(&self.raft, &self.transport.book);
         let earlier = if left_ms > 0 {
-            ". If no program holds its locks any more, restart one node with --holders-stopped, or with a shorter --quiet"
+            ". If no program holds its locks any more, restart one node with --holders-stopped, or with a shorter --grace-period"
         } else {
             ""
         };
@@ -392,7 +392,7 @@ impl Parts {
         let strangers = self.strangers.named().map(|named| {
             format!(
                 ". But {named}. If those have the locks, stop this node, move its data folder away, and start it without \
-                 --restore, --quiet and --holders-stopped"
+                 --restore, --grace-period and --holders-stopped"
             )
         });
         let advice = strangers.unwrap_or_else(|| earlier.to_owned());

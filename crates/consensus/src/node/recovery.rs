@@ -1,4 +1,4 @@
-//! What a node finds in its data folder when it starts (docs/model.md, M67 and M68).
+//! What a node finds in its data folder when it starts (RULES.md, M67 and M68).
 //!
 //! | name | what it is | if it is damaged |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-//! How a node begins anew after its cluster has gone on without its last entries (docs/model.md, M103).
+//! How a node begins anew after its cluster has gone on without its last entries (RULES.md, M103).
 //!
 //! Its data are moved, not deleted: whoever misses a lock can look there.
 

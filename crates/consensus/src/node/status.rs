@@ -109,8 +109,7 @@ pub(crate) fn failures_tolerated(members: &[NodeState], needed: u64) -> Option<u
 /// What an operator could do better. `strangers` names listed nodes that belong to other clusters.
 pub(crate) fn advice(members: &[NodeState], access_required: bool, strangers: Option<String>) -> Option<String> {
     let open = access_required.then(|| open_nodes(members)).flatten();
-    let strangers =
-        strangers.map(|named| format!("{named}: see \"Nodes of different clusters\" in docs/operations.md"));
+    let strangers = strangers.map(|named| format!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"));
     let told: Vec<String> = number_of_nodes(members).into_iter().chain(open).chain(strangers).collect();
     (!told.is_empty()).then(|| told.join("; "))
 }
@@ -121,7 +120,7 @@ fn open_nodes(members: &[NodeState]) -> Option<String> {
     let open: Vec<String> = members.iter().filter(is_open).map(|node| node.id.to_string()).collect();
     (!open.is_empty()).then(|| {
         let nodes = open.join(", ");
-        format!("callers need a token, and nodes take plaintext ({nodes}): start these with --plaintext refused")
+        format!("callers need a token, and nodes take plaintext ({nodes}): start these with --plaintext deny")
     })
 }
 
@@ -290,7 +289,7 @@ mod tests {
         let nodes = [node(1, true, "required"), node(2, true, "optional"), node(3, false, "")];
         assert_eq!(advice(&nodes, false, None), None);
         let told = advice(&nodes, true, None).unwrap();
-        assert!(told.contains("take plaintext (2)") && told.contains("--plaintext refused"), "{told}");
+        assert!(told.contains("take plaintext (2)") && told.contains("--plaintext deny"), "{told}");
         assert_eq!(advice(&nodes[..1], true, None), None);
     }
 

@@ -1,4 +1,4 @@
-//! Leaders whose log contradicts what this node has applied (docs/model.md, M103).
+//! Leaders whose log contradicts what this node has applied (RULES.md, M103).
 //!
 //! That cannot happen as long as nodes keep what they acknowledged. After an older copy of a data folder was put back, a
 //! majority may have gone on without the last entries, while a node that was away still has them. openraft would cut

@@ -1,4 +1,4 @@
-//! Notices when the tables of this node differ from those of its cluster, and stops the node (docs/model.md, M64).
+//! Notices when the tables of this node differ from those of its cluster, and stops the node (RULES.md, M64).
 //!
 //! The applier records the state hash after every 64th log entry. Every two seconds a node asks all members for their
 //! hashes. It also asks for the hash after the last entry that they have applied, so that an idle cluster is compared

@@ -1,4 +1,9 @@
 //! How openraft reaches a peer: pipelined appends, votes, chunked snapshots.
+//!
+//! Rejected optimizations, with their throughput relative to this code on two cores:
+//!
+//! - Plain frames instead of gRPC: 0.98 to 1.16, at the cost of a second protocol.
+//! - Notifying followers immediately that a large entry is committed: 0.87. It may help with one machine per node.
 
 use std::future::Future;
 use std::io::Read;

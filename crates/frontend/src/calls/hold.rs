@@ -1,4 +1,4 @@
-//! Holds: one call that a client repeats to take locks, keep them, and hear of their loss (docs/model.md, M95 to M98).
+//! Holds: one call that a client repeats to take locks, keep them, and hear of their loss (RULES.md, M95 to M98).
 //!
 //! Each send is one command. A call that is to last longer waits on this node for news of the hold, and counts no
 //! renewal but that of its own command. So a node that is behind tells no time that the client does not have.

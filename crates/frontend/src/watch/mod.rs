@@ -1,4 +1,4 @@
-//! Watches: each node tells its clients what it applies, in order (docs/model.md, M63).
+//! Watches: each node tells its clients what it applies, in order (RULES.md, M63).
 //!
 //! 1. Apply appends the events of an entry to a `ring`, which is bounded in events and bytes. Then it wakes one task,
 //!    that of the [`EventHub`]. Apply never waits for watches, and does not know them.

@@ -120,9 +120,9 @@ async fn redis(at: SocketAddr, command: &str) -> String {
 
 /// The names and types in the table of the documentation.
 pub(crate) fn documented() -> BTreeSet<(String, String)> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     let page = std::fs::read_to_string(path).unwrap();
-    let section = page.split("\n## ").find_map(|section| section.strip_prefix("Metrics\n")).expect("a section Metrics");
+    let section = page.split("\n## ").next().unwrap();
     let row = |line: &str| {
         let (name, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
         Some((name.to_owned(), rest.split_once(" |")?.0.to_owned()))
@@ -143,5 +143,5 @@ async fn the_documentation_lists_exactly_the_metrics_that_there_are() {
     let told: Vec<(String, String)> = told.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
     let names: BTreeSet<_> = told.iter().cloned().collect();
     assert_eq!(names.len(), told.len(), "each has one type: {told:?}");
-    assert_eq!(names, documented(), "left: the product, right: docs/operations.md");
+    assert_eq!(names, documented(), "left: the product, right: docs/reference/metrics.md");
 }

@@ -46,7 +46,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
 
 #[test]
 fn each_alert_says_what_to_do_and_where_to_read_more() {
-    let (rules, page) = (read("deploy/monitoring/alerts.yaml"), read("docs/operations.md"));
+    let (rules, page) = (read("deploy/monitoring/alerts.yaml"), read("docs/runbook.md"));
     let anchors = anchors(&page);
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(!alerts.is_empty());
@@ -54,9 +54,9 @@ fn each_alert_says_what_to_do_and_where_to_read_more() {
         let name = alert.lines().next().unwrap();
         let value = |key: &str| alert.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
         assert!(value("action: ").len() > 20, "{name} does not say what to do");
-        let section = value("runbook: docs/operations.md#");
+        let section = value("runbook: docs/runbook.md#");
         assert!(anchors.contains(section), "{name} leads to #{section}");
-        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the table of docs/operations.md");
+        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the table of docs/runbook.md");
     }
 }
 

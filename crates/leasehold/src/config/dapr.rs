@@ -29,26 +29,37 @@ pub(super) struct FileDapr {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileStore {
+    /// Name of a Dapr lock store (required)
     name: String,
+    /// Namespace of its locks (default: `default`)
     namespace: Option<String>,
+    /// Prefix of its lock names: `appid`, `name`, `none` or a custom string (default: `appid`)
     key_prefix: Option<String>,
+    /// Source of the app id: `header`, `token`, `listener` or `fixed` (default: `header`)
     app_id_from: Option<String>,
+    /// App id to use if that source provides none
     app_id: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileToken {
+    /// A Dapr API token. If any is configured, every Dapr call needs one
     token: Option<String>,
+    /// File that contains the token
     token_file: Option<PathBuf>,
+    /// App that the token identifies
     app_id: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileListener {
+    /// Address of a gRPC listener for Dapr only
     grpc: Option<String>,
+    /// Address of an HTTP listener for Dapr only
     http: Option<String>,
+    /// App that uses these listeners
     app_id: Option<String>,
 }
 

@@ -18,15 +18,20 @@ use super::{ConfigError, lenient};
 pub(super) struct FileRedis {
     pub(super) listen: Option<String>,
     pub(super) advertise: Option<String>,
+    /// Namespace of Redis clients (default: `default`)
     namespace: Option<String>,
     #[serde(default)]
     passwords: Vec<FilePassword>,
+    /// Policy for locks without a TTL: `refuse`, `cap` or `allow` (default: `refuse`)
     #[serde(default, deserialize_with = "lenient::word")]
     set_without_ttl: Option<Policy>,
+    /// The TTL that the policy `cap` assigns
     #[serde(default, deserialize_with = "lenient::span")]
     set_without_ttl_cap: Option<String>,
+    /// Policy for deletions that do not check the owner: `refuse` or `allow` (default: `refuse`)
     #[serde(default, deserialize_with = "lenient::word")]
     del_without_owner_check: Option<Policy>,
+    /// Maximum number of Redis client connections (default: 10000)
     #[serde(default, deserialize_with = "lenient::number")]
     connections_max: Option<usize>,
 }
@@ -34,9 +39,13 @@ pub(super) struct FileRedis {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FilePassword {
+    /// A password. If any is configured, every Redis client must authenticate
     password: Option<String>,
+    /// File that contains the password
     password_file: Option<PathBuf>,
+    /// User name for this password (default: `default`)
     user: Option<String>,
+    /// Namespace that this password selects (default: `redis.namespace`)
     namespace: Option<String>,
 }
 

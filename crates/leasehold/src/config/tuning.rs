@@ -16,24 +16,37 @@ const MEMORY_MIB_MIN: u64 = 128;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileTuning {
+    /// Interval of leader heartbeats. Must exceed the longest round trip between nodes (default: `100ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     heartbeat: Option<String>,
+    /// Minimum election timeout, at least two heartbeats (default: `200ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     election_min: Option<String>,
+    /// Maximum election timeout (default: `400ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     election_max: Option<String>,
+    /// Maximum number of log entries between two snapshots (default: 50000)
     #[serde(default, deserialize_with = "lenient::number")]
     snapshot_entries: Option<u64>,
+    /// Maximum number of log entries kept after a snapshot, for lagging nodes (default: 10000)
     #[serde(default, deserialize_with = "lenient::number")]
     keep_entries: Option<u64>,
+    /// Maximum log size in MiB, at least 64. To keep restarts short, the log is compacted earlier: once it exceeds both
+    /// 32 MiB and four times the size of the state. Entries that a lagging node needs are kept up to twice this size.
+    /// Above 1.5 times this size, writes are throttled for a node that has needed a second snapshot (default: 1024)
     #[serde(default, deserialize_with = "lenient::mib")]
     log_mib: Option<u64>,
+    /// Memory use in MiB above which all nodes reject new locks, at least 128. Renewals and releases continue (default:
+    /// 60 % of the memory of the machine or container)
     #[serde(default, deserialize_with = "lenient::mib")]
     memory_mib: Option<u64>,
+    /// Interval between checkpoints. Under load it grows to as much as 5 s (default: `300ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     checkpoint_interval: Option<String>,
+    /// Maximum difference between the rates of two clocks, in parts per million (default: 1000)
     #[serde(default, deserialize_with = "lenient::number")]
     drift_max_ppm: Option<u32>,
+    /// How long a call waits for a leader to be elected, at least 100 ms (default: `5s`)
     #[serde(default, deserialize_with = "lenient::span")]
     leader_wait_max: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Tries that are refused without a log entry (docs/model.md, M23 and M24).
+//! Tries that are refused without a log entry (RULES.md, M23 and M24).
 
 use super::StateMachine;
 use super::acquire::wanted;

@@ -1,4 +1,4 @@
-//! Who may do what (docs/model.md, M88 to M94).
+//! Who may do what (RULES.md, M88 to M94).
 //!
 //! A command is checked against the table as it is when the command is applied. So a caller has no effect after the
 //! entry that revokes it, through whichever node it calls. While nobody has a token and nobody needs one, all this is

@@ -1,4 +1,4 @@
-//! A hold: an acquire whose sends renew its lease (docs/model.md, M95 to M98).
+//! A hold: an acquire whose sends renew its lease (RULES.md, M95 to M98).
 //!
 //! The client says which locks it wants, again and again, and is told how things are. Underneath are the request, the
 //! wait and the lease of any acquire.

@@ -1,4 +1,4 @@
-//! Callers and roles (docs/model.md, M88 to M94).
+//! Callers and roles (RULES.md, M88 to M94).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

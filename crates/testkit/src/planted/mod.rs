@@ -1,5 +1,5 @@
 //! Planted bugs: patches that each break one rule of the product, and the tiers of tests that have to notice
-//! (docs/correctness.md, "Run the long tiers").
+//! (docs/development.md, "Long tiers").
 //!
 //! The patches are in `crates/testkit/planted`, one in each file. A patch has a head that names the broken rule and the
 //! harm for a user, and then a unified diff. It is applied to a copy of the sources ([`Scratch`]), never to the

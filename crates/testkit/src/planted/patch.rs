@@ -22,7 +22,7 @@ pub struct Expectation {
 pub struct Patch {
     /// Name of the file, without its extension.
     pub name: String,
-    /// The rules of docs/model.md and the invariants that no longer hold.
+    /// The rules of RULES.md and the invariants that no longer hold.
     pub rule: String,
     /// What goes wrong for a user.
     pub harm: String,

@@ -1,4 +1,4 @@
-//! The first command of each leader: it raises the counters of tokens and leases to the present time (docs/model.md,
+//! The first command of each leader: it raises the counters of tokens and leases to the present time (RULES.md,
 //! M99).
 //!
 //! Operators put back older copies of data folders. A majority of such nodes knows nothing of the tokens that were given

@@ -12,7 +12,7 @@ use crate::caller::Caller;
 use crate::metrics::Call;
 use crate::{CallError, status};
 
-/// Why a request is refused. docs/errors.md explains the reasons.
+/// Why a request is refused. docs/reference/errors.md explains the reasons.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HttpError {
     #[error(transparent)]
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn every_reason_is_explained() {
-        let page = include_str!("../../../../../docs/errors.md");
+        let page = include_str!("../../../../../docs/reference/errors.md");
         let own = [
             HttpError::UnknownCall,
             HttpError::NotPost,
@@ -169,7 +169,7 @@ mod tests {
             HttpError::Slow,
         ];
         for reason in own.iter().map(HttpError::reason).chain(["FOREIGN_PAGE", "ONLY_TLS"]) {
-            assert!(page.contains(&format!("`{reason}`")), "docs/errors.md says nothing of {reason}");
+            assert!(page.contains(&format!("`{reason}`")), "docs/reference/errors.md says nothing of {reason}");
         }
     }
 

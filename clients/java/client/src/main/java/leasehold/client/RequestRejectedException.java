@@ -11,7 +11,7 @@ public final class RequestRejectedException extends LeaseholdException {
         this.reason = reason;
     }
 
-    /** Returns the reason for programs, such as {@code TOKEN_NEEDED} or {@code LIMIT_REACHED}. docs/errors.md lists them. */
+    /** Returns the reason for programs, such as {@code TOKEN_NEEDED} or {@code LIMIT_REACHED}. docs/reference/errors.md lists them. */
     public String reason() {
         return reason;
     }

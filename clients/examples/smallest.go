@@ -1,4 +1,4 @@
-// Holds a lock with the standard library alone, by the rules of a safe client.
+// Holds a lock with the standard library alone, by the client rules in docs/http.md.
 package main
 
 import (
@@ -39,7 +39,7 @@ func post(until context.Context, path string, body map[string]any) (told answer)
 	request, _ := http.NewRequestWithContext(until, "POST", "http://"+nodes[0]+path, bytes.NewReader(text))
 	if response, err := (&http.Client{Timeout: 5 * time.Second}).Do(request); err == nil {
 		defer response.Body.Close()
-		isFinal := strings.Contains("200 400 401 403 409 413 415 429", response.Status[:3])
+		isFinal := strings.Contains("200 400 401 403 405 409 413 415 429", response.Status[:3])
 		if json.NewDecoder(response.Body).Decode(&told) == nil && isFinal {
 			return told
 		}

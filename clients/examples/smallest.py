@@ -1,4 +1,4 @@
-"""Holds a lock with the standard library alone, by the rules of a safe client."""
+"""Holds a lock with the standard library alone, by the client rules in docs/http.md."""
 
 import _thread
 import contextlib
@@ -26,7 +26,7 @@ def post(path, body):
         answer = json.load(response)
         if response.status == 200:
             return answer
-        if response.status in (400, 401, 403, 409, 413, 415, 429):
+        if response.status in (400, 401, 403, 405, 409, 413, 415, 429):
             raise SystemExit(answer["message"])
     except (OSError, ValueError, http.client.HTTPException):
         pass

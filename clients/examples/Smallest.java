@@ -8,10 +8,10 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
 import java.util.regex.Pattern;
 
-/** Holds a lock with the standard library alone, by the rules of a safe client. */
+/** Holds a lock with the standard library alone, by the client rules in docs/http.md. */
 class Smallest {
     static final List<String> NODES = Arrays.asList(System.getenv().getOrDefault("LEASEHOLD_HTTP", "127.0.0.1:7402").split(","));
-    static final Set<Integer> FINAL = Set.of(200, 400, 401, 403, 409, 413, 415, 429);
+    static final Set<Integer> FINAL = Set.of(200, 400, 401, 403, 405, 409, 413, 415, 429);
     static final HttpClient CLIENT = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     static long ahead, slept;
 

@@ -1,4 +1,4 @@
-// Holds a lock with JavaScript alone, by the rules of a safe client.
+// Holds a lock with JavaScript alone, by the client rules in docs/http.md.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -22,7 +22,7 @@ async function post(path, body, timeout = 5_000) {
   const request = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeout) };
   const response = await fetch(`http://${NODES[0]}${path}`, request).catch(() => undefined);
   const answer = await response?.json().catch(() => undefined);
-  if (answer && [400, 401, 403, 409, 413, 415, 429].includes(response.status)) throw new Error(answer.message);
+  if (answer && [400, 401, 403, 405, 409, 413, 415, 429].includes(response.status)) throw new Error(answer.message);
   if (answer && response.status === 200) return answer;
   NODES.push(NODES.shift());
   await sleep(100);
