@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::Rng;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, date_time_ymd,
 };
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -18,6 +19,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::secret::ClusterSecret;
+use crate::random;
 
 /// What the name of an authority begins with. The name of its secret follows.
 pub(super) const AUTHORITY: &str = "Leasehold secret ";
@@ -37,11 +39,18 @@ pub(super) fn authority(secret: &ClusterSecret) -> Result<Certificate, rcgen::Er
 
 fn authority_params(secret: &ClusterSecret) -> CertificateParams {
     let mut params = CertificateParams::default();
+    params.serial_number = Some(random_serial());
     params.distinguished_name = named(AUTHORITY.to_owned() + &secret.name());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
     params
+}
+
+/// Firefox rejects two different certificates with the same issuer and serial number. By default, rcgen derives the
+/// number from the key, which all certificates of a node share.
+fn random_serial() -> SerialNumber {
+    SerialNumber::from_slice(&random::rng().random::<[u8; 16]>())
 }
 
 fn named(name: String) -> DistinguishedName {
@@ -118,6 +127,7 @@ impl Certificates {
     fn make(&self, name: &str, addresses: &BTreeSet<IpAddr>, now: UnixTime) -> Result<CertifiedKey, rustls::Error> {
         let failed = |error: rcgen::Error| rustls::Error::General(error.to_string());
         let mut params = CertificateParams::default();
+        params.serial_number = Some(random_serial());
         params.distinguished_name = named("Leasehold node".to_owned());
         let hosts = self.names.iter().map(String::as_str).chain(["localhost", name]).filter(|name| !name.is_empty());
         let hosts: BTreeSet<&str> = hosts.collect();
@@ -168,6 +178,22 @@ mod tests {
 
     fn years(years: u64) -> UnixTime {
         UnixTime::since_unix_epoch(DAY * u32::try_from(years * 365 + years / 4).unwrap())
+    }
+
+    /// The serial number follows the version, which is the first `[0]` of a certificate.
+    fn serial_of(der: &[u8]) -> Vec<u8> {
+        let at = der.windows(6).position(|bytes| bytes == [0xa0, 3, 2, 1, 2, 2]).unwrap() + 6;
+        der[at + 1..][..usize::from(der[at])].to_vec()
+    }
+
+    #[test]
+    fn no_two_certificates_share_a_serial_number() {
+        let secret = ClusterSecret::generate().unwrap();
+        let made = Certificates::new(super::super::provider(), &secret, Vec::new()).unwrap();
+        let of_node = [("a", 57), ("b", 57), ("a", 58)].map(|(name, year)| made.for_name(name, years(year)).unwrap());
+        let mut serials: BTreeSet<Vec<u8>> = of_node.iter().map(|one| serial_of(&one.cert[0])).collect();
+        serials.extend([(); 2].map(|()| serial_of(authority(&secret).unwrap().der())));
+        assert_eq!(serials.len(), 5, "{serials:02x?}");
     }
 
     #[test]
