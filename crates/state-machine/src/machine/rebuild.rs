@@ -4,7 +4,7 @@ use super::deadlines::Item;
 use super::keys::WaiterId;
 use super::ledger::Stamp;
 use super::restore::{RestoreError, RestoredGrant, inconsistent};
-use super::rows::{Claim, Grant, Lease, Places, Request, RequestState};
+use super::rows::{Claim, Extras, Grant, Lease, Places, Request, RequestState};
 use super::stored::StoredLease;
 use super::tables::Tables;
 use super::tokens::Tokens;
@@ -76,7 +76,12 @@ impl Tables {
     }
 
     fn rebuild_grants(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
+        // The grants of one request have consecutive tokens.
+        let mut extras = Extras::default();
         for (token, grant) in grants {
+            if *grant.extras != extras {
+                extras = grant.extras.into_owned();
+            }
             let lease = self.leases.find(&grant.lease);
             let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} hangs on no lease")))?;
             check(**self.namespace_of(self.leases.at(lease)) == *grant.lock.namespace(), || {
@@ -99,7 +104,7 @@ impl Tables {
                 mode: grant.mode,
                 since: grant.since,
                 owner: self.owner_texts.share(&grant.owner),
-                extras: grant.extras.into_owned(),
+                extras: extras.clone(),
                 stamp: Stamp::default(),
             };
             self.index_grant(token, &grant.lock, restored);

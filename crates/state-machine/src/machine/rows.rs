@@ -145,9 +145,10 @@ pub(super) struct Places {
     pub(super) request: SlotId,
 }
 
-/// Metadata and [`Extra`], which most grants do without. None: all of it has its default value.
+/// Metadata and [`Extra`], which most grants do without. None: all of it has its default value. The grants
+/// of one request share them until one gets another value: a request can have 64 locks and 5 KB of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Extras(Option<Box<(Box<str>, Extra)>>);
+pub(super) struct Extras(Option<Arc<(Box<str>, Extra)>>);
 
 /// See [`Extras`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +164,7 @@ pub(super) struct Extra {
 impl Extras {
     pub(super) fn new(metadata: Box<str>, extra: Extra) -> Self {
         let is_some = !metadata.is_empty() || extra != Extra::default();
-        Self(is_some.then(|| Box::new((metadata, extra))))
+        Self(is_some.then(|| Arc::new((metadata, extra))))
     }
 
     fn extra(&self) -> Option<&Extra> {
@@ -191,7 +192,7 @@ impl Extras {
     }
 
     pub(super) fn set_value(&mut self, version: u64, value: &[u8]) {
-        let extra = &mut self.0.get_or_insert_default().1;
+        let extra = &mut Arc::make_mut(self.0.get_or_insert_default()).1;
         (extra.version, extra.value) = (version, value.into());
     }
 }
