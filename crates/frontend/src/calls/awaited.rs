@@ -57,14 +57,19 @@ impl Calls {
         most: usize,
     ) -> Result<Vec<AwaitedLock>, CallError> {
         let mut first = Vec::new();
+        // Once the page is full, a later waiter cannot get into it.
+        let mut waiter_max = u64::MAX;
         for part in 0.. {
-            let Some(found) = self.readable(caller, namespace)?.awaited_in_part(namespace, prefix, after, part) else {
-                break;
-            };
+            let found = self.readable(caller, namespace)?.awaited_in_part(namespace, prefix, after, waiter_max, part);
+            let Some(found) = found else { break };
             first.extend(found);
-            keep_first(&mut first, most);
+            if first.len() >= 2 * most {
+                keep_first(&mut first, most);
+                waiter_max = first.get(most - 1).map_or(waiter_max, |last| last.waiter);
+            }
             tokio::task::consume_budget().await;
         }
+        keep_first(&mut first, most);
         Ok(first)
     }
 }

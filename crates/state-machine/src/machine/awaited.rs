@@ -17,17 +17,20 @@ impl StateMachine {
     }
 
     /// The locks that the requests of this part wait for, if their names begin with `prefix` and they come after
-    /// `after`. A lock can be in several parts, and in one part several times.
+    /// `after`. A lock can be in several parts, and in one part several times. Requests with a number above
+    /// `waiter_max` are skipped at almost no cost.
     #[must_use]
     pub fn awaited_in_part(
         &self,
         namespace: &str,
         prefix: &str,
         after: Option<&AwaitedLock>,
+        waiter_max: u64,
         part: usize,
     ) -> Option<Vec<AwaitedLock>> {
         let first = LockKey::new(namespace, prefix);
-        let waiters = self.tables.waiters.part(part)?;
+        let numbers = after.map_or(0, |after| after.waiter)..=waiter_max;
+        let waiters = self.tables.waiters.part(part)?.filter(|(id, _)| numbers.contains(&id.0));
         let wanted = waiters.flat_map(|(_, waiter)| &waiter.claim.wanted).map(|wanted| &wanted.lock);
         let awaited = wanted.filter(|lock| lock.text().starts_with(first.text())).filter_map(|lock| {
             let waiter = self.tables.locks.get(lock)?.oldest_waiter()?;
