@@ -302,6 +302,7 @@ impl Proposer {
                     |command: &Bytes| codec::closed_by(command).map_or(0, |lease| shared.state.read().ends_with(lease));
                 // One such entry at a time: a command that comes meanwhile waits for one at most.
                 let may_end = self.in_flight.ending.load(Ordering::Acquire) == 0;
+                self.waiting.reject_overdue(shared.now());
                 self.waiting.take(may_end, ends)
             }
         };

@@ -2,6 +2,7 @@
 //! commands wait for that.
 
 use bytes::Bytes;
+use leasehold_state_machine::{LogTime, STEP_MS_MAX, codec};
 
 use crate::lead::queue::{Fate, PENDING_MAX, Proposal, Reply};
 
@@ -15,6 +16,10 @@ const ENTRY_BYTES_MAX: usize = 128 << 10;
 const ENDS_PER_ENTRY_MAX: usize = 1_000;
 /// To end this many takes no time that a caller would notice.
 const ENDS_IN_NO_TIME: usize = 16;
+/// A postponed command is rejected this long before its call times out, so that the rejection arrives in time.
+const OVERDUE_MARGIN_MS: u64 = 500;
+/// This many postponed commands at the head of the queue get their turn within that margin, and are not rejected.
+const NEXT_IN_QUEUE: usize = 4;
 
 /// Commands that are not in an entry yet.
 #[derive(Default)]
@@ -45,6 +50,20 @@ impl Waiting {
 
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Proposal> {
         self.postponed.drain(..).chain(self.ready.drain(..))
+    }
+
+    /// Rejects postponed commands whose turn would come after their deadline. Their clients then know that nothing was
+    /// done, and can retry. After a timeout, the outcome would be unknown to them.
+    pub(super) fn reject_overdue(&mut self, now: LogTime) {
+        // `not_after` is one step of log time after the deadline of the call.
+        let soon = now.plus_ms(STEP_MS_MAX + OVERDUE_MARGIN_MS);
+        let is_overdue = |proposal: &mut Proposal| {
+            codec::decode_command(&proposal.command).is_ok_and(|command| command.not_after.is_some_and(|at| at < soon))
+        };
+        let looked_at = self.postponed.len().min(COMMANDS_PER_ENTRY_MAX);
+        for proposal in self.postponed.extract_if(NEXT_IN_QUEUE.min(looked_at)..looked_at, is_overdue) {
+            proposal.reply.send(Fate::Busy);
+        }
     }
 
     /// Takes out what fits into one entry. `ends` says how many grants and waits a command ends by closing a lease.
@@ -87,15 +106,16 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_state_machine::{CloseLease, Command, LeaseId, Operation};
     use tokio::sync::oneshot;
 
     use super::*;
 
     /// Commands by these names, and the receivers of their fates.
-    fn waiting(names: impl IntoIterator<Item = &'static str>) -> (Waiting, Vec<oneshot::Receiver<Fate>>) {
-        let one = |name: &'static str| {
+    fn waiting<T: Into<Bytes>>(names: impl IntoIterator<Item = T>) -> (Waiting, Vec<oneshot::Receiver<Fate>>) {
+        let one = |name: T| {
             let (reply, heard) = oneshot::channel();
-            (Proposal { command: Bytes::from(name), reply: Reply::Local(reply) }, heard)
+            (Proposal { command: name.into(), reply: Reply::Local(reply) }, heard)
         };
         let (ready, hear) = names.into_iter().map(one).unzip();
         (Waiting { ready, ..Waiting::default() }, hear)
@@ -123,6 +143,23 @@ mod tests {
         assert_eq!(next(true), (commands(&["big-2"]), true));
         assert_eq!(next(true), (commands(&["big-3"]), true));
         assert_eq!(next(true), (Vec::new(), false));
+    }
+
+    #[test]
+    fn a_postponed_command_is_rejected_as_busy_before_its_call_times_out() {
+        let close = |deadline_ms: u64| {
+            let operation = Operation::CloseLease(CloseLease { lease: LeaseId(1) });
+            let not_after = Some(LogTime(deadline_ms + STEP_MS_MAX));
+            codec::encode_command(&Command { principal: None, not_after, operation })
+        };
+        let (mut waiting, mut hear) = waiting([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
+        assert_eq!(waiting.take(true, |_| ENDS_PER_ENTRY_MAX).commands.len(), 1);
+        let mut rejected = |now_ms| {
+            waiting.reject_overdue(LogTime(now_ms));
+            (1..hear.len()).filter(|at| hear[*at].try_recv() == Ok(Fate::Busy)).collect::<Vec<_>>()
+        };
+        assert_eq!(rejected(4_000), [0; 0], "there is still time");
+        assert_eq!(rejected(4_600), [5, 7], "the head of the queue and a later deadline stay");
     }
 
     #[test]
