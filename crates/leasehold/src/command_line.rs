@@ -23,8 +23,9 @@ const NAMES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
 const LISTS: [&str; 4] = ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
 
 /// Variables that are paths. A path may have odd characters in it. If it is wrong, opening it fails.
-const PATHS: [&str; 8] = [
+const PATHS: [&str; 9] = [
     "LEASEHOLD_CONFIG",
+    "LEASEHOLD_CONSOLE_PASSWORD_FILE",
     "LEASEHOLD_DATA_DIR",
     "LEASEHOLD_RESTORE",
     "LEASEHOLD_SECRET_FILE",

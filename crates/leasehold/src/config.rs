@@ -29,6 +29,7 @@ use leasehold_platform::settings::{self, Secret, shown_path};
 
 pub(crate) use self::addresses::client_address;
 use self::addresses::{Listen, check_address, parse_origins, remark_on_peer};
+pub(crate) use self::console::PASSWORD_IN_FLAG;
 pub(crate) use self::dapr::STORE_READY;
 use self::encryption::is_open_in_plaintext;
 pub(crate) use self::encryption::note_protection;
@@ -197,7 +198,12 @@ impl Settings {
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut remarks)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;
-        let console_password = console::password(args.console_password.or(file.console_password), &mut remarks)?;
+        remarks.extend(given.by_flag("console-password").then(|| PASSWORD_IN_FLAG.to_owned()));
+        let console_password = match console::read(args.console_password, args.console_password_file)? {
+            None => console::read(file.console_password, file.console_password_file)?,
+            given => given,
+        };
+        let console_password = console::password(console_password, &mut remarks)?;
         let frontend = FrontendOptions {
             dapr,
             redis,

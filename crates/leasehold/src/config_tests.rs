@@ -454,3 +454,18 @@ fn the_password_of_the_console_is_set_anywhere_and_shown_nowhere() {
     let slip = parse_file("console-password = open-sesame", "config file").unwrap_err().to_string();
     assert!(slip.contains("line 1") && !slip.contains("sesame"), "{slip}");
 }
+
+#[test]
+fn the_password_of_the_console_is_read_from_a_file() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "from-file\n").unwrap();
+    let path = secret.path().to_str().unwrap();
+    let password = |more: &[&str], text: &str| {
+        let merged = Settings::merge(flags(&[&ENOUGH[..], more].concat()), file(text).unwrap());
+        merged.map_or_else(|error| error.to_string(), |settings| settings.frontend.console_password.unwrap().as_written)
+    };
+    assert_eq!(password(&[], &format!("console-password-file = '{path}'")), "from-file");
+    assert_eq!(password(&["--console-password-file", path], "console-password = 'other'"), "from-file");
+    assert!(password(&["--console-password-file", path, "--console-password", "flag"], "").contains("conflicts"));
+    assert!(password(&["--console-password-file", "/no/such/file"], "").contains("/no/such/file"));
+}

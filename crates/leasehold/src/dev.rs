@@ -55,6 +55,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let folder = tempfile::Builder::new()
         .prefix("leasehold-dev-")
         .tempdir()
+        .and_then(|folder| crate::data_dir::create(folder.path()).map(|()| folder))
         .map_err(|error| Failure::internal(format!("no temporary folder: {error}")))?;
     let redis = bind_near("redis-listen", REDIS_LISTEN_USUAL, args.port.map(|port| port + 3)).await?;
     let client = bind_near("listen", LISTEN_DEFAULT, args.port).await?;
@@ -62,9 +63,12 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let http = bind_near("http-listen", HTTP_LISTEN_DEFAULT, args.port.map(|port| port + 2)).await?;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|error| Failure::internal(error.to_string()));
     let addresses = [address(&client)?, address(&peer)?, address(&http)?, address(&redis)?];
+    // Otherwise the password comes from the variable.
+    let is_flag = std::env::args_os().any(|word| word.to_string_lossy().starts_with("--console-password"));
     let settings = Settings::of_dev(args.config.as_deref(), folder.path(), addresses, args.console_password);
     let mut settings = settings.map_err(|error| Failure::usage(error.to_string()))?;
     logging::init(args.log_format.unwrap_or(settings.log_format), LOG_DEFAULT).map_err(Failure::usage)?;
+    settings.remarks.extend(is_flag.then(|| crate::config::PASSWORD_IN_FLAG.to_owned()));
     settings.remarks.iter().for_each(|remark| warn!("{remark}"));
     if settings.frontend.dapr.stores.is_empty() {
         settings.frontend.dapr.stores.push(DaprStore::open_to_all(STORE_READY));

@@ -13,7 +13,9 @@ mod audit_log;
 mod cli;
 mod command_line;
 mod config;
+mod data_dir;
 mod dev;
+mod escaped;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;

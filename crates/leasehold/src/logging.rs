@@ -18,6 +18,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::audit_log::AuditLog;
+use crate::escaped::Escaped;
 use crate::orderly_stop;
 
 /// The variable that filters logs, for example `debug,openraft=warn`.
@@ -86,14 +87,14 @@ where
 struct Output(AuditLog);
 
 impl<'a> MakeWriter<'a> for Output {
-    type Writer = EitherWriter<AuditLog, io::Stderr>;
+    type Writer = Escaped<EitherWriter<AuditLog, io::Stderr>>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        EitherWriter::B(io::stderr())
+        Escaped(EitherWriter::B(io::stderr()))
     }
 
     fn make_writer_for(&'a self, line: &Metadata<'_>) -> Self::Writer {
-        if line.target() == AUDIT { EitherWriter::A(self.0.clone()) } else { self.make_writer() }
+        if line.target() == AUDIT { Escaped(EitherWriter::A(self.0.clone())) } else { self.make_writer() }
     }
 }
 

@@ -73,7 +73,7 @@ async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
     settings.remarks.iter().chain(&refused).for_each(|remark| warn!("{remark}"));
     #[cfg(feature = "failpoints")]
     leasehold_failpoints::registry::arm_from_environment().map_err(|error| Failure::usage(error.to_string()))?;
-    std::fs::create_dir_all(&settings.node.data_dir).map_err(|error| {
+    crate::data_dir::create(&settings.node.data_dir).map_err(|error| {
         Failure::usage(format!("data-dir: {} cannot be used: {error}", settings.node.data_dir.display()))
     })?;
     config::note_protection(&settings.node.data_dir, settings.frontend.security.as_ref())

@@ -27,6 +27,7 @@ pub(super) struct File {
     pub(super) http_origins: Option<String>,
     #[serde(default, deserialize_with = "lenient::secret")]
     pub(super) console_password: Option<Secret>,
+    pub(super) console_password_file: Option<PathBuf>,
     #[serde(default, deserialize_with = "lenient::peers")]
     pub(super) peers: Option<String>,
     pub(super) advertise: Option<String>,

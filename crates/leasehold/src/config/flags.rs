@@ -41,6 +41,9 @@ pub(crate) struct ServeArgs {
     /// (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     pub(super) console_password: Option<Secret>,
+    /// File with the console password, which keeps it out of the process list (default: none)
+    #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD_FILE", value_name = "FILE")]
+    pub(super) console_password_file: Option<PathBuf>,
     /// Where lock libraries written for Redis connect (default: nowhere; the usual port is 7403)
     #[arg(long, env = "LEASEHOLD_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub(super) redis_listen: Option<String>,

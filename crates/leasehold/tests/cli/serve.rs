@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -302,4 +303,34 @@ fn dev_tells_how_to_use_it_and_leaves_nothing_behind() {
     assert!(password.len() == 16 && !log.contains(password), "{text}{log}");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "the data is gone");
+}
+
+#[test]
+fn a_new_data_directory_is_for_its_owner_only() {
+    let folder = tempfile::tempdir().unwrap();
+    let [missing, empty] = ["missing/data", "empty"].map(|name| folder.path().join(name));
+    std::fs::create_dir(&empty).unwrap();
+    let open_up = |path: &Path| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mode_after_start = |path: &Path| {
+        drop(Server::start(serve(path)));
+        std::fs::metadata(path).unwrap().permissions().mode() & 0o777
+    };
+    open_up(&empty);
+    assert_eq!((mode_after_start(&missing), mode_after_start(&empty)), (0o700, 0o700));
+    open_up(&empty);
+    assert_eq!(mode_after_start(&empty), 0o755, "a directory with data keeps the mode that its operator set");
+}
+
+#[test]
+fn a_console_password_on_the_command_line_gets_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    let remarks = |flags: &[&str]| {
+        let mut command = serve(folder.path());
+        let checked = command.arg("--check").args(flags).env("LEASEHOLD_CONSOLE_PASSWORD", "sesame").output().unwrap();
+        assert!(checked.status.success(), "{checked:?}");
+        String::from_utf8(checked.stderr).unwrap()
+    };
+    let warning = remarks(&["--console-password", "sesame"]);
+    assert!(warning.contains("console-password-file") && !warning.contains("sesame"), "{warning}");
+    assert!(!remarks(&[]).contains("console-password"));
 }
