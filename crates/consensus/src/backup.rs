@@ -41,7 +41,7 @@ pub struct Backup {
     pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The clusters whose place it took.
     pub replaced: Vec<Replaced>,
-    /// Who may do what. The times of the entries are not saved.
+    /// Who may do what. The times of the entries are not saved, and neither are passwords of config files.
     pub access: Vec<AccessEntry>,
     /// Whether nobody may do anything without a token.
     pub access_required: bool,
@@ -141,6 +141,8 @@ impl Backup {
         // In its quiet time the cluster has no leases, but those of the cluster before it may still count.
         let longest_lease_ms = longest_lease_ms.max(state.quiet_left_ms().unwrap_or(0));
         let is_other = |address: &String| !members.values().any(|member| member == address);
+        // A password could be guessed from its hash, and each node registers its passwords again when it starts.
+        let saved = state.access_entries().filter(|entry| entry.password_hash().is_none() || entry.tokens.len() > 1);
         Some(Self {
             other_addresses: addresses.into_iter().filter(is_other).collect(),
             cluster: state.cluster()?,
@@ -152,7 +154,7 @@ impl Backup {
             limits: state.cluster_limits().clone(),
             own_limits: state.all_own_limits(),
             replaced: state.replaced().to_vec(),
-            access: state.access_entries().map(|entry| AccessEntry { since: LogTime(0), ..entry.clone() }).collect(),
+            access: saved.map(|entry| AccessEntry { since: LogTime(0), ..entry.clone() }).collect(),
             access_required: state.access_required(),
         })
     }

@@ -1,12 +1,16 @@
 //! Reads the data folder of a stopped node, for `leasehold debug log`, the checker (invariant C1) and backups.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::time::SystemTime;
 
 use leasehold_platform::settings::shown_path;
 use leasehold_state_machine::storage::SnapshotFile;
-use leasehold_state_machine::{Batch, Command, EntryId, LEVEL_MAX, LeaderStamp, Outcome, StateMachine, codec};
+use leasehold_state_machine::{
+    AccessEntry, Batch, ChangeAccess, Command, EntryId, LEVEL_MAX, LeaderStamp, Operation, Outcome, StateMachine,
+    TokenHash, codec,
+};
 use openraft::entry::EntryPayload;
 use serde::Serialize;
 
@@ -65,6 +69,32 @@ struct Line {
     hash: Option<String>,
 }
 
+/// The hashes of config-file passwords, with their names. A password could be guessed from its hash, so a dump shows the
+/// hash of the name instead.
+#[derive(Default)]
+struct Passwords(BTreeMap<TokenHash, String>);
+
+impl Passwords {
+    fn add_entry(&mut self, entry: &AccessEntry) {
+        self.0.extend(entry.password_hash().map(|hash| (hash, entry.name.clone())));
+    }
+
+    fn add_from(&mut self, operation: &Operation) {
+        match operation {
+            Operation::ChangeAccess(ChangeAccess::Configured { name, token, .. }) => {
+                self.0.insert(*token, name.clone());
+            }
+            Operation::Refound(refound) => refound.access.iter().for_each(|entry| self.add_entry(entry)),
+            _ => {}
+        }
+    }
+
+    fn redact(&self, line: String) -> String {
+        let stand_in = |name: &String| TokenHash::of(name.as_bytes()).to_string();
+        self.0.iter().fold(line, |line, (hash, name)| line.replace(&hash.to_string(), &stand_in(name)))
+    }
+}
+
 /// Writes every entry of the log as a JSON object on a line of its own, in index order. Each line has the outcomes of
 /// the entry and the state hash after it.
 ///
@@ -79,9 +109,12 @@ pub fn dump_log(data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
 /// As [`dump_log`], for a node that keeps its log on other storage.
 pub fn dump_log_on(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
     let Stopped { _dir, log, mut state } = Stopped::open(storage, data_dir)?;
+    let mut passwords = Passwords::default();
+    state.access_entries().for_each(|entry| passwords.add_entry(entry));
     let mut write = |line: &Line| -> Result<(), DumpError> {
-        serde_json::to_writer(&mut *out, line).map_err(std::io::Error::from)?;
-        Ok(out.write_all(b"\n")?)
+        line.commands.iter().for_each(|command| passwords.add_from(&command.operation));
+        let text = serde_json::to_string(line).map_err(std::io::Error::from)?;
+        Ok(writeln!(out, "{}", passwords.redact(text))?)
     };
     if let Some(last) = state.applied() {
         write(&snapshot_line(&mut state, last))?;

@@ -15,6 +15,8 @@ use crate::caller::Caller;
 
 /// The most lines about refused calls in one second. A client that tries again and again must not fill the disk.
 const DENIED_PER_SECOND: u32 = 20;
+/// The most bytes of one text in the line of a failed call. A lock name of the default maximum length fits.
+const TEXT_BYTES_MAX: usize = 512;
 
 /// What is done to the cluster.
 #[derive(Debug)]
@@ -35,51 +37,72 @@ pub(crate) struct Begun {
     caller: Caller,
     /// Who has the caller's token. None: it has none.
     name: Option<String>,
+    /// Whether the client has the secret, or the role `admin` in any namespace.
+    is_admin: bool,
     act: Act,
     ended: bool,
 }
 
 impl Begun {
-    pub(crate) fn new(caller: Caller, name: Option<String>, act: Act) -> Self {
-        Self { caller, name, act, ended: false }
+    pub(crate) fn new(caller: Caller, name: Option<String>, is_admin: bool, act: Act) -> Self {
+        Self { caller, name, is_admin, act, ended: false }
     }
 
     /// Writes the line. `done` says in a word what came of it.
     pub(crate) fn end<T>(mut self, result: &Result<T, CallError>, done: impl FnOnce(&T) -> &'static str) {
         self.ended = true;
         match result {
-            Ok(result) => self.write(done(result), None),
+            Ok(result) => self.write(done(result), None, None),
             Err(error) => {
+                let is_denied = error.denied().is_some();
                 // A forced release is counted with its call.
-                if error.denied().is_some() && !matches!(self.act, Act::ForceRelease(_)) {
+                if is_denied && !matches!(self.act, Act::ForceRelease(_)) {
                     crate::metrics::count_denied(self.caller.door);
                 }
-                self.write(crate::status::reason(error), Some(error.to_string()));
+                self.write_failure(crate::status::reason(error), &error.to_string(), is_denied);
             }
         }
     }
 
-    fn write(&self, result: &str, why: Option<String>) {
+    /// Anybody can cause failures, so their lines are rate-limited. A failure of an admin that is not a denial is
+    /// always logged, because the act may have been applied.
+    fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
+        if self.is_admin && !is_denied {
+            self.write(result, Some(why), None);
+        } else if let Some(left_out) = next_line() {
+            self.write(result, Some(why), left_out);
+        }
+    }
+
+    fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
         let (door, peer, caller) = (self.caller.door.name(), self.caller.address.map(display), self.name.as_deref());
+        // The texts of an act that succeeded have passed validation.
+        let shown = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
+        let why = why.map(truncated);
         match &self.act {
             Act::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
-                let (act, token) = ("force_release", token.0);
-                info!(target: AUDIT, act, door, peer, caller, namespace, lock = name, token, reason, result, why);
+                let (act, lock, token, reason) = ("force_release", shown(name), token.0, shown(reason));
+                info!(target: AUDIT, act, door, peer, caller, namespace, lock, token, reason, result, why, left_out);
             }
-            Act::RaiseLevel(level) => info!(target: AUDIT, act = "raise_level", door, peer, caller, level, result, why),
-            Act::RemoveNode(node) => info!(target: AUDIT, act = "remove_node", door, peer, caller, node, result, why),
+            Act::RaiseLevel(level) => {
+                info!(target: AUDIT, act = "raise_level", door, peer, caller, level, result, why, left_out);
+            }
+            Act::RemoveNode(node) => {
+                info!(target: AUDIT, act = "remove_node", door, peer, caller, node, result, why, left_out);
+            }
             Act::TransferLeader(node) => {
-                info!(target: AUDIT, act = "transfer_leader", door, peer, caller, node, result, why);
+                info!(target: AUDIT, act = "transfer_leader", door, peer, caller, node, result, why, left_out);
             }
             Act::SetLimits(ChangeLimits { namespace, changes }) => {
                 let value = |change: &LimitChange| change.value.map_or("default".to_owned(), |value| value.to_string());
                 let limits = changes.iter().map(|change| format!("{}={}", change.limit.name(), value(change)));
-                let (act, limits) = ("set_limits", limits.collect::<Vec<_>>().join(" "));
-                info!(target: AUDIT, act, door, peer, caller, namespace, limits, result, why);
+                let (act, limits) = ("set_limits", shown(&limits.collect::<Vec<_>>().join(" ")));
+                info!(target: AUDIT, act, door, peer, caller, namespace, limits, result, why, left_out);
             }
             Act::ChangeAccess(change) => {
                 let (act, name, rights) = in_words(change);
-                info!(target: AUDIT, act, door, peer, caller, name, rights, result, why);
+                let (name, rights) = (name.map(shown), rights.as_deref().map(shown));
+                info!(target: AUDIT, act, door, peer, caller, name, rights, result, why, left_out);
             }
         }
     }
@@ -88,9 +111,18 @@ impl Begun {
 impl Drop for Begun {
     fn drop(&mut self) {
         if !self.ended {
-            self.write("unknown", Some("its caller went away before the answer".to_owned()));
+            self.write_failure("unknown", "the client disconnected before the response", false);
         }
     }
+}
+
+/// Cuts a text from a failed request to [`TEXT_BYTES_MAX`], and notes its full length.
+fn truncated(text: &str) -> String {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let start = (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    format!("{start}… ({} bytes)", text.len())
 }
 
 /// What a change of access does, to whom, and which rights it gives. It has no tokens, and no hashes of them.
@@ -113,9 +145,18 @@ fn in_words(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String
 /// Writes a line about a call that was refused for want of a right, and counts it.
 pub(crate) fn denied(caller: &Caller, call: &'static str, why: &CallError) {
     crate::metrics::count_denied(caller.door);
-    let Some(left_out) = LINES.lock().next(Clock::system().monotonic()) else { return };
-    let (door, peer, left_out) = (caller.door.name(), caller.address.map(display), (left_out > 0).then_some(left_out));
-    info!(target: AUDIT, act = "refused", door, peer, call, result = crate::status::reason(why), why = %why, left_out);
+    let Some(left_out) = next_line() else { return };
+    let (door, peer, result) = (caller.door.name(), caller.address.map(display), crate::status::reason(why));
+    let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
+    let caller = denial.and_then(|denial| denial.principal.as_deref());
+    let namespace = denial.and_then(|denial| denial.namespace.as_deref());
+    let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncated);
+    info!(target: AUDIT, act = "refused", door, peer, caller, call, namespace, lock, result, why = %why, left_out);
+}
+
+/// None: the rate limit drops this line. Otherwise the number of lines dropped before it, if there were any.
+fn next_line() -> Option<Option<u64>> {
+    LINES.lock().next(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
 }
 
 static LINES: Mutex<Lines> = Mutex::new(Lines { second: 0, written: 0, left_out: 0 });

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use leasehold_state_machine::{Denied, LEVEL_ACCESS, Principal, Refusal, Role, StateMachine, TokenHash};
+use leasehold_state_machine::{Denied, LEVEL_ACCESS, Principal, Role, StateMachine, TokenHash};
 use tonic::Request;
 
 use crate::accept::call_limits;
@@ -37,15 +37,21 @@ impl Caller {
 
     /// Refuses a caller that does not have a role in a namespace now.
     pub(crate) fn check(&self, state: &StateMachine, needed: Role, namespace: &str) -> Result<(), CallError> {
-        Ok(state.check_access(self.principal.as_ref(), needed, namespace).map_err(Refusal::Denied)?)
+        let checked = state.check_access(self.principal.as_ref(), needed, namespace);
+        checked.map_err(|why| state.denial(self.principal.as_ref(), why, (Some(namespace), None)).into())
     }
 
     /// Refuses a caller that may do nothing at all.
     pub(crate) fn check_known(&self, state: &StateMachine) -> Result<(), CallError> {
         match state.check_access(self.principal.as_ref(), Role::Read, "") {
-            Err(denied @ (Denied::Unnamed | Denied::Unknown)) => Err(Refusal::Denied(denied).into()),
+            Err(why @ (Denied::Unnamed | Denied::Unknown)) => Err(self.denial(state, why)),
             _ => Ok(()),
         }
+    }
+
+    /// The error for a denied call that is aimed at no namespace.
+    pub(crate) fn denial(&self, state: &StateMachine, why: Denied) -> CallError {
+        state.denial(self.principal.as_ref(), why, (None, None)).into()
     }
 
     /// Notes that a call was refused, if that was for want of a right.

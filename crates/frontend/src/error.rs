@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
-use leasehold_state_machine::{Attempt, Denied, LeaseId, Refusal, Revision};
+use leasehold_state_machine::{Attempt, Denial, Denied, LeaseId, Refusal, Revision};
 
 use crate::{DaprOptionsError, FrontendOptionsError};
 
@@ -21,9 +21,12 @@ pub enum CallError {
     /// The state machine refused the command. Nothing was done.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The client lacks permission. Nothing was done.
+    #[error(transparent)]
+    Denied(Box<Denial>),
     /// The command has no outcome.
     #[error(transparent)]
-    Submit(#[from] SubmitError),
+    Submit(SubmitError),
     /// A linearizable read was not possible.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -195,10 +198,33 @@ fn shown(revision: &Revision) -> String {
     }
 }
 
+impl From<SubmitError> for CallError {
+    fn from(error: SubmitError) -> Self {
+        match error {
+            SubmitError::Denied(denial) => Self::Denied(denial),
+            other => Self::Submit(other),
+        }
+    }
+}
+
+impl From<Denial> for CallError {
+    fn from(denial: Denial) -> Self {
+        Self::Denied(Box::new(denial))
+    }
+}
+
 impl CallError {
     /// An error about a field.
     pub(crate) fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Invalid { field: field.into(), problem: problem.into() }
+    }
+
+    /// Adds the lock to a denial, for the audit log.
+    pub(crate) fn for_lock(mut self, lock: Option<&str>) -> Self {
+        if let Self::Denied(denial) = &mut self {
+            denial.lock = lock.map(str::to_owned);
+        }
+        self
     }
 
     /// When to send the same request again. None: that does not help.
@@ -241,7 +267,8 @@ impl CallError {
             | Self::WaitTooLong
             | Self::Moving { .. }
             | Self::Stopping => Some(SOON),
-            Self::Submit(SubmitError::TooLarge { .. } | SubmitError::Level { .. })
+            Self::Submit(SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_))
+            | Self::Denied(_)
             | Self::Refused(
                 Refusal::TooLate { .. }
                 | Refusal::Invalid { .. }
@@ -260,7 +287,9 @@ impl CallError {
                 RaiseLevelError::Silent { .. }
                 | RaiseLevelError::Unsupported { .. }
                 | RaiseLevelError::Lower { .. }
-                | RaiseLevelError::Submit(SubmitError::TooLarge { .. } | SubmitError::Level { .. })
+                | RaiseLevelError::Submit(
+                    SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_),
+                )
                 | RaiseLevelError::Refused(_),
             )
             | Self::TransferLeader(_)
@@ -289,6 +318,7 @@ impl CallError {
     /// Why the caller has no right to this. None: that is not what failed.
     pub(crate) fn denied(&self) -> Option<&Denied> {
         match self {
+            Self::Denied(denial) => Some(&denial.why),
             Self::Refused(Refusal::Denied(denied)) => Some(denied),
             Self::OperatorNeeded => Some(&Denied::Unnamed),
             _ => None,

@@ -51,7 +51,7 @@ impl Password {
     /// `parts` are all that a client proves and gets with the password.
     fn new(label: &str, parts: &[&str], namespaces: Vec<String>) -> Self {
         let hash = TokenHash::of(parts.join("\0").as_bytes());
-        let ending = format!("#{:02x}{:02x}", hash.0[0], hash.0[1]);
+        let ending = hash.name_suffix();
         let mut name = label.to_owned();
         while name.len() + ending.len() > ACCESS_NAME_BYTES_MAX {
             name.pop();

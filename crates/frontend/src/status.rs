@@ -20,6 +20,7 @@ fn parts(error: &CallError) -> (Code, &'static str, String) {
     match error {
         CallError::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
         CallError::Refused(refusal) => refused(refusal),
+        CallError::Denied(denial) => denied(&denial.why),
         CallError::Submit(error) | CallError::RaiseLevel(RaiseLevelError::Submit(error)) => submit(error),
         CallError::Read(error) | CallError::RaiseLevel(RaiseLevelError::Read(error)) => read(error),
         CallError::RaiseLevel(RaiseLevelError::Refused(refusal)) => refused(refusal),
@@ -67,6 +68,7 @@ fn submit(error: &SubmitError) -> (Code, &'static str, String) {
         SubmitError::Busy { .. } => (Code::Unavailable, "BUSY", none()),
         SubmitError::Behind => (Code::Unavailable, "BEHIND", none()),
         SubmitError::FateUnknown => (Code::DeadlineExceeded, "FATE_UNKNOWN", none()),
+        SubmitError::Denied(denial) => denied(&denial.why),
         SubmitError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", "entry_bytes".into()),
         SubmitError::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", none()),
         SubmitError::Stopping => (Code::Unavailable, "STOPPING", none()),
@@ -129,12 +131,17 @@ fn refused(refusal: &Refusal) -> (Code, &'static str, String) {
         Refusal::LimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
         Refusal::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
         Refusal::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", none()),
-        Refusal::Denied(Denied::Unnamed) => (Code::Unauthenticated, "TOKEN_NEEDED", none()),
-        Refusal::Denied(Denied::Unknown) => (Code::Unauthenticated, "TOKEN_UNKNOWN", none()),
-        Refusal::Denied(Denied::Role { .. } | Denied::NotOwner | Denied::SecretNeeded) => {
-            (Code::PermissionDenied, "ACCESS_DENIED", none())
-        }
+        Refusal::Denied(why) => denied(why),
     }
+}
+
+fn denied(why: &Denied) -> (Code, &'static str, String) {
+    let (code, reason) = match why {
+        Denied::Unnamed => (Code::Unauthenticated, "TOKEN_NEEDED"),
+        Denied::Unknown => (Code::Unauthenticated, "TOKEN_UNKNOWN"),
+        Denied::Role { .. } | Denied::NotOwner | Denied::SecretNeeded => (Code::PermissionDenied, "ACCESS_DENIED"),
+    };
+    (code, reason, String::new())
 }
 
 /// The text of an error, the same for all APIs.

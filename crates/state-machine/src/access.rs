@@ -18,6 +18,12 @@ impl TokenHash {
     pub fn of(token: &[u8]) -> Self {
         Self(Sha256::digest(token).into())
     }
+
+    /// The suffix of the name under which a node registers a password with this hash.
+    #[must_use]
+    pub fn name_suffix(&self) -> String {
+        format!("#{:02x}{:02x}", self.0[0], self.0[1])
+    }
 }
 
 /// 64 hexadecimal digits.
@@ -156,6 +162,13 @@ pub struct AccessEntry {
 }
 
 impl AccessEntry {
+    /// The hash of its config-file password, unless that was revoked or rotated out. A password may be guessable, so
+    /// this hash must not leave the nodes.
+    #[must_use]
+    pub fn password_hash(&self) -> Option<TokenHash> {
+        self.tokens.last().copied().filter(|hash| self.configured && self.name.ends_with(&hash.name_suffix()))
+    }
+
     /// Whether one of its patterns covers a namespace.
     #[must_use]
     pub fn covers(&self, namespace: &str) -> bool {
@@ -245,4 +258,18 @@ pub enum Denied {
     /// Only who has the secret of the cluster may do this.
     #[error("this needs the secret of the cluster: run it on a node, with --secret-file")]
     SecretNeeded,
+}
+
+/// A denied request, with what the audit log records about it. Only `why` is returned to the client.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct Denial {
+    /// Why it was denied.
+    pub why: Denied,
+    /// The name of the principal. None: the client is anonymous.
+    pub principal: Option<String>,
+    /// The namespace that the request was aimed at.
+    pub namespace: Option<String>,
+    /// The lock that the request was aimed at. For a lease, its first lock.
+    pub lock: Option<String>,
 }

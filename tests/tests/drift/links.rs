@@ -9,13 +9,17 @@ use crate::repository::{CHECKOUT, Repository};
 /// GitHub shows the releases there.
 pub(crate) const RELEASES: &str = "../../releases";
 
-/// The anchors that GitHub gives to the headings of a page.
+/// The anchors that GitHub gives to the headings of a page, and those that keep links to a renamed heading working.
 fn anchors(page: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let text = heading.trim_start_matches('#').trim().to_lowercase();
         text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>().replace(' ', "-")
     };
-    prose(page).into_iter().filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
+    let of_line = |(_, line): (usize, &str)| match line.strip_prefix("<a id=\"") {
+        Some(rest) => rest.split('"').next().map(str::to_owned),
+        None => line.starts_with('#').then(|| anchor(line)),
+    };
+    prose(page).into_iter().filter_map(of_line).collect()
 }
 
 /// The path from the top that a link of a page means. None: it leads out of the repository.

@@ -127,7 +127,7 @@ async fn a_cluster_is_encrypted_and_gets_another_secret_as_the_page_says() -> Re
     for mut runbook in parts(SECURITY)? {
         let place = format!("{SECURITY}:{}: {}", runbook.line, runbook.heading);
         match runbook.heading.as_str() {
-            "Begin" => Box::pin(encryption::make_secret(&mut site, &mut runbook)).await,
+            "Enable TLS" => Box::pin(encryption::make_secret(&mut site, &mut runbook)).await,
             "Convert a running cluster" => Box::pin(encryption::convert(&mut site, &mut runbook)).await,
             "Change the secret" => Box::pin(encryption::change(&mut site, &mut runbook)).await,
             _ => continue,

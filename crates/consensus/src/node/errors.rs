@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_state_machine::Denial;
+
 use crate::OptionsError;
 
 /// Why a command has no known outcome.
@@ -23,7 +25,7 @@ pub enum SubmitError {
         why: String,
     },
     /// Too many commands already wait. The command has had and will have no effect.
-    #[error("this node has {pending} commands pending, its limit; nothing was done")]
+    #[error("too many commands are pending to run this one in time (limit: {pending}); nothing was done")]
     Busy {
         /// Pending commands.
         pending: usize,
@@ -36,6 +38,9 @@ pub enum SubmitError {
     /// request may be sent again through any node.
     #[error("no outcome within the deadline; it may have happened")]
     FateUnknown,
+    /// The client lacks permission for the command.
+    #[error(transparent)]
+    Denied(Box<Denial>),
     /// The command is larger than a log entry may be.
     #[error("the request is {bytes} bytes long, at most {max} are allowed")]
     TooLarge {

@@ -87,7 +87,9 @@ impl<T: Send + 'static> Submissions<T> {
     pub fn submit(&mut self, name: T, caller: Option<Principal>, operation: Operation, deadline: Instant) {
         let parts = self.node.parts();
         let leader = *self.leader.borrow();
-        let (Some(leader), true) = (leader, operation.level() <= parts.shared.level_in_force()) else {
+        let is_allowed = operation.level() <= parts.shared.level_in_force()
+            && self.node.state().check_submission(caller.as_ref(), &operation).is_ok();
+        let (Some(leader), true) = (leader, is_allowed) else {
             return self.submit_alone(name, caller, operation, deadline);
         };
         let command = match parts.encode(caller, operation, deadline) {
@@ -154,7 +156,8 @@ impl<T: Send + 'static> Submissions<T> {
             let Some(sent) = self.take(number) else { continue };
             match self.node.parts().next_step(fate, sent.deadline, false) {
                 NextStep::Answer(answer) => {
-                    settled.push((sent.name, answer.map(|outcome| Submitted { outcome, repeated: false })));
+                    let applied = |outcome| self.node.parts().applied(&sent.command, outcome, false);
+                    settled.push((sent.name, answer.and_then(applied)));
                 }
                 NextStep::SendAgain { in_doubt } => self.go_on(sent, in_doubt, true),
             }

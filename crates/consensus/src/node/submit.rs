@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::TryFutureExt;
-use leasehold_state_machine::{CALL_MS_MAX, Command, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec};
+use leasehold_state_machine::{
+    CALL_MS_MAX, Command, Denied, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec,
+};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -48,7 +50,8 @@ impl Node {
 
     /// As [`Node::submit`], for a client. Also tells whether the outcome may be that of a second send.
     ///
-    /// `caller` is what the client has proved to be. None: nothing, so it has no more rights than anybody.
+    /// `caller` is what the client has proved to be. None: nothing, so it has no more rights than anybody. An
+    /// operation that the client is not allowed costs no log entry.
     pub fn submit_for(
         &self,
         caller: Option<Principal>,
@@ -56,6 +59,7 @@ impl Node {
         deadline: Instant,
     ) -> impl Future<Output = Result<Submitted, SubmitError>> + Send + '_ {
         let needed = operation.level();
+        let may_be_denied = self.state().check_submission(caller.as_ref(), &operation).is_err();
         // The command is encoded before the first poll. There are very many of these futures, and they are smaller
         // without the operation.
         let command = self.parts.encode(caller, operation, deadline);
@@ -65,7 +69,11 @@ impl Node {
             {
                 return Ok(Submitted { outcome: Outcome::Refused(refused), repeated: false });
             }
-            self.parts().submit_again(&command?, deadline, false, false).await
+            let command = command?;
+            if may_be_denied {
+                Box::pin(self.check_permission(&command, deadline)).await?;
+            }
+            self.parts().submit_again(&command, deadline, false, false).await
         }
     }
 
@@ -73,11 +81,7 @@ impl Node {
     /// level was raised, so it catches up before it refuses.
     async fn check_level(&self, needed: u32, deadline: Instant) -> Result<Option<Refusal>, SubmitError> {
         let shared = &self.parts.shared;
-        self.read_barrier(deadline).await.map_err(|error| match error {
-            ReadError::NoLeader { retry_after, why } => SubmitError::NoLeader { retry_after, why },
-            ReadError::NotReady { why } => SubmitError::NotReady { why },
-            ReadError::Stopping => SubmitError::Stopping,
-        })?;
+        self.catch_up(deadline).await?;
         let level = shared.level_in_force();
         if needed <= level {
             Ok(None)
@@ -88,9 +92,43 @@ impl Node {
             Err(SubmitError::Level { needed, level })
         }
     }
+
+    /// Denies a command without a log entry. This node may not have applied a recent grant of access, so it catches up
+    /// first. A command that passes is checked again when it is applied (M89).
+    async fn check_permission(&self, command: &Bytes, deadline: Instant) -> Result<(), SubmitError> {
+        self.catch_up(deadline).await?;
+        let (principal, operation) = decode(command);
+        let checked = self.state().check_submission(principal.as_ref(), &operation);
+        checked.map_err(|why| self.parts.denied(principal, &operation, why))
+    }
+
+    async fn catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
+        self.read_barrier(deadline).await.map(drop).map_err(|error| match error {
+            ReadError::NoLeader { retry_after, why } => SubmitError::NoLeader { retry_after, why },
+            ReadError::NotReady { why } => SubmitError::NotReady { why },
+            ReadError::Stopping => SubmitError::Stopping,
+        })
+    }
+}
+
+/// Reverses [`Parts::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
+fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
+    let command = codec::decode_command(command).expect("this node has encoded the command");
+    (command.principal.as_deref().and_then(Principal::from_text), command.operation)
 }
 
 impl Parts {
+    /// The result of a command that was applied.
+    pub(super) fn applied(&self, command: &Bytes, outcome: Outcome, repeated: bool) -> Result<Submitted, SubmitError> {
+        let Outcome::Refused(Refusal::Denied(why)) = outcome else { return Ok(Submitted { outcome, repeated }) };
+        let (principal, operation) = decode(command);
+        Err(self.denied(principal, &operation, why))
+    }
+
+    fn denied(&self, principal: Option<Principal>, operation: &Operation, why: Denied) -> SubmitError {
+        SubmitError::Denied(Box::new(self.shared.state.read().operation_denial(principal.as_ref(), why, operation)))
+    }
+
     /// Decides what follows from `fate`, for a caller that waits until `deadline`. `maybe_sent` says whether an earlier
     /// send may have taken effect.
     pub(super) fn next_step(&self, fate: Fate, deadline: Instant, maybe_sent: bool) -> NextStep {
@@ -156,7 +194,7 @@ impl Parts {
             self.submit(command, deadline, &mut maybe_sent).await
         };
         match submitted.await {
-            Ok(outcome) => Ok(Submitted { outcome, repeated: maybe_sent }),
+            Ok(outcome) => self.applied(command, outcome, maybe_sent),
             Err(_) if maybe_sent => Err(SubmitError::FateUnknown),
             Err(error) => Err(error),
         }

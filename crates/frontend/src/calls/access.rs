@@ -7,7 +7,6 @@ use leasehold_proto::v1::change_access_request::Change;
 use leasehold_state_machine::{AccessEntry, ChangeAccess, LEVEL_ACCESS, Operation, Outcome, Refusal, Role, TokenHash};
 
 use super::pages::{self, Page};
-use super::rights::check_secret;
 use super::{CallTime, Calls};
 use crate::audit::Act;
 use crate::caller::Caller;
@@ -21,7 +20,7 @@ impl Calls {
         time: CallTime,
         caller: Caller,
     ) -> Result<v1::ListAccessResponse, CallError> {
-        check_secret(&caller)?;
+        self.check_secret(&caller)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::start(&message.page_token)?;
         self.barrier(time).await?;
@@ -58,13 +57,13 @@ impl Calls {
         let change = read_change(change)?;
         let name = name_of(&change).map(str::to_owned);
         if is_rehearsal {
-            check_secret(&caller)?;
+            self.check_secret(&caller).inspect_err(|error| caller.note(error, "change_access"))?;
             self.check_requirement(&change, time).await?;
             return Ok(v1::ChangeAccessResponse::default());
         }
         let act = self.begin_act(caller, Act::ChangeAccess(change.clone()));
         let changed = async {
-            check_secret(&caller)?;
+            self.check_secret(&caller)?;
             self.check_health()?;
             self.check_requirement(&change, time).await?;
             let operation = Operation::ChangeAccess(change.clone());

@@ -69,12 +69,15 @@ pub(crate) struct CheckedAcquire {
     pub(crate) guard: CancelGuard,
     /// By the tables of this node the locks are held. So the leader may say so without a log entry.
     may_be_busy: bool,
+    /// By the state of this node the client lacks permission. The guard is not armed until that is settled, because a
+    /// cancel would let such a client write to the log.
+    may_be_denied: bool,
 }
 
 impl CheckedAcquire {
     /// Whether the outcome of its command is the answer. All others need more than one step.
     pub(crate) fn is_one_command(&self) -> bool {
-        self.acquire.wait == WaitMode::Try && !self.may_be_busy
+        self.acquire.wait == WaitMode::Try && !self.may_be_busy && !self.may_be_denied
     }
 }
 
@@ -95,7 +98,11 @@ impl Calls {
     /// Dropping the guard before the answer is handed out gives the acquire up. There is one exception: an acquire with
     /// a request id of its client that is a convert or under a session. It lives with that lease until the client
     /// cancels it, because the client can come back for it (M28).
-    pub(crate) fn check_acquire(&self, mut message: v1::AcquireRequest) -> Result<CheckedAcquire, CallError> {
+    pub(crate) fn check_acquire(
+        &self,
+        mut message: v1::AcquireRequest,
+        caller: &Caller,
+    ) -> Result<CheckedAcquire, CallError> {
         self.check_health()?;
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let (request, lowest, generated) = match message.request_id {
@@ -105,12 +112,13 @@ impl Calls {
                 (generated.id(), generated.lowest_unanswered(), Some(generated))
             }
         };
-        let (acquire, may_be_busy, level) = {
+        let (acquire, may_be_busy, may_be_denied, level) = {
             let state = self.node.state();
             let limits = state.limits(&namespace);
             let acquire = validate::acquire(message, namespace, request, lowest, &limits)?;
             let may_be_busy = acquire.wait == WaitMode::Try && state.busy(&acquire, LogTime(0)).is_some();
-            (acquire, may_be_busy, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
+            let may_be_denied = caller.check(&state, Role::Use, &acquire.namespace).is_err();
+            (acquire, may_be_busy, may_be_denied, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             // A convert adds no grant.
@@ -122,11 +130,8 @@ impl Calls {
         }
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancels.guard(request, acquire.attempt, level, generated);
-        // Only this node can cancel an acquire whose id it generated.
-        if outlives_its_call(&acquire) && !guard.has_generated_id() {
-            guard.disable();
-        }
-        Ok(CheckedAcquire { acquire, guard, may_be_busy })
+        guard.set_armed(!may_be_denied && !is_kept(&acquire, &guard));
+        Ok(CheckedAcquire { acquire, guard, may_be_busy, may_be_denied })
     }
 
     /// Takes locks. Dropping the future, or its answer, gives up as [`Self::check_acquire`] says.
@@ -136,7 +141,7 @@ impl Calls {
         time: CallTime,
         caller: Caller,
     ) -> Result<AcquireAnswer, CallError> {
-        let checked = self.check_acquire(message)?;
+        let checked = self.check_acquire(message, &caller)?;
         self.submit_acquire(checked, time, caller).await
     }
 
@@ -147,7 +152,13 @@ impl Calls {
         time: CallTime,
         caller: Caller,
     ) -> Result<AcquireAnswer, CallError> {
-        let CheckedAcquire { acquire, mut guard, may_be_busy } = checked;
+        let CheckedAcquire { acquire, mut guard, may_be_busy, may_be_denied } = checked;
+        if may_be_denied {
+            let lock = acquire.locks.first().map(|lock| &*lock.name);
+            let authorized = Box::pin(self.authorize(&caller, Role::Use, &acquire.namespace, time)).await;
+            authorized.map_err(|error| error.for_lock(lock))?;
+            guard.set_armed(!is_kept(&acquire, &guard));
+        }
         if let WaitMode::For { .. } = acquire.wait {
             return Box::pin(self.acquire_waiting(acquire, time, caller, guard)).await;
         }
@@ -195,7 +206,7 @@ impl Calls {
             }
         };
         let queue = Queue::of(&acquire);
-        let kept = outlives_its_call(&acquire) && !guard.has_generated_id();
+        let kept = is_kept(&acquire, &guard);
         let progress = {
             let acquire = Operation::Acquire(acquire);
             let submit = guard.submit(&self.node, caller.principal, acquire, time.deadline());
@@ -345,6 +356,11 @@ impl Queue {
         let lock = acquire.locks.first().map(|lock| lock.name.clone()).unwrap_or_default();
         Self { namespace: acquire.namespace.clone(), lock }
     }
+}
+
+/// Whether an acquire is left alone when its call breaks off. Only this node can cancel one whose id it generated.
+fn is_kept(acquire: &Acquire, guard: &CancelGuard) -> bool {
+    outlives_its_call(acquire) && !guard.has_generated_id()
 }
 
 /// Whether a broken call cancels nothing: the client has a session, or the grant that it converts, to come back to.

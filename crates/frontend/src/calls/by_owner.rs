@@ -9,8 +9,7 @@
 //! barrier. If a token is no longer current, it looks again, too.
 
 use leasehold_state_machine::{
-    Denied, HeldLock, Holding, LogTime, LossReason, Occupant, Operation, Outcome, Refusal, Release, Renew, RenewLease,
-    Renewed, Role,
+    HeldLock, Holding, LogTime, LossReason, Occupant, Operation, Outcome, Release, Renew, RenewLease, Renewed, Role,
 };
 
 use super::read::passed;
@@ -106,8 +105,8 @@ impl Calls {
         let renew = Renew { leases: holdings.iter().map(renewal).collect(), all_or_nothing: holdings.len() > 1 };
         let seen = holdings.iter().map(|held| held.renewals).collect();
         let renewed = self.renew_seen(caller, renew, seen, time.deadline()).await?;
-        if renewed.contains(&Renewed::Denied) {
-            return Err(Refusal::Denied(Denied::NotOwner).into());
+        if let Some(at) = renewed.iter().position(|one| *one == Renewed::Denied) {
+            return Err(self.not_owner(&caller, holdings[at].lease));
         }
         for one in &renewed {
             if let Renewed::TtlOutOfRange { min_ms, max_ms } = one {
@@ -135,6 +134,10 @@ impl Calls {
     ) -> Result<Unlocked, CallError> {
         self.check_health()?;
         validate::lock_name("name", name)?;
+        if caller.principal.is_some() {
+            // Before the owner is compared: a right guess would be denied in other words than a wrong one.
+            self.authorize(&caller, Role::Read, namespace, time).await.map_err(|error| error.for_lock(Some(name)))?;
+        }
         let names = [name.to_owned()];
         for look in 0..=LOOKS_MAX {
             if look > 0 {

@@ -149,9 +149,9 @@ impl CancelGuard {
         self.armed = false;
     }
 
-    /// Gives up nothing from here on: the acquire lives with its session.
-    pub(crate) fn disable(&mut self) {
-        self.armed = false;
+    /// Sets whether dropping the guard gives the acquire up.
+    pub(crate) fn set_armed(&mut self, armed: bool) {
+        self.armed = armed;
     }
 
     /// Submits the acquire and waits for its outcome. If the call breaks off meanwhile, the background goes on waiting.
@@ -257,8 +257,9 @@ async fn cancel<S: Submit>(node: S, mut job: Job, round: Duration, total: Durati
         let deadline = deadline_after(round);
         let deadline = end.map_or(deadline, |end| end.min(deadline));
         let advised = match node.submit(None, operation.clone(), deadline).await {
-            // The last two cannot be: a cancel is small, and of the level that the cluster had when the call came.
-            Ok(_) | Err(SubmitError::Stopping | SubmitError::TooLarge { .. } | SubmitError::Level { .. }) => return,
+            Ok(_) | Err(SubmitError::Stopping) => return,
+            // Impossible: a cancel is small, needs no permission (M94), and has the level that the cluster had.
+            Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::Level { .. }) => return,
             Err(SubmitError::NoLeader { retry_after, .. }) => retry_after,
             Err(
                 SubmitError::NotReady { .. }

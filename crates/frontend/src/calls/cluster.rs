@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::{ReadError, RemoveError};
+use leasehold_consensus::{ReadError, Readiness, RemoveError};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Refusal, Role};
@@ -18,11 +18,45 @@ use crate::{CallError, convert};
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// When a node has moved, the clients that wait for that are answered within this time, and not all in one moment.
 const MOVE_ANSWERS: Duration = Duration::from_millis(500);
+/// The most addresses that are echoed to a client without a valid token. No cluster has more nodes.
+const ECHOED_MAX: usize = 64;
 
 impl Calls {
     /// What the members say of themselves. It never fails: it leaves out what this node does not know.
     pub(crate) async fn cluster_status(&self) -> v1::StatusResponse {
         convert::cluster_status(self.node.status().await)
+    }
+
+    /// Denies the full status to a client without a valid token, once tokens are required. The state of this node
+    /// decides, so that the status is available without a quorum.
+    pub(crate) fn check_status(&self, caller: &Caller) -> Result<(), CallError> {
+        let state = self.node.state();
+        if state.access_required() { caller.check_known(&state) } else { Ok(()) }
+    }
+
+    /// The status for a client without a valid token: whether this node serves, and for which cluster. It asks no other
+    /// node.
+    ///
+    /// The only addresses in it are those that the client sent. A client replaces the nodes that it has discovered with
+    /// this list, and must not lose them while its token is being rotated.
+    pub(crate) fn public_status(&self, known_addresses: Vec<String>) -> v1::StatusResponse {
+        let (cluster, level) = {
+            let state = self.node.state();
+            (state.cluster(), state.level())
+        };
+        let is_ready = self.health.readiness() == Readiness::Ready;
+        let echo = |address| v1::NodeStatus { address, ..Default::default() };
+        v1::StatusResponse {
+            cluster_id: cluster.map(|id| id.to_string()).unwrap_or_default(),
+            node_id: self.node.id(),
+            leader: *self.node.leader().borrow(),
+            level,
+            nodes: known_addresses.into_iter().take(ECHOED_MAX).map(echo).collect(),
+            trouble: if is_ready { String::new() } else { "this node is not ready".to_owned() },
+            advice: "the list of nodes requires a valid token or the cluster secret (--token-file, --secret-file)"
+                .to_owned(),
+            ..Default::default()
+        }
     }
 
     /// Waits until a node has an address that the client does not know, for as long as the client wants.
@@ -85,6 +119,7 @@ impl Calls {
 
     /// What is to be saved of the cluster. It tells of all callers, so only an admin of everything gets it.
     pub(crate) async fn backup(&self, time: CallTime, caller: Caller) -> Result<v1::BackupResponse, CallError> {
+        self.authorize(&caller, Role::Admin, WHOLE_CLUSTER, time).await?;
         let backup = self.node.backup(time.deadline()).await?.ok_or(Refusal::NotFounded)?;
         caller.check(&self.node.state(), Role::Admin, WHOLE_CLUSTER)?;
         Ok(v1::BackupResponse { text: backup.to_text() })

@@ -3,8 +3,7 @@
 use leasehold_consensus::{SubmitError, Submitted};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    CloseLease, Closed, Denied, LEVEL_RENEWALS, LeaseId, LossReason, Operation, Outcome, Refusal, Renew, RenewSeen,
-    Renewed,
+    CloseLease, Closed, Denied, LEVEL_RENEWALS, LeaseId, LossReason, Operation, Outcome, Renew, RenewSeen, Renewed,
 };
 use tokio::time::Instant;
 
@@ -28,14 +27,16 @@ impl Calls {
         let all_or_nothing = message.all_or_nothing && !alone;
         // An exact renewal needs a later format level. If it is refused, the renewals of other callers must not be.
         let exact = leases.iter().any(|lease| lease.exact.is_some());
+        let count = leases.len();
         let renewed = if exact {
-            self.renew_exactly(Renew { leases, all_or_nothing }, time, caller).await?
+            self.renew_exactly(Renew { leases, all_or_nothing }, time, caller).await
         } else if all_or_nothing {
-            let count = leases.len();
-            self.renew_alone(caller, Operation::Renew(Renew { leases, all_or_nothing }), count, time.deadline()).await?
+            self.renew_alone(caller, Operation::Renew(Renew { leases, all_or_nothing }), count, time.deadline()).await
         } else {
-            self.renewals.renew(caller.principal, leases, time.deadline()).await?
+            self.renewals.renew(caller.principal, leases, time.deadline()).await
         };
+        let renewed = self.mask_renewed(&caller, renewed, count)?;
+        let mut is_audited = false;
         let mut answers = Vec::with_capacity(renewed.len());
         for (i, (asked, renewed)) in message.leases.into_iter().zip(renewed).enumerate() {
             let mut answer = v1::RenewedLease { lease: asked.lease, ..Default::default() };
@@ -51,9 +52,12 @@ impl Calls {
                 }
                 Renewed::Gone { reason } => answer.reason = convert::loss_reason(reason).into(),
                 Renewed::Denied => {
-                    let error = CallError::Refused(Refusal::Denied(Denied::NotOwner));
+                    let error = self.not_owner(&caller, validate::lease_id("lease", &answer.lease)?);
                     if alone {
                         return Err(error);
+                    }
+                    if !std::mem::replace(&mut is_audited, true) {
+                        caller.note(&error, "renew");
                     }
                     answer.error = Some(status::answer(&error));
                 }
@@ -70,6 +74,11 @@ impl Calls {
             answers.push(answer);
         }
         Ok(v1::RenewResponse { leases: answers })
+    }
+
+    /// The error for a client that tried to renew a lease of another principal.
+    pub(super) fn not_owner(&self, caller: &Caller, lease: LeaseId) -> CallError {
+        self.node.state().lease_denial(caller.principal.as_ref(), Denied::NotOwner, lease).into()
     }
 
     /// Renews so many leases with a command of their own.

@@ -1,5 +1,6 @@
 //! Counts and logs every call once, even if its caller does not wait for the answer.
 
+use leasehold_state_machine::{Denied, Refusal};
 use tracing::debug;
 
 use super::caller::Caller;
@@ -27,6 +28,13 @@ impl CountedCall {
         if let Some(call) = self.call.take() {
             call.end(result);
         }
+    }
+
+    /// Ends a call whose token is missing or unknown.
+    pub(super) fn deny(self, has_token: bool) {
+        let why = if has_token { Denied::Unknown } else { Denied::Unnamed };
+        self.caller.who.note(&Refusal::Denied(why).into(), self.name);
+        self.end("unauthenticated");
     }
 
     pub(super) fn fail(mut self, error: &DaprError) {

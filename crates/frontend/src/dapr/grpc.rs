@@ -49,7 +49,7 @@ impl Service {
         };
         let counted = CountedCall::begin(caller, call);
         if !is_allowed {
-            counted.end("unauthenticated");
+            counted.deny(token.is_some());
             return Err(Status::unauthenticated(UNAUTHENTICATED));
         }
         Ok((counted, time))

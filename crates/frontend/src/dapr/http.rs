@@ -142,7 +142,7 @@ impl Port {
         };
         let counted = CountedCall::begin(caller, call);
         if !is_allowed {
-            counted.end("unauthenticated");
+            counted.deny(token.is_some());
             return Err(Unauthenticated);
         }
         Ok(counted)

@@ -28,6 +28,9 @@ impl ClusterHandler {
 #[tonic::async_trait]
 impl ClusterService for ClusterHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
+        if self.calls.check_status(&Caller::of(Door::Grpc, &request, &self.calls)).is_err() {
+            return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));
+        }
         let permit = call_limits::permit_status_wait(&request).filter(|_| request.get_ref().wait_ms > 0);
         if permit.is_some() {
             let moved = self.calls.node_has_moved(request.get_ref());

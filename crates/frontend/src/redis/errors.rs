@@ -45,7 +45,8 @@ impl Failure {
     pub(super) fn reply(&self, to_exec: bool) -> Reply {
         let (message, nothing_done) = match self {
             Self::Call(error) => {
-                let nothing_done = matches!(error, CallError::Invalid { .. } | CallError::Refused(_));
+                let nothing_done =
+                    matches!(error, CallError::Invalid { .. } | CallError::Refused(_) | CallError::Denied(_));
                 let code = match error.denied() {
                     None => "ERR",
                     Some(Denied::Unnamed) => "NOAUTH",

@@ -19,6 +19,7 @@ mod monitoring;
 mod no_leader;
 mod one_connection;
 mod operators;
+mod permissions;
 mod repeated_sends;
 mod server;
 mod sessions;

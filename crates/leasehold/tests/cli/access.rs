@@ -1,9 +1,15 @@
 //! Who may use a cluster: what an operator types, and what callers get.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::Command;
 
+use leasehold_client::{ClientOptions, change_access};
 use leasehold_platform::token::AccessToken;
+use leasehold_proto::v1;
+use leasehold_state_machine::TokenHash;
+use rustix::process::Signal;
+use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use crate::support::{Going, Run, Server, eventually, leasehold, run};
@@ -23,14 +29,14 @@ fn path(file: &NamedTempFile) -> &str {
 struct Shop {
     server: Server,
     authority: NamedTempFile,
-    _secret: NamedTempFile,
+    secret: NamedTempFile,
 }
 
 impl Shop {
     fn open() -> Self {
         let secret = saved(&run(leasehold().arg("secret")).stdout);
         let authority = saved(&run(leasehold().args(["secret", "ca", path(&secret)])).stdout);
-        Self { server: Server::start_secured(1, path(&secret)), authority, _secret: secret }
+        Self { server: Server::start_secured(1, path(&secret)), authority, secret }
     }
 
     /// The binary of somebody who has at most a token.
@@ -161,4 +167,112 @@ fn what_is_wrong_is_named_and_no_token_is_shown() {
     let file = saved(token);
     let refused = ask(&["get", "a", "--endpoints", &elsewhere, "--token-file", path(&file)]);
     assert!(refused.code == 64 && refused.stderr.contains("LEASEHOLD_TLS_CA"), "{refused:?}");
+}
+
+/// Stops a node, and returns its log and its audit lines about this act.
+fn audited(server: &mut Server, act: &str) -> (String, Vec<Value>) {
+    let log = server.end_one_by_one(Signal::TERM).remove(0);
+    let lines = log.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap());
+    let lines = lines.filter(|line: &Value| line["act"] == act).collect();
+    (log, lines)
+}
+
+#[test]
+fn the_audit_log_names_the_principal_and_the_lock_of_a_denied_call() {
+    let mut shop = Shop::open();
+    let (billing, rival) = (shop.grant("billing", "billing"), shop.grant("rival", "billing,orders"));
+    let take = ["acquire", "payroll", "--try", "--namespace", "billing", "--ttl", "10m", "-o", "json"];
+    let taken = shop.run(Some(&billing), &take).json();
+    let [token, lease] = ["token", "lease"].map(|key| taken[key].as_str().unwrap());
+    for denied in [
+        &["release", "disguise", token, "--namespace", "orders"][..],
+        &["renew", lease],
+        &["acquire", "wages", "--try", "--namespace", "staff", "--ttl", "1m"],
+    ] {
+        let ran = shop.run(Some(&rival), denied);
+        assert_eq!(ran.code, 65, "{ran:?}");
+    }
+    let (log, lines) = audited(&mut shop.server, "refused");
+    let fields =
+        |line: &Value| ["caller", "call", "namespace", "lock"].map(|key| line[key].as_str().unwrap_or("-")).join(" ");
+    let found: Vec<String> = lines.iter().map(fields).collect();
+    for expected in ["rival release billing payroll", "rival renew billing payroll", "rival acquire staff wages"] {
+        assert!(found.iter().any(|line| line == expected), "{expected}: {log}");
+    }
+}
+
+#[tokio::test]
+async fn denied_admin_calls_cannot_flood_the_log_or_control_a_terminal() {
+    let mut server = Server::start();
+    let options = ClientOptions::new([server.endpoint.clone()]);
+    let revoke = async |name: String| {
+        let change = v1::change_access_request::Change::Revoke(v1::RevokeAccess { name });
+        change_access(&options, change).await.unwrap_err();
+    };
+    revoke("x".repeat(900_000)).await;
+    revoke("a\u{9b}b\u{202e}c".to_owned()).await;
+    for _ in 0..100 {
+        revoke("again".to_owned()).await;
+    }
+    let (log, lines) = audited(&mut server, "access_revoke");
+    assert!(log.lines().all(|line| line.len() < 2_000), "the log has {} bytes", log.len());
+    assert!(lines[0]["name"].as_str().unwrap().ends_with("x… (900000 bytes)"), "{}", lines[0]);
+    assert!(log.contains(r"a\u009bb\u202ec") && lines[1]["name"] == "a\u{9b}b\u{202e}c", "{}", lines[1]);
+    let mut by_second = BTreeMap::<_, usize>::new();
+    lines
+        .iter()
+        .for_each(|line| *by_second.entry(line["timestamp"].as_str().unwrap().split('.').next()).or_default() += 1);
+    // One second of the wall clock overlaps two of the rate limit, and a line gets its timestamp a moment later.
+    assert!(by_second.values().all(|count| *count <= 2 * 20 + 1), "{by_second:?}");
+}
+
+#[test]
+fn the_hash_of_a_password_is_in_no_backup_and_no_dump_and_the_password_survives_a_restore() {
+    let Shop { server, secret, .. } = Shop::open();
+    let config =
+        saved("[[redis.passwords]]\npassword = 'sesame'\n[[redis.passwords]]\nuser = 'gone'\npassword = 'old'\n");
+    let flags = ["--secret-file", path(&secret), "--config", path(&config)];
+    let tokens = |server: &Server| {
+        let listed = server.run(["access", "ls", "-o", "json"]);
+        let entries = if listed.code == 0 { listed.json()["callers"].as_array().unwrap().clone() } else { Vec::new() };
+        entries.iter().map(|entry| entry["tokens"].as_u64().unwrap()).collect::<Vec<_>>()
+    };
+    let mut server = server.restart(&flags);
+    eventually("both passwords are registered", || tokens(&server) == [1, 1]);
+    let [hash, old] =
+        ["redis\0default\0default\0sesame", "redis\0gone\0default\0old"].map(|text| TokenHash::of(text.as_bytes()));
+    let revoked = server.run(["access", "revoke", &format!("redis:gone@default{}", old.name_suffix())]);
+    assert_eq!(revoked.code, 0, "{revoked:?}");
+    let backup = server.run(["cluster", "backup"]).stdout;
+    assert_eq!(server.stop(), 0);
+    let [of_folder, dump] = [["cluster", "backup"], ["debug", "log"]]
+        .map(|verb| run(leasehold().args(verb).args(["--data-dir", &server.data_dir()])).stdout);
+    assert!(dump.contains(&format!("redis:default@default{}", hash.name_suffix())), "{dump}");
+    for text in [&backup, &of_folder, &dump] {
+        assert!(text.contains("redis:gone@") && ![hash, old].iter().any(|it| text.contains(&it.to_string())), "{text}");
+    }
+
+    let backup = saved(&backup);
+    let mut restored =
+        Server::start_some_of(1, 1, &[&flags[..], &["--restore", path(&backup), "--quiet", "0s"]].concat());
+    restored.secret = Some(path(&secret).to_owned());
+    eventually("one password is registered again, and the other stays revoked", || tokens(&restored) == [1, 0]);
+}
+
+#[test]
+fn the_status_needs_a_token_but_no_quorum() {
+    let secret = saved(&run(leasehold().arg("secret")).stdout);
+    let authority = saved(&run(leasehold().args(["secret", "ca", path(&secret)])).stdout);
+    let mut shop = Shop { server: Server::start_secured(2, path(&secret)), authority, secret };
+    let token = shop.grant("billing", "billing");
+    eventually("tokens are required", || shop.server.run(["access", "require", "on"]).code == 0);
+    shop.server.endpoint = shop.server.endpoint.split(',').nth(1).unwrap().to_owned();
+    eventually("node 2 has applied that", || shop.server.run(["get", "a"]).code == 0);
+    shop.server.signal_node(1, Signal::KILL);
+    let nodes = |token| {
+        let status = shop.run(token, &["cluster", "status", "-o", "json"]);
+        (status.code == 0).then(|| status.json()["nodes"].as_array().unwrap().len())
+    };
+    eventually("the full status with a token", || nodes(Some(&token)) == Some(2));
+    eventually("no nodes without a token", || nodes(None) == Some(0));
 }

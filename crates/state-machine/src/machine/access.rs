@@ -194,6 +194,12 @@ impl StateMachine {
         self.tables.access.iter().map(|(_, entry)| entry)
     }
 
+    /// The principal that has this token.
+    #[must_use]
+    pub fn access_entry(&self, token: &TokenHash) -> Option<&AccessEntry> {
+        Some(&self.tables.access.get(self.tables.access.with_token(token)?)?.entry)
+    }
+
     /// How many leases and sessions belong to nobody, because an unnamed caller took them.
     #[must_use]
     pub fn leases_of_nobody(&self) -> usize {

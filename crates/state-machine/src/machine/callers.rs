@@ -8,6 +8,7 @@ use super::StateMachine;
 use super::keys::WaiterId;
 use super::owners::{CallerNumber, SECRET};
 use super::rows::RequestState;
+use super::tables::ACROSS_HOLDS;
 use crate::{
     Command, Denied, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX, Refusal,
     Release, RequestId, Role,
@@ -27,7 +28,7 @@ pub(super) enum Caller {
 
 /// What a command does with something that is held or awaited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Act {
+pub(super) enum Act {
     /// To renew it, or to give it back. Who held something before tokens were needed may go on with that.
     Keep,
     /// All else that only a holder may do.
@@ -53,7 +54,18 @@ impl StateMachine {
         }
     }
 
-    fn identify(&self, principal: Option<&Principal>) -> Result<Caller, Denied> {
+    /// Whether a principal may read the namespace in which this actor of a hold waits for this lock. False if there is
+    /// no such wait.
+    #[must_use]
+    pub fn may_see_wait(&self, caller: Option<&Principal>, actor: &str, name: &str) -> bool {
+        let waits =
+            self.tables.actors.get(&(ACROSS_HOLDS, actor.into())).map(|found| &found.waits).into_iter().flatten();
+        let claims = waits.filter_map(|waiter| self.tables.waiters.get(waiter)).map(|waiter| &waiter.claim);
+        let mut claims = claims.filter(|claim| claim.wanted.iter().any(|wanted| wanted.lock.name() == name)).peekable();
+        claims.peek().is_some() && claims.all(|claim| self.check_access(caller, Role::Read, &claim.namespace).is_ok())
+    }
+
+    pub(super) fn identify(&self, principal: Option<&Principal>) -> Result<Caller, Denied> {
         match principal {
             _ if self.level() < LEVEL_ACCESS => Ok(Caller::Anybody),
             None if self.access_required() => Ok(Caller::Unnamed),
@@ -85,7 +97,7 @@ impl StateMachine {
         Ok(self.check_operation(self.caller, &command.operation)?)
     }
 
-    fn check_operation(&self, caller: Caller, operation: &Operation) -> Result<(), Denied> {
+    pub(super) fn check_operation(&self, caller: Caller, operation: &Operation) -> Result<(), Denied> {
         match operation {
             Operation::Acquire(acquire) => {
                 self.check_role(caller, Role::Use, &acquire.namespace)?;
@@ -160,12 +172,12 @@ impl StateMachine {
     }
 
     /// One that does not exist is no secret.
-    fn check_lease(&self, caller: Caller, lease: LeaseId, act: Act) -> Result<(), Denied> {
+    pub(super) fn check_lease(&self, caller: Caller, lease: LeaseId, act: Act) -> Result<(), Denied> {
         let Some(found) = self.tables.leases.get(&lease) else { return Ok(()) };
         self.check_owner(caller, self.tables.owner_of_lease(lease), self.tables.namespace_of(found), act)
     }
 
-    fn check_grant(&self, caller: Caller, token: FencingToken, act: Act) -> Result<(), Denied> {
+    pub(super) fn check_grant(&self, caller: Caller, token: FencingToken, act: Act) -> Result<(), Denied> {
         let Some(grant) = self.tables.grants.get(&token) else { return Ok(()) };
         self.check_lease(caller, self.tables.lease_of(grant).key, act)
     }
@@ -196,8 +208,13 @@ impl StateMachine {
             return self.check_owner(caller, self.tables.owner_of_waiter(*waiter), &waiting.claim.namespace, Act::Keep);
         }
         // It is remembered for its id, which takes room.
+        self.check_use_anywhere(number)
+    }
+
+    /// Whether a principal may acquire locks in at least one namespace.
+    pub(super) fn check_use_anywhere(&self, number: CallerNumber) -> Result<(), Denied> {
         let entry = &self.tables.access.get(number).expect("a caller that was identified has an entry").entry;
-        self.check_role(caller, Role::Use, entry.namespaces.first().map_or("*", |pattern| pattern))
+        self.check_role(Caller::Known(number), Role::Use, entry.namespaces.first().map_or("*", |pattern| pattern))
     }
 
     /// Whom that belongs to what the command takes. None: nobody.

@@ -16,6 +16,7 @@ mod close_lease;
 mod convert;
 mod deadlines;
 mod deadlock;
+mod denials;
 mod ending;
 mod expiry;
 mod force_release;
@@ -72,6 +73,7 @@ pub use longest_lease::LongestLease;
 pub(crate) use restore::RowsCheck;
 pub use restore::{RestoreError, StateHead, Taken, decode_head};
 pub use table::seed_tables;
+pub use tables::ACROSS_HOLDS;
 use tables::Tables;
 
 use crate::{

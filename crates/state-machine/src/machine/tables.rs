@@ -39,7 +39,7 @@ pub(super) type Actor = (LeaseId, Box<str>);
 
 /// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
 /// id.
-pub(super) const ACROSS_HOLDS: LeaseId = LeaseId(0);
+pub const ACROSS_HOLDS: LeaseId = LeaseId(0);
 
 /// The grants and waits of an actor.
 #[derive(Debug, Default)]

@@ -253,7 +253,7 @@ impl StreamTask {
 
     fn begin_acquire(&mut self, id: u64, call: Call, message: v1::AcquireRequest, time: CallTime) {
         let may_wait = message.wait_ms.is_some();
-        let checked = match self.calls.check_acquire(message) {
+        let checked = match self.calls.check_acquire(message, &self.caller) {
             Ok(checked) => checked,
             Err(error) => return self.fail(id, call, &error),
         };

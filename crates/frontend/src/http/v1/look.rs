@@ -73,8 +73,18 @@ impl Api {
         Ok(Answer::ok(&SessionsJson { sessions, next_page_token: some_text(&page.next_page_token) }))
     }
 
-    pub(super) async fn cluster(&self, fields: Fields) -> Result<Answer, HttpError> {
+    pub(super) async fn cluster(
+        &self,
+        fields: Fields,
+        time: CallTime,
+        caller: &HttpCaller,
+    ) -> Result<Answer, HttpError> {
         fields.end()?;
+        if caller.who.principal.is_some() && self.calls.check_status(&caller.who).is_err() {
+            // This node may not have applied the grant of the token yet.
+            self.calls.barrier(time).await?;
+        }
+        self.calls.check_status(&caller.who)?;
         Ok(Answer::ok(&StatusJson::from(&self.calls.cluster_status().await)))
     }
 }

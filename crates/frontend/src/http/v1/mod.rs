@@ -150,7 +150,7 @@ impl Api {
             Asked::Lock => self.lock(fields, time, caller).await,
             Asked::Sessions => self.sessions(fields, time, caller).await,
             Asked::Events => self.events(fields, time, caller).await,
-            Asked::Cluster => self.cluster(fields).await,
+            Asked::Cluster => self.cluster(fields, time, caller).await,
             Asked::ForceRelease => self.force_release(fields, time, caller).await,
             Asked::CloseSession => self.close_session(fields, time, caller).await,
         }

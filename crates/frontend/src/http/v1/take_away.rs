@@ -25,7 +25,8 @@ impl Api {
             reason: fields.text("reason")?,
         };
         fields.end()?;
-        caller.check_operator(&self.calls, &message.namespace, time).await?;
+        let checked = caller.check_operator(&self.calls, &message.namespace, time).await;
+        checked.map_err(|error| error.for_lock(Some(&message.name)))?;
         let ended = self.calls.force_release(message, time, caller.who).await?;
         Ok(Answer::ok(&ForceReleaseJson::new(ended.released, ended.reason())))
     }

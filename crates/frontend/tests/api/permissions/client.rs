@@ -1,0 +1,120 @@
+//! A client with one credential, which speaks every API.
+
+use leasehold_proto::v1;
+use leasehold_proto::v1::answer::Answer as Body;
+use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_state_machine::Role;
+use prost::Message;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tonic::client::Grpc;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
+
+use super::resp::{Resp, Value};
+use crate::server::{Server, soon};
+
+/// Its calls return `None` if they are denied, and panic on any other error.
+pub(super) struct Client<'a> {
+    pub(super) server: &'a Server,
+    pub(super) channel: Channel,
+    /// Empty: none.
+    pub(super) token: String,
+}
+
+pub(super) fn is_denial(code: Code) -> bool {
+    matches!(code, Code::Unauthenticated | Code::PermissionDenied)
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn anonymous(server: &'a Server) -> Self {
+        Self { server, channel: server.channel(), token: String::new() }
+    }
+
+    /// Issues a token, and returns its client.
+    pub(super) async fn granted(server: &'a Server, name: &str, role: Role, namespace: &str) -> Self {
+        let token = format!("lht_{name}");
+        server.grant(name, &token, role, &[namespace]).await;
+        Self { token, ..Self::anonymous(server) }
+    }
+
+    /// The first response of a method such as `LockService/Get`.
+    pub(super) async fn try_grpc<A, B>(&self, method: &str, message: A) -> Result<B, Status>
+    where
+        A: Message + 'static,
+        B: Message + Default + 'static,
+    {
+        let package = if method.starts_with("Dapr/") { "dapr.proto.runtime.v1" } else { "leasehold.v1" };
+        let mut request = Request::new(message);
+        request.metadata_mut().insert("dapr-app-id", "app".parse().unwrap());
+        if !self.token.is_empty() {
+            request.metadata_mut().insert("authorization", format!("Bearer {}", self.token).parse().unwrap());
+        }
+        let mut grpc = Grpc::new(self.channel.clone());
+        grpc.ready().await.unwrap();
+        let path = format!("/{package}.{method}").parse().unwrap();
+        let mut responses = soon(grpc.server_streaming(request, path, ProstCodec::default())).await?.into_inner();
+        Ok(soon(responses.message()).await?.expect("a response"))
+    }
+
+    pub(super) async fn grpc<A, B>(&self, method: &str, message: A) -> Option<B>
+    where
+        A: Message + 'static,
+        B: Message + Default + 'static,
+    {
+        let response = self.try_grpc(method, message).await;
+        response.inspect_err(|status| assert!(is_denial(status.code()), "{method}: {status:?}")).ok()
+    }
+
+    /// One operation on a `Connect` stream.
+    pub(super) async fn stream(&self, asked: Asked) -> Option<Body> {
+        let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(asked) }];
+        let mut response: v1::ConnectResponse =
+            self.grpc("LockService/Connect", v1::ConnectRequest { operations }).await?;
+        match response.answers.remove(0).answer.unwrap() {
+            Body::Error(error) => {
+                assert!(is_denial(error.code.into()), "{error:?}");
+                None
+            }
+            body => Some(body),
+        }
+    }
+
+    /// A POST, or without a body a GET. Returns the response, or only its first line if it is a stream of events.
+    pub(super) async fn http(&self, path: &str, body: Option<serde_json::Value>) -> Option<String> {
+        let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
+        let token =
+            if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
+        let head =
+            format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ndapr-app-id: app\r\n{token}");
+        let mut stream = BufReader::new(TcpStream::connect(self.server.http).await.unwrap());
+        stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
+        let mut response = String::new();
+        soon(stream.read_line(&mut response)).await.unwrap();
+        // On a busy machine, a node may be not ready for a moment.
+        let status =
+            response.split(' ').nth(1).map(|status| if (path, status) == ("/readyz", "503") { "200" } else { status });
+        let status = status.unwrap().to_owned();
+        if path != "/v1/events" {
+            soon(stream.read_to_string(&mut response)).await.unwrap();
+        }
+        assert!(["200", "401", "403"].contains(&status.as_str()), "{path}: {response}");
+        (status == "200").then_some(response)
+    }
+
+    /// One command on a new connection. A client whose `AUTH` fails sends it all the same.
+    pub(super) async fn redis(&self, words: &[&str]) -> Option<Value> {
+        let mut redis = Resp::to(self.server).await;
+        if !self.token.is_empty() {
+            redis.call(&format!("AUTH {}", self.token)).await;
+        }
+        match redis.call_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await {
+            Value::Error(error) => {
+                assert!(["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.starts_with(code)), "{error}");
+                None
+            }
+            reply => Some(reply),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! For each call in the table of docs/security.md: a request that shows whether a client can use it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use leasehold_consensus::clock::deadline_after;
+use leasehold_proto::v1::answer::Answer as Body;
+use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_proto::{dapr, v1};
+use leasehold_state_machine::TokenHash;
+use serde_json::json;
+
+use super::client::{Client, is_denial};
+use super::resp::{Value, bulk};
+use crate::server::{acquire, granted, open_session, release, renewal, session_id};
+
+pub(super) const STORE: &str = "store";
+const OWNER: &str = "tester";
+const UNLOCK: &str =
+    "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Api {
+    Grpc,
+    /// An operation on a `Connect` stream. Calls that are no such operation are sent as for [`Self::Grpc`].
+    Stream,
+    Http,
+    Redis,
+}
+
+impl Api {
+    pub(super) fn of(call: &str) -> &'static [Self] {
+        match call {
+            _ if call.starts_with('/') => &[Self::Http],
+            _ if call == call.to_uppercase() => &[Self::Redis],
+            _ => &[Self::Grpc, Self::Stream],
+        }
+    }
+}
+
+/// One call of one client, on a lock and a session of its own in the namespace `default`.
+pub(super) struct Probe<'a> {
+    pub(super) client: &'a Client<'a>,
+    /// The first of these that is allowed to acquires what the call is aimed at.
+    pub(super) holders: &'a [&'a Client<'a>],
+    pub(super) api: Api,
+    /// Whether limits are those of the cluster.
+    pub(super) is_cluster_wide: bool,
+    pub(super) number: u64,
+}
+
+/// A number that no other probe has.
+pub(super) fn next_number() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+/// Sends a request of `LockService` by the API of a probe.
+macro_rules! send {
+    ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
+        if $probe.api == Api::Stream {
+            let Body::$variant(response) = $probe.client.stream(Asked::$variant($request)).await? else {
+                panic!($method)
+            };
+            response
+        } else {
+            $probe.client.grpc(concat!("LockService/", $method), $request).await?
+        }
+    };
+}
+
+impl Probe<'_> {
+    /// Whether the call had its effect, or returned what it asked for.
+    pub(super) async fn succeeds(&self, call: &str) -> bool {
+        let succeeded = match self.api {
+            Api::Grpc | Api::Stream => Box::pin(self.locks(call)).await,
+            Api::Http => Box::pin(self.http(call)).await,
+            Api::Redis => Box::pin(self.redis(call)).await,
+        };
+        succeeded.unwrap_or(false)
+    }
+
+    /// The lock of this probe, as Dapr names it.
+    fn name(&self) -> String {
+        format!("lock||app||{}", self.number)
+    }
+
+    async fn is_held(&self) -> bool {
+        self.client.server.node.read_barrier(deadline_after(Duration::from_secs(30))).await.unwrap();
+        self.client.server.node.state().lock_head("default", &self.name(), 0).is_some_and(|lock| lock.holder_count > 0)
+    }
+
+    fn request_id(&self) -> Option<v1::RequestId> {
+        Some(v1::RequestId { client: self.number, counter: 1 })
+    }
+
+    fn hold_request(&self) -> v1::HoldRequest {
+        let locks = acquire(&self.name(), None).locks;
+        v1::HoldRequest { id: session_id(self.number), locks, ttl_ms: 60_000, ..Default::default() }
+    }
+
+    async fn prepare<A, B>(&self, method: &str, request: A) -> B
+    where
+        A: prost::Message + Clone + 'static,
+        B: prost::Message + Default + 'static,
+    {
+        for holder in self.holders {
+            if let Some(response) = holder.grpc(method, request.clone()).await {
+                return response;
+            }
+        }
+        panic!("{method} is denied to all holders");
+    }
+
+    /// Acquires the lock, and returns its fencing token and its lease.
+    async fn held(&self) -> (u64, String) {
+        let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire(&self.name(), None) };
+        let granted = granted(self.prepare("LockService/Acquire", request).await);
+        (granted.grants[0].token, granted.lease)
+    }
+
+    async fn session(&self) -> String {
+        let _: v1::OpenSessionResponse = self.prepare("LockService/OpenSession", open_session(self.number)).await;
+        session_id(self.number)
+    }
+
+    async fn hold(&self) -> String {
+        let _: v1::HoldResponse = self.prepare("HoldService/Hold", self.hold_request()).await;
+        session_id(self.number)
+    }
+
+    async fn locks(&self, call: &str) -> Option<bool> {
+        let name = self.name();
+        Some(match call {
+            "Acquire" => !granted(send!(self, "Acquire", Acquire, acquire(&name, None))).grants.is_empty(),
+            "OpenSession" => send!(self, "OpenSession", OpenSession, open_session(self.number)).ttl_ms > 0,
+            "CancelAcquire" => {
+                self.held().await;
+                let cancel = v1::CancelAcquireRequest { request_id: self.request_id(), attempt: 1 };
+                send!(self, "CancelAcquire", Cancel, cancel).undid_grant
+            }
+            "Release" => send!(self, "Release", Release, release(&name, self.held().await.0)).released,
+            "Renew" => {
+                let renew = renewal(vec![v1::RenewLease { lease: self.held().await.1, ..Default::default() }]);
+                send!(self, "Renew", Renew, renew).leases[0].alive
+            }
+            "CloseLease" => {
+                send!(self, "CloseLease", CloseLease, v1::CloseLeaseRequest { lease: self.session().await }).closed
+            }
+            "SetValue" => {
+                let set = v1::SetValueRequest { name, token: self.held().await.0, ..Default::default() };
+                send!(self, "SetValue", SetValue, set).set
+            }
+            "ForceRelease" => {
+                let (token, reason) = (self.held().await.0, "stuck".to_owned());
+                let force = v1::ForceReleaseRequest { name, token, reason, ..Default::default() };
+                send!(self, "ForceRelease", ForceRelease, force).released
+            }
+            "Get" => send!(self, "Get", Get, v1::GetRequest { name, ..Default::default() }).lock.is_some(),
+            "List" => {
+                self.held().await;
+                !send!(self, "List", List, v1::ListRequest { prefix: name, ..Default::default() }).locks.is_empty()
+            }
+            "CheckToken" => {
+                let check = v1::CheckTokenRequest { name, token: self.held().await.0, ..Default::default() };
+                send!(self, "CheckToken", CheckToken, check).current
+            }
+            "GetSession" => {
+                let get = v1::GetSessionRequest { session: self.session().await, stale: false };
+                send!(self, "GetSession", GetSession, get).session.is_some()
+            }
+            "ListSessions" => {
+                self.session().await;
+                !send!(self, "ListSessions", ListSessions, v1::ListSessionsRequest::default()).sessions.is_empty()
+            }
+            "Watch" => send!(self, "Watch", Watch, v1::WatchRequest::default()).from.is_some(),
+            _ => return Box::pin(self.other_services(call)).await,
+        })
+    }
+
+    async fn other_services(&self, call: &str) -> Option<bool> {
+        let client = self.client;
+        let namespace = if self.is_cluster_wide { "" } else { "default" }.to_owned();
+        let (store_name, resource_id, lock_owner) = (STORE.to_owned(), self.number.to_string(), OWNER.to_owned());
+        // A single node cannot carry out changes of the cluster, so only the check of the permission counts.
+        let is_permitted = |result: Result<(), tonic::Status>| !result.is_err_and(|status| is_denial(status.code()));
+        let method = format!("ClusterService/{call}");
+        Some(match call {
+            "Hold" => {
+                client.grpc::<_, ()>("HoldService/Hold", self.hold_request()).await?;
+                self.is_held().await
+            }
+            "EndHold" => {
+                let end = v1::EndHoldRequest { id: self.hold().await };
+                client.grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
+            }
+            "Status" => !client.grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),
+            "GetLimits" => {
+                client.grpc::<_, ()>(&method, v1::GetLimitsRequest { namespace, stale: false }).await.is_some()
+            }
+            "SetLimits" => {
+                let changes = vec![v1::LimitChange { name: "leases_max".into(), value: Some(1_000_000) }];
+                client.grpc::<_, ()>(&method, v1::SetLimitsRequest { namespace, changes }).await.is_some()
+            }
+            "Backup" | "RaiseLevel" => client.grpc::<_, ()>(&method, ()).await.is_some(),
+            "TransferLeader" => is_permitted(client.try_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await),
+            "RemoveNode" => is_permitted(client.try_grpc(&method, v1::RemoveNodeRequest { node: 9 }).await),
+            "Access.List" => client.grpc::<_, ()>("AccessService/List", ()).await.is_some(),
+            "Access.Change" => {
+                let (name, role) = (self.name(), v1::AccessRole::Read.into());
+                let token_sha256 = TokenHash::of(name.as_bytes()).0.to_vec();
+                let grant = v1::GrantAccess { name, token_sha256, role, namespaces: vec![namespace + "*"] };
+                let change = v1::ChangeAccessRequest { change: Some(v1::change_access_request::Change::Grant(grant)) };
+                client.grpc::<_, ()>("AccessService/Change", change).await.is_some()
+            }
+            "GetMetadata" => client.grpc::<_, ()>("Dapr/GetMetadata", ()).await.is_some(),
+            "TryLockAlpha1" => {
+                let lock = dapr::TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds: 60 };
+                client.grpc::<_, dapr::TryLockResponse>("Dapr/TryLockAlpha1", lock).await?.success
+            }
+            "UnlockAlpha1" => {
+                self.held().await;
+                let unlock = dapr::UnlockRequest { store_name, resource_id, lock_owner };
+                client.grpc::<_, dapr::UnlockResponse>("Dapr/UnlockAlpha1", unlock).await?.status == 0
+            }
+            _ => panic!("no probe for {call}"),
+        })
+    }
+
+    async fn http(&self, call: &str) -> Option<bool> {
+        let name = self.name();
+        let of_dapr = json!({"resourceId": self.number.to_string(), "lockOwner": OWNER, "expiryInSeconds": 60});
+        let (body, expected) = match call {
+            "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
+            "/v1/cluster" => (Some(json!({})), "peer_address"),
+            "/v1/locks" | "/v1/sessions" | "/v1/events" => (Some(json!({})), ""),
+            "/v1/lock" => (Some(json!({"name": name})), ""),
+            "/v1/hold" => (Some(json!({"id": session_id(self.number), "lock": name})), r#""held""#),
+            "/v1/release" => (Some(json!({"id": self.hold().await})), r#""released":true"#),
+            "/v1/force-release" => {
+                (Some(json!({"name": name, "token": self.held().await.0, "reason": "stuck"})), r#""released":true"#)
+            }
+            "/v1/session/close" => (Some(json!({"session": self.session().await})), r#""closed":true"#),
+            "/v1.0-alpha1/lock" => (Some(of_dapr), r#""success":true"#),
+            "/v1.0-alpha1/unlock" => {
+                self.held().await;
+                (Some(of_dapr), r#""status":0"#)
+            }
+            _ => panic!("no probe for {call}"),
+        };
+        let path = if call.starts_with("/v1.0-alpha1") { format!("{call}/{STORE}") } else { call.to_owned() };
+        Some(self.client.http(&path, body).await?.contains(expected))
+    }
+
+    /// A token for another namespace succeeds in that one, which does not count.
+    async fn redis(&self, call: &str) -> Option<bool> {
+        let (client, name) = (self.client, self.name());
+        if !["PING", "SET"].contains(&call) {
+            self.held().await;
+        }
+        Some(match call {
+            "PING" => client.redis(&["PING"]).await.is_some(),
+            "GET" => client.redis(&["GET", &name]).await? == bulk(OWNER),
+            "EXISTS" => client.redis(&["EXISTS", &name]).await? == Value::Integer(1),
+            "PTTL" => client.redis(&["PTTL", &name]).await?.integer() > 0,
+            "SET" => client.redis(&["SET", &name, OWNER, "NX", "PX", "60000"]).await.is_some() && self.is_held().await,
+            "EVAL" => client.redis(&["EVAL", UNLOCK, "1", &name, OWNER]).await? == Value::Integer(1),
+            _ => panic!("no probe for {call}"),
+        })
+    }
+}

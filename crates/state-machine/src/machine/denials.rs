@@ -1,0 +1,113 @@
+//! Denies commands before they reach the log, and describes denials for the audit log. `apply` uses none of this.
+
+use super::StateMachine;
+use super::callers::{Act, Caller};
+use super::keys::LockKey;
+use super::rows::RequestState;
+use crate::{Denial, Denied, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
+
+/// A namespace and a lock in it.
+type Target<'a> = (Option<&'a str>, Option<&'a str>);
+
+impl StateMachine {
+    /// Whether a node should submit an operation for a client. This denies everything that `apply` would deny, and also
+    /// requests that cannot concern anything the client owns. Those would take up room in the log, and their outcomes
+    /// would reveal which leases of other clients are alive.
+    pub fn check_submission(&self, principal: Option<&Principal>, operation: &Operation) -> Result<(), Denied> {
+        if principal.is_none() && !self.access_required() {
+            return Ok(());
+        }
+        let caller = self.identify(principal)?;
+        if let (Caller::Known(number), Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_)) =
+            (caller, operation)
+        {
+            self.check_use_anywhere(number)?;
+        }
+        self.check_operation(caller, operation)?;
+        let keeps =
+            |lease| self.tables.leases.contains_key(&lease) && self.check_lease(caller, lease, Act::Keep).is_ok();
+        let concerns_a_lease = match (caller, operation) {
+            (Caller::Unnamed, Operation::Release(release)) => {
+                release.locks.iter().any(|held| self.tables.grants.contains_key(&held.token))
+            }
+            (Caller::Unnamed, Operation::CloseLease(close)) => keeps(close.lease),
+            (Caller::Unnamed, Operation::Renew(renew)) => renew.leases.iter().any(|one| keeps(one.lease)),
+            (Caller::Unnamed, Operation::RenewSeen(seen)) => seen.renew.leases.iter().any(|one| keeps(one.lease)),
+            _ => true,
+        };
+        if concerns_a_lease { Ok(()) } else { Err(Denied::Unnamed) }
+    }
+
+    /// The name of a principal in the audit log.
+    #[must_use]
+    pub fn principal_name(&self, principal: &Principal) -> &str {
+        match principal {
+            Principal::Secret => "the secret",
+            Principal::Token(token) => self.access_entry(token).map_or("an unknown token", |entry| &entry.name),
+        }
+    }
+
+    /// Describes a denied request for a namespace or a lock.
+    #[must_use]
+    pub fn denial(&self, principal: Option<&Principal>, why: Denied, (namespace, lock): Target<'_>) -> Denial {
+        let principal = principal.map(|principal| self.principal_name(principal).to_owned());
+        Denial { why, principal, namespace: namespace.map(str::to_owned), lock: lock.map(str::to_owned) }
+    }
+
+    /// Describes a denied request for a lease.
+    #[must_use]
+    pub fn lease_denial(&self, principal: Option<&Principal>, why: Denied, lease: LeaseId) -> Denial {
+        self.denial(principal, why, self.lease_target(lease))
+    }
+
+    /// Describes a denied operation.
+    #[must_use]
+    pub fn operation_denial(&self, principal: Option<&Principal>, why: Denied, operation: &Operation) -> Denial {
+        // A client can send any name with a fencing token, so the lock of the grant counts.
+        let foreign = |token: FencingToken| {
+            self.check_grant(self.identify(principal).ok()?, token, Act::Keep).err()?;
+            self.tables.grants.get(&token).map(|grant| target(self.tables.lock_of(grant)))
+        };
+        let target = match operation {
+            Operation::Acquire(acquire) => {
+                let converted = if let LeaseRequest::Convert { token } = acquire.lease { foreign(token) } else { None };
+                converted.unwrap_or((Some(&acquire.namespace), acquire.locks.first().map(|lock| &*lock.name)))
+            }
+            Operation::Hold(hold) => {
+                (Some(&*hold.acquire.namespace), hold.acquire.locks.first().map(|lock| &*lock.name))
+            }
+            Operation::Release(release) => {
+                let named = (Some(&*release.namespace), release.locks.first().map(|lock| &*lock.name));
+                release.locks.iter().find_map(|held| foreign(held.token)).unwrap_or(named)
+            }
+            Operation::SetValue(set) => foreign(set.token).unwrap_or((Some(&set.namespace), Some(&set.name))),
+            Operation::OpenSession(open) => (Some(&*open.namespace), None),
+            Operation::CloseLease(close) => self.lease_target(close.lease),
+            Operation::Renew(renew) => renew.leases.first().map_or((None, None), |one| self.lease_target(one.lease)),
+            Operation::CancelAcquire(cancel) => self.request_target(cancel.request),
+            Operation::EndHold(end) => self.request_target(end.request),
+            _ => (None, None),
+        };
+        self.denial(principal, why, target)
+    }
+
+    fn lease_target(&self, lease: LeaseId) -> Target<'_> {
+        let Some(lease) = self.tables.leases.get(&lease) else { return (None, None) };
+        let grant = lease.grants.as_slice().first().and_then(|token| self.tables.grants.get(token));
+        (Some(self.tables.namespace_of(lease)), grant.map(|grant| self.tables.lock_of(grant).name()))
+    }
+
+    fn request_target(&self, request: RequestId) -> Target<'_> {
+        let lock = match self.tables.requests.get(&request).map(|known| &known.state) {
+            Some(RequestState::Waiting { waiter, .. }) => {
+                self.tables.waiters.get(waiter).map(|waiter| &waiter.claim.wanted[0].lock)
+            }
+            _ => self.live_grants(request).next().map(|(_, grant)| self.tables.lock_of(grant)),
+        };
+        lock.map_or((None, None), target)
+    }
+}
+
+fn target(lock: &LockKey) -> Target<'_> {
+    (Some(lock.namespace()), Some(lock.name()))
+}
