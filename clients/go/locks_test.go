@@ -221,6 +221,20 @@ func TestAtLeastKeepsTheLockUnlessTheContextEnds(t *testing.T) {
 	}
 }
 
+func TestAtLeastKeepsTheLockAfterFailedWorkAndReportsALoss(t *testing.T) {
+	cluster := newFakeCluster(t)
+	locks := connect(t, cluster.start())
+	ctx, failure, done := testContext(t), errors.New("out of paper"), make(chan error, 1)
+	go func() {
+		done <- locks.Do(ctx, "report", func(context.Context) error { return failure }, AtLeast(time.Hour))
+	}()
+	cluster.until("it is renewed", func() bool { return len(cluster.asked) > 1 })
+	cluster.force("report", "")
+	if err := receive(t, "Do", done); !errors.Is(err, ErrLost) || !errors.Is(err, failure) {
+		t.Errorf("Do returns %v", err)
+	}
+}
+
 func TestLocksAreNotReentrant(t *testing.T) {
 	cluster := newFakeCluster(t)
 	locks := connect(t, cluster.start())
