@@ -231,10 +231,10 @@ impl EtcdClient {
         let granted: LeaseGrantResponse =
             self.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl_s }).await?;
         if !granted.error.is_empty() {
-            return Err(format!("no lease: {}", granted.error));
+            return Err(format!("cannot get a lease: {}", granted.error));
         }
         if granted.ttl_s != ttl_s {
-            return Err(format!("a lease of {ttl_s} s was asked for, {} s were given", granted.ttl_s));
+            return Err(format!("requested a lease of {ttl_s} s, but got {} s", granted.ttl_s));
         }
         Ok(granted.id)
     }
@@ -247,7 +247,7 @@ impl EtcdClient {
         let once = futures_util::stream::iter([LeaseId { id }]);
         let answers = self.0.streaming(tonic::Request::new(once), path, codec).await;
         let answer = answers.map_err(|status| text_of(&status))?.into_inner().message().await;
-        let answer = answer.map_err(|status| text_of(&status))?.ok_or("no answer to a keep-alive")?;
+        let answer = answer.map_err(|status| text_of(&status))?.ok_or("no response to a keep-alive")?;
         Ok(answer.ttl_s > 0)
     }
 

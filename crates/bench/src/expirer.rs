@@ -79,7 +79,7 @@ impl Expirer {
         let now = context.now;
         let Some(promised) = self.promised.take() else { return };
         if now < promised {
-            context.record.error("granted before the promised end of a lease");
+            context.record.error("granted before the previous lease was due to expire");
         }
         context.record.took(Measure::Lag, now.since(promised), now);
         context.record.worked(1, now);
@@ -106,7 +106,7 @@ impl Expirer {
                     Some(lease) if lease.alive => {
                         self.promised = Some(sent.after(Duration::from_millis(lease.ttl_ms)));
                     }
-                    _ => context.record.error("a lease ended before it was renewed"),
+                    _ => context.record.error("a lease expired before it was renewed"),
                 }
                 self.doing = Doing::Nothing;
                 self.next(context)

@@ -33,7 +33,7 @@ struct Hollow {
 type Answered<T> = Result<Response<T>, Status>;
 
 fn not_here<T>() -> Answered<T> {
-    Err(Status::unimplemented("this server only answers acquires and releases"))
+    Err(Status::unimplemented("this server only supports acquire and release"))
 }
 
 #[tonic::async_trait]

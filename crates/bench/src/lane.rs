@@ -57,7 +57,7 @@ impl Lane {
         bound: Duration,
     ) -> Result<Self, String> {
         let mut record = Record::default();
-        let mut problem = "there is no address".to_owned();
+        let mut problem = "no address to connect to".to_owned();
         for turn in 0..addresses.len() {
             let at = (number + turn) % addresses.len();
             match connect(&dialer, &addresses[at], unary, bound).await {
@@ -125,7 +125,7 @@ impl Lane {
                 _ = tick.tick() => {
                     let now = schedule.clock.now();
                     if now > deadline {
-                        return Err(format!("{} of {count} callers did not come to an end in time", round.left));
+                        return Err(format!("{} of {count} clients did not finish in time", round.left));
                     }
                     round.wake(&mut self.callers, &mut self.record, now);
                 }
@@ -194,7 +194,7 @@ impl Round<'_> {
     ) -> Result<(), String> {
         let caller = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
         let Some(caller) = caller.filter(|caller| self.asked.get(*caller) == Some(&true)) else {
-            record.error("an answer to nothing that was asked");
+            record.error("response to an unknown request");
             return Ok(());
         };
         self.asked[caller] = false;

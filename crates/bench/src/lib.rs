@@ -58,7 +58,7 @@ async fn run_verb(verb: BenchVerb) -> Result<Exit, Failure> {
         verb => verb,
     };
     let Some((workload, load)) = verb.workload() else {
-        return Err(Failure::internal("this workload is not known"));
+        return Err(Failure::internal("unknown workload"));
     };
     let connections = if matches!(workload, Workload::Sessions { .. }) {
         load.connections
@@ -124,10 +124,10 @@ async fn measure(
     report::print(&plan, &outcome, load.output.output)?;
     if let Some(path) = &load.svg {
         report::plot(&plan, &outcome.record).write(path)?;
-        note(&format!("leasehold: drawn into {}", path.display()));
+        note(&format!("leasehold: wrote the plot to {}", path.display()));
     }
     if outcome.record.work() == 0 {
-        return Err(Failure::new(Exit::Unavailable, "unavailable: nothing was done in the measured time"));
+        return Err(Failure::new(Exit::Unavailable, "unavailable: no operations completed during the measurement"));
     }
     Ok(Exit::Ok)
 }
@@ -140,7 +140,7 @@ async fn until_signalled(stop: &Stop, work: impl Future<Output = Result<Exit, Fa
         ended = &mut work => return ended,
         signal = signals.next() => signal,
     };
-    note("leasehold: ending early; once more ends at once");
+    note("leasehold: stopping early; interrupt again to exit immediately");
     stop.ask();
     let code = Exit::Of(signals::exit_code(first));
     tokio::select! {

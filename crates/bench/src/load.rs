@@ -248,7 +248,7 @@ async fn through(
                 back.push((number, lane));
                 ended = ended.and(result);
             }
-            Err(error) => ended = Err(format!("a connection's task ended: {error}")),
+            Err(error) => ended = Err(format!("a connection task failed: {error}")),
         }
     }
     back.sort_unstable_by_key(|(number, _)| *number);

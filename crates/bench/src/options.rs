@@ -33,19 +33,19 @@ const LENGTH_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
-    /// Each caller acquires and releases a lock of its own
+    /// Each client acquires and releases its own lock
     Uncontended(LoadArgs),
-    /// All callers wait for the same few locks; counts handovers
+    /// All clients wait for the same few locks; counts handovers
     Contended(LocksArgs),
-    /// All callers try locks that are held
+    /// All clients try-lock locks that are already held
     TryBusy(LocksArgs),
-    /// Keeps many sessions alive
+    /// Keep many sessions alive
     Sessions(SessionsArgs),
-    /// 70 % own locks, 15 % tries of held ones, 10 % waits for contended ones, 5 % reads
+    /// 70% uncontended locks, 15% try-locks on held locks, 10% waits for contended locks, 5% reads
     Mixed(LocksArgs),
-    /// Leases run out while the next caller waits; measures how late it gets the lock
+    /// Leases expire while the next client waits; measures the delay until it gets the lock
     Expiry(ExpiryArgs),
-    /// The same work on Leasehold and on other systems, in turn, on clusters that it starts itself
+    /// Run the same workload on Leasehold and other systems in turn, starting each cluster automatically
     Compare(CompareArgs),
     /// Answers acquires and releases at once, for `compare --peers grpc`
     #[command(hide = true)]
@@ -57,39 +57,39 @@ pub enum BenchVerb {
 pub struct LoadArgs {
     #[command(flatten)]
     pub(super) client: ClientArgs,
-    /// Which of the nodes to connect to
+    /// Which nodes to connect to
     #[arg(long, value_enum, default_value_t = Target::All)]
     pub(super) target: Target,
-    /// Measure three nodes that the benchmark starts itself, instead of --endpoints. With --secret-file they are
-    /// encrypted, by a secret of their own
+    /// Start three nodes and measure those, instead of --endpoints. With --secret-file they use TLS, with a newly
+    /// generated secret
     #[arg(long)]
     pub(super) start: bool,
-    /// Callers: each has one operation under way
+    /// Number of concurrent clients, each with one operation in flight
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = at_most(CALLERS_MAX))]
     pub(super) callers: usize,
-    /// Connections that the callers share (at most as many as callers)
+    /// Number of connections that the clients share (at most --callers)
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
     pub(super) connections: usize,
-    /// Locks that are held all the time beside the load, each under a lease of its own (at most 2000000)
+    /// Number of extra locks held throughout the run, each with its own lease (at most 2000000)
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = at_most_or_none(HELD_MAX))]
     pub(super) held: usize,
-    /// Let all --held locks run out at once, this long after the first was taken (default: they outlive the run)
+    /// Expire all --held locks at once, this long after the first was acquired (default: they outlive the run)
     #[arg(long, value_parser = duration, value_name = "DUR", requires = "held")]
     pub(super) held_for: Option<Duration>,
-    /// Unary calls instead of streams
+    /// Use unary calls instead of streams
     #[arg(long)]
     pub(super) unary: bool,
-    /// Length of the measured time, in seconds
+    /// Length of the measurement, in seconds
     #[arg(long, default_value = "5", value_name = "S", value_parser = seconds)]
     pub(super) seconds: Duration,
-    /// Load before the measured time; it does not count
+    /// Warm-up time before the measurement
     #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
     pub(super) warm_up: Duration,
-    /// Time to live of a lease or session (default: 30s; sessions 10s, expiry 1s). The sessions of contended always
-    /// outlive the run
+    /// Lease or session TTL (default: 30s; sessions 10s, expiry 1s). In the contended workload, sessions always outlive
+    /// the run
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(super) ttl: Option<Duration>,
-    /// Draw throughput over time and latencies into this file
+    /// Plot throughput over time and latencies to this file
     #[arg(long, value_name = "FILE")]
     pub(super) svg: Option<PathBuf>,
     #[command(flatten)]
@@ -98,7 +98,7 @@ pub struct LoadArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct LocksArgs {
-    /// Locks that the callers share
+    /// Number of locks that the clients share
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = at_most(LOCKS_MAX))]
     pub(super) locks: usize,
     #[command(flatten)]
@@ -107,10 +107,10 @@ pub struct LocksArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct SessionsArgs {
-    /// Sessions to keep alive; --callers is not used: up to 500 sessions are renewed by one message
+    /// Number of sessions to keep alive; --callers is ignored, and one message renews up to 500 sessions
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = at_most(SESSIONS_MAX))]
     pub(super) sessions: usize,
-    /// Between two renewals of a session (default: a third of --ttl)
+    /// Interval between renewals of a session (default: a third of --ttl)
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(super) every: Option<Duration>,
     #[command(flatten)]
@@ -119,7 +119,7 @@ pub struct SessionsArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct ExpiryArgs {
-    /// Callers that acquire and release locks of their own meanwhile
+    /// Number of background clients that acquire and release their own locks
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub(super) background: usize,
     #[command(flatten)]
@@ -197,10 +197,10 @@ pub(super) fn check(workload: &Workload, load: &LoadArgs, connections: usize) ->
     let ttl = load.ttl(workload);
     let problem = match workload {
         Workload::Sessions { every, .. } if every.is_zero() || *every >= ttl => {
-            Some(format!("--every: {every:?} is not above zero and below --ttl ({ttl:?})"))
+            Some(format!("--every: {every:?} must be greater than zero and less than --ttl ({ttl:?})"))
         }
         Workload::Expiry { .. } if ttl > Duration::from_secs(20) => {
-            Some(format!("--ttl: {ttl:?} is above 20s, the longest that expiry waits for"))
+            Some(format!("--ttl: {ttl:?} exceeds 20s, the maximum for the expiry workload"))
         }
         Workload::Expiry { background } if *background > CALLERS_MAX => {
             Some(format!("--background: {background} is above {CALLERS_MAX}"))
@@ -217,7 +217,7 @@ pub(super) fn check_spread(callers: usize, connections: usize) -> Result<(), Fai
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--callers: {callers} on {connections} connections are more than {CALLERS_PER_CONNECTION_MAX} on each"
+        "--callers: {callers} on {connections} connections exceeds {CALLERS_PER_CONNECTION_MAX} per connection"
     )))
 }
 
@@ -256,10 +256,10 @@ mod tests {
             ("uncontended --seconds many", "\"many\" is not a number of seconds"),
             ("uncontended --warm-up 2h", "'--warm-up <DUR>': 7200s is above 3600s"),
             ("contended --locks 1001", "'--locks <N>': 1001 is not between 1 and 1000"),
-            ("uncontended --callers 9000 --connections 2", "--callers: 9000 on 2 connections are more than 4096"),
+            ("uncontended --callers 9000 --connections 2", "--callers: 9000 on 2 connections exceeds 4096"),
             ("uncontended --held 2000001", "'--held <N>': 2000001 is above 2000000"),
-            ("sessions --ttl 3s --every 3s", "--every: 3s is not above zero and below --ttl (3s)"),
-            ("expiry --ttl 1m", "--ttl: 60s is above 20s"),
+            ("sessions --ttl 3s --every 3s", "--every: 3s must be greater than zero and less than --ttl (3s)"),
+            ("expiry --ttl 1m", "--ttl: 60s exceeds 20s"),
         ] {
             let told = refusal(line);
             assert!(told.contains(said), "{line}: {told}");

@@ -39,7 +39,7 @@ pub(super) async fn start(nodes: &mut Nodes, dialer: &Dialer) -> Result<(), Fail
     match tokio::time::timeout(FORMED_MAX, formed).await {
         Ok(formed) => formed,
         Err(_) => {
-            Err(Failure::new(Exit::Unavailable, format!("unavailable: no cluster was formed within {FORMED_MAX:?}")))
+            Err(Failure::new(Exit::Unavailable, format!("unavailable: the cluster did not form within {FORMED_MAX:?}")))
         }
     }
 }

@@ -46,10 +46,10 @@ impl Lane {
                         back.push((number, caller));
                         ended = ended.and(result);
                     }
-                    Some(Err(error)) => ended = Err(format!("a caller ended: {error}")),
+                    Some(Err(error)) => ended = Err(format!("a client task failed: {error}")),
                 },
                 () = &mut late => {
-                    ended = Err(format!("{} callers did not come to an end in time", tasks.len()));
+                    ended = Err(format!("{} clients did not finish in time", tasks.len()));
                     break;
                 }
             }

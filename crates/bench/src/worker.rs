@@ -220,7 +220,7 @@ impl Worker {
             }
             (Acquired::WaitEnded(_), Action::Contended(_)) => Step::Send(self.operation()),
             (Acquired::Ended(_), _) => {
-                context.record.error("a lock was lost before its grant was told");
+                context.record.error("a lock was lost before its grant was reported");
                 self.doing = Doing::Nothing;
                 self.next(context)
             }
@@ -243,7 +243,7 @@ impl Worker {
                 }
                 context.record.took(measure, now.since(sent), now);
             }
-            Action::Busy(_) => context.record.error("a lock that is held was granted"),
+            Action::Busy(_) => context.record.error("a held lock was granted again"),
         }
         let token = granted.grants.first().map_or(0, |grant| grant.token);
         self.doing = Doing::Releasing(action, token, now);

@@ -36,7 +36,7 @@ pub(super) async fn drive<C: Calls>(callers: Vec<(C, Seat)>, schedule: &Schedule
     };
     let bound = schedule.window.until.since(schedule.clock.now()) + DRAIN_MAX;
     let ended = tokio::time::timeout(bound, all).await;
-    ended.unwrap_or_else(|_| Err(unavailable("callers did not come to an end in time")))
+    ended.unwrap_or_else(|_| Err(unavailable("clients did not finish in time")))
 }
 
 async fn work<C: Calls>(mut calls: C, mut seat: Seat, schedule: Schedule) -> Record {

@@ -31,8 +31,8 @@ impl Disk {
         About {
             name: "disk",
             version: "fdatasync".to_owned(),
-            durability: "3 files, each append on disk (fdatasync) before the next",
-            operations: "appends of 140 bytes by 3 writers, whatever the number of callers",
+            durability: "3 files, each append synced (fdatasync) before the next",
+            operations: "140-byte appends by 3 writers, regardless of the number of clients",
         }
     }
 

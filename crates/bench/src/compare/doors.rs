@@ -54,7 +54,7 @@ impl Door {
             Protocol::Redis => ("redis-door", "SET NX PX, compare-and-delete script by EVALSHA; pipelined"),
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        About { name, version, durability: "the nodes of leasehold, through another door", operations }
+        About { name, version, durability: "the same Leasehold nodes, through another API", operations }
     }
 
     pub(super) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {

@@ -46,7 +46,7 @@ impl Etcd {
             processes.start(&format!("etcd-{id}"), folder, &mut command)?;
         }
         let addresses: Vec<String> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        processes.wait("etcd has a leader", || leader(&addresses)).await?;
+        processes.wait("an etcd leader", || leader(&addresses)).await?;
         let version = first_line(&program, "--version").await;
         let version = version.rsplit(' ').next().unwrap_or("").to_owned();
         Ok(Self { processes, addresses, version })
@@ -56,12 +56,10 @@ impl Etcd {
         About {
             name: "etcd",
             version: self.version.clone(),
-            durability: "3 nodes, on disk (fdatasync) on a majority before an answer",
+            durability: "3 nodes, synced (fdatasync) on a quorum before responding",
             operations: match work {
-                Work::Contended => {
-                    "Lock and Unlock of its lock service, each caller under a lease of its own that is there already"
-                }
-                _ => "Txn that creates the key under a lease that is there already, DeleteRange; unary calls",
+                Work::Contended => "Lock and Unlock of its lock service, each client with its own existing lease",
+                _ => "Txn that creates the key under an existing lease, DeleteRange; unary calls",
             },
         }
     }

@@ -23,12 +23,12 @@ pub(super) struct Grpc {
 impl Grpc {
     pub(super) async fn start(folder: &Path) -> Result<Self, Failure> {
         let program = std::env::current_exe()
-            .map_err(|error| Failure::internal(format!("the own binary is not known: {error}")))?;
+            .map_err(|error| Failure::internal(format!("cannot find the path of this executable: {error}")))?;
         let address = format!("127.0.0.1:{}", free_ports(1)?[0]);
         let mut processes = Processes::default();
         let mut command = Command::new(program);
         processes.start("grpc", folder, command.args(["bench", "hollow", "--listen", &address]))?;
-        processes.wait("the gRPC server listens", || async { dial(&address, CONNECT_MAX).await.ok() }).await?;
+        processes.wait("the gRPC server to listen", || async { dial(&address, CONNECT_MAX).await.ok() }).await?;
         Ok(Self { processes, address })
     }
 
@@ -36,7 +36,7 @@ impl Grpc {
         About {
             name: "grpc",
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            durability: "none: one process that answers at once and keeps nothing",
+            durability: "none: one process that responds immediately and stores nothing",
             operations: "the same messages as Leasehold's, in unary calls",
         }
     }

@@ -100,7 +100,7 @@ impl Dialect for Http {
         let head = String::from_utf8_lossy(&input[..head_end]).to_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
         let length = length.filter(|length| *length <= ANSWER_BYTES_MAX);
-        let length = length.ok_or_else(|| format!("an answer without a length: {head}"))?;
+        let length = length.ok_or_else(|| format!("response without a content length: {head}"))?;
         let whole = head_end + 4 + length;
         if input.len() < whole {
             return Ok(None);
@@ -108,7 +108,7 @@ impl Dialect for Http {
         let answer = input.split_to(whole);
         let body = String::from_utf8_lossy(&answer[head_end + 4..]);
         let reply = self.api.reply(request, head.starts_with("http/1.1 200"), &body);
-        reply.map(Some).ok_or_else(|| format!("{request:?} is answered with {body}"))
+        reply.map(Some).ok_or_else(|| format!("unexpected response to {request:?}: {body}"))
     }
 }
 

@@ -56,11 +56,11 @@ impl Leasehold {
         About {
             name: if self.secret.is_some() { "leasehold-tls" } else { "leasehold" },
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            durability: "3 nodes, on disk (fdatasync) on a majority before an answer",
+            durability: "3 nodes, synced (fdatasync) on a quorum before responding",
             operations: if unary {
-                "Acquire with a lease of its own (contended: wait under a session), Release; unary calls"
+                "Acquire with its own lease (contended: wait under a session), Release; unary calls"
             } else {
-                "Acquire with a lease of its own (contended: wait under a session), Release; one stream per connection"
+                "Acquire with its own lease (contended: wait under a session), Release; one stream per connection"
             },
         }
     }

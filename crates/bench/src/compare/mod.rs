@@ -49,19 +49,19 @@ pub(super) enum Peer {
     Etcd,
     Redis,
     Zookeeper,
-    /// A server that answers at once and keeps nothing: the most that unary calls allow
+    /// A server that responds immediately and stores nothing: the upper bound for unary calls
     Grpc,
-    /// The same nodes of Leasehold, by Dapr's lock API over gRPC
+    /// The same Leasehold nodes, through Dapr's lock API over gRPC
     DaprGrpc,
-    /// The same nodes of Leasehold, by Dapr's lock API over HTTP
+    /// The same Leasehold nodes, through Dapr's lock API over HTTP
     DaprHttp,
-    /// The same nodes of Leasehold, by holds in JSON over HTTP
+    /// The same Leasehold nodes, through JSON holds over HTTP
     Hold,
-    /// The same nodes of Leasehold, by the Redis protocol
+    /// The same Leasehold nodes, through the Redis protocol
     RedisDoor,
-    /// Three writers that append to files and sync them: the most that a disk allows one caller
+    /// Three writers that append to files and sync them: the disk's upper bound for one client
     Disk,
-    /// Three more nodes of Leasehold, with all connections encrypted
+    /// Three more Leasehold nodes, with TLS on all connections
     LeaseholdTls,
 }
 
@@ -78,40 +78,40 @@ pub struct CompareArgs {
     /// Systems to compare with, comma-separated
     #[arg(long, value_enum, value_delimiter = ',', default_value = "etcd,redis")]
     peers: Vec<Peer>,
-    /// What all of them do
+    /// Workload to run on every system
     #[arg(long, value_enum, default_value_t = Work::Uncontended)]
     workload: Work,
-    /// Callers: each has one operation under way
+    /// Number of concurrent clients, each with one operation in flight
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = at_most(CALLERS_MAX))]
     callers: usize,
-    /// Numbers of connections to try; each system gets the one that is best for it
+    /// Connection counts to try; each system uses the one it performs best with
     #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
     connections: Vec<usize>,
-    /// Locks that the callers share (contended, try-busy)
+    /// Number of locks that the clients share (contended, try-busy)
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = at_most(64))]
     locks: usize,
     /// Length of each round, in seconds
     #[arg(long, default_value = "5", value_name = "S", value_parser = seconds)]
     seconds: Duration,
-    /// Load before each round, which does not count
+    /// Warm-up time before each round, not measured
     #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
     warm_up: Duration,
-    /// Rounds, each with all systems in turn
+    /// Number of rounds; each runs all systems in turn
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = at_most(ROUNDS_MAX))]
     rounds: usize,
     /// Which nodes of a replicated system to connect to
     #[arg(long, value_enum, default_value_t = Target::Leader)]
     target: Target,
-    /// Unary calls to Leasehold, instead of streams
+    /// Use unary calls to Leasehold instead of streams
     #[arg(long)]
     unary: bool,
-    /// Time to live of a lock's lease
+    /// Lease TTL of each lock
     #[arg(long, default_value = "30s", value_parser = duration, value_name = "DUR")]
     ttl: Duration,
-    /// The folder in which all systems keep their data (default: the one for temporary files)
+    /// Data directory for all systems (default: the system's temporary directory)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Draw throughput by round and latencies into this file
+    /// Plot throughput per round and latencies to this file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     #[command(flatten)]
@@ -237,7 +237,7 @@ struct Contender {
 impl Contender {
     fn of(system: System, args: &CompareArgs) -> Self {
         let about = system.about(args.workload, args.unary);
-        note(&format!("leasehold: {} {} runs", about.name, about.version));
+        note(&format!("leasehold: {} {} is running", about.name, about.version));
         Self { system, about, trials: Vec::new(), connections: 1, rounds: Vec::new() }
     }
 }
@@ -253,18 +253,18 @@ impl Peer {
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk
                 if work != Work::Uncontended =>
             {
-                Err(Failure::usage("--peers: other doors, and disk, are compared by uncontended alone"))
+                Err(Failure::usage("--peers: other APIs and disk only support the uncontended workload"))
             }
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),
             Self::Grpc if work != Work::Uncontended || !unary => {
-                Err(Failure::usage("--peers: grpc has no locks; it is there for uncontended with --unary"))
+                Err(Failure::usage("--peers: grpc has no locks; it only supports uncontended with --unary"))
             }
             Self::Grpc => Ok(()),
             Self::LeaseholdTls => Ok(()),
             Self::Etcd => etcd::program().map(drop),
             Self::Redis => redis::program().map(drop),
             Self::Zookeeper if work == Work::Contended => Err(Failure::usage(
-                "--peers: zookeeper has no blocking lock to compare with; contended is for etcd and redis",
+                "--peers: zookeeper has no blocking lock to compare with; contended supports etcd and redis",
             )),
             Self::Zookeeper => zookeeper::program().map(drop),
         }
@@ -285,7 +285,7 @@ pub(super) async fn run(args: CompareArgs) -> Result<Exit, Failure> {
     options::check_spread(args.callers, args.connections[0])?;
     args.connections.retain(|connections| *connections <= args.callers);
     if args.connections.is_empty() {
-        return Err(Failure::usage(format!("--connections: none of them is at most --callers ({})", args.callers)));
+        return Err(Failure::usage(format!("--connections: every value exceeds --callers ({})", args.callers)));
     }
     args.peers.iter().try_for_each(|peer| peer.check(args.workload, args.unary))?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -350,7 +350,7 @@ async fn compare(args: &CompareArgs, contenders: &mut [Contender], stop: &Stop) 
     for contender in &mut *contenders {
         let best = contender.trials.iter().max_by(|one, other| one.1.total_cmp(&other.1));
         contender.connections = best.map_or(1, |(connections, _)| *connections);
-        note(&format!("leasehold: {}: {} connections are best", contender.about.name, contender.connections));
+        note(&format!("leasehold: {}: fastest with {} connections", contender.about.name, contender.connections));
     }
     let clock = Clock::system();
     let start = clock.now();

@@ -55,7 +55,7 @@ pub(super) async fn drive<D: Dialect>(
     let bound = schedule.window.until.since(schedule.clock.now()) + DRAIN_MAX;
     match tokio::time::timeout(bound, all).await {
         Ok(record) => record,
-        Err(_) => Err(unavailable("callers did not come to an end in time")),
+        Err(_) => Err(unavailable("clients did not finish in time")),
     }
 }
 

@@ -32,7 +32,7 @@ struct Process {
 impl Processes {
     /// Starts a process. Its output goes to a file in the folder.
     pub(super) fn start(&mut self, name: &str, folder: &Path, command: &mut Command) -> Result<(), Failure> {
-        let failed = |error: std::io::Error| unavailable(&format!("{name} does not start: {error}"));
+        let failed = |error: std::io::Error| unavailable(&format!("cannot start {name}: {error}"));
         let log = folder.join(format!("{name}.log"));
         let file = File::create(&log).map_err(failed)?;
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(failed)?).stderr(file);
@@ -65,7 +65,9 @@ impl Processes {
             }
         };
         let looked = tokio::time::timeout(READY_MAX, looking).await;
-        looked.unwrap_or_else(|_| Err(unavailable(&format!("{what}: not within {READY_MAX:?}{}", self.logged()))))
+        looked.unwrap_or_else(|_| {
+            Err(unavailable(&format!("timed out after {READY_MAX:?} waiting for {what}{}", self.logged())))
+        })
     }
 
     /// Fails if a process has ended.
@@ -73,7 +75,7 @@ impl Processes {
         for process in &mut self.0 {
             if let Ok(Some(status)) = process.child.try_wait() {
                 let (name, logged) = (process.name.clone(), last_lines(&process.log));
-                return Err(unavailable(&format!("{name} has ended: {status}{logged}")));
+                return Err(unavailable(&format!("{name} exited: {status}{logged}")));
             }
         }
         Ok(())
@@ -108,7 +110,7 @@ pub(super) fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join(program)).find(|path| path.is_file());
     found.ok_or_else(|| {
-        unavailable(&format!("{program} is not found on the path; install it (Debian: apt-get install {package})"))
+        unavailable(&format!("{program} not found in PATH; install it (Debian: apt-get install {package})"))
     })
 }
 

@@ -52,7 +52,7 @@ impl Redis {
             let mut stream = connect(&address).await.ok()?;
             matches!(call(&mut stream, &["PING"]).await, Ok(BytesFrame::SimpleString(_))).then_some(())
         };
-        processes.wait("redis-server answers", up).await?;
+        processes.wait("redis-server to respond", up).await?;
         let version = first_line(&program, "--version").await;
         let version = version.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("").to_owned();
         Ok(Self { processes, address, version })
@@ -62,10 +62,10 @@ impl Redis {
         About {
             name: "redis",
             version: self.version.clone(),
-            durability: "1 server, one copy: on its disk (appendfsync always) before an answer; nothing is replicated",
+            durability: "1 server, one copy: synced (appendfsync always) before responding; no replication",
             operations: match work {
                 Work::Contended => {
-                    "SET NX PX asked again at once (it has no queue), compare-and-delete script; pipelined"
+                    "SET NX PX retried immediately (it has no queue), compare-and-delete script; pipelined"
                 }
                 _ => "SET NX PX, compare-and-delete script by EVALSHA; pipelined",
             },
@@ -88,7 +88,7 @@ pub(super) async fn load(addresses: &[String], job: &Job, stop: &Stop) -> Result
     for address in addresses {
         let mut stream = connect(address).await.map_err(failed)?;
         let BytesFrame::BulkString(name) = call(&mut stream, &["SCRIPT", "LOAD", UNLOCK]).await.map_err(failed)? else {
-            return Err(failed("the script is not taken".to_owned()));
+            return Err(failed("the script was rejected".to_owned()));
         };
         sha = String::from_utf8_lossy(&name).into_owned();
     }
@@ -153,7 +153,7 @@ fn decode(input: &mut BytesMut) -> Result<Option<BytesFrame>, String> {
     if input.is_empty() {
         return Ok(None);
     }
-    let decoded = decode_bytes_mut(input).map_err(|error| format!("not a reply: {error}"))?;
+    let decoded = decode_bytes_mut(input).map_err(|error| format!("invalid reply: {error}"))?;
     match decoded {
         Some((BytesFrame::Error(error), ..)) => Err(error.to_string()),
         Some((frame, ..)) => Ok(Some(frame)),
@@ -181,7 +181,7 @@ impl Dialect for Resp {
             (Request::Take, BytesFrame::Null) => Reply::Held,
             (Request::Give, BytesFrame::Integer(1)) => Reply::Given,
             (Request::Give, BytesFrame::Integer(_)) => Reply::NotHeld,
-            (request, other) => return Err(format!("{request:?} is answered with {other:?}")),
+            (request, other) => return Err(format!("unexpected reply to {request:?}: {other:?}")),
         }))
     }
 }

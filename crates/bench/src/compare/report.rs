@@ -116,15 +116,15 @@ pub(super) fn print(args: &CompareArgs, contenders: &[Contender]) -> Result<(), 
     }
     for (contender, all) in contenders.iter().zip(&all) {
         for (what, count) in all.errors() {
-            note(&format!("leasehold: error of {}: {what}, {count} times", contender.about.name));
+            note(&format!("leasehold: error from {}: {what}, {count} times", contender.about.name));
         }
     }
     if let Some(path) = &args.svg {
         plot(args, contenders, &all, workload.name(), workload.unit()).write(path)?;
-        note(&format!("leasehold: drawn into {}", path.display()));
+        note(&format!("leasehold: wrote the plot to {}", path.display()));
     }
     if let Some((idle, _)) = contenders.iter().zip(&all).find(|(_, all)| all.work() == 0) {
-        let message = format!("unavailable: {} did nothing in the measured time", idle.about.name);
+        let message = format!("unavailable: {} completed no operations during the measurement", idle.about.name);
         return Err(Failure::new(Exit::Unavailable, message));
     }
     Ok(())
@@ -158,7 +158,7 @@ fn table(contenders: &[Contender], all: &[Record], ratios: &BTreeMap<&str, Optio
     };
     let rate = format!("{}/S", unit.to_uppercase());
     output::table(
-        ["SYSTEM", "CONNECTIONS", &rate, "LEASEHOLD IS TIMES", "P50 (ms)", "P99 (ms)", "ERRORS"],
+        ["SYSTEM", "CONNECTIONS", &rate, "LEASEHOLD SPEEDUP", "P50 (ms)", "P99 (ms)", "ERRORS"],
         contenders.iter().zip(all).map(row),
     );
     for contender in contenders {

@@ -90,7 +90,7 @@ impl Seat {
                         record.worked(1, now);
                         passed.into_iter().for_each(|took| record.took(Measure::Handover, took, now));
                     }
-                    Work::TryBusy => record.error("a lock that is held was granted"),
+                    Work::TryBusy => record.error("a held lock was granted again"),
                 }
                 self.sent = now;
                 Some(Request::Give)
@@ -104,7 +104,7 @@ impl Seat {
             (Reply::Held, Work::Contended) => (!ending).then_some(Request::Take),
             // The caller holds the lock itself: an earlier request succeeded, and its reply was lost.
             (Reply::Held, Work::Uncontended) => {
-                record.error("a lock that nobody else takes was held");
+                record.error("an uncontended lock was already held");
                 self.sent = now;
                 Some(Request::Give)
             }

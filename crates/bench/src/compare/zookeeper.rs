@@ -78,7 +78,7 @@ impl Zookeeper {
             processes.start(&format!("zookeeper-{id}"), folder, &mut command)?;
         }
         let addresses: Vec<String> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        processes.wait("zookeeper has a leader", || modes(&addresses)).await?;
+        processes.wait("a zookeeper leader", || modes(&addresses)).await?;
         let words = four_letters(&addresses[0], "srvr").await.unwrap_or_default();
         let version = words.split(": ").nth(1).and_then(|rest| rest.split('-').next()).unwrap_or("").to_owned();
         Ok(Self { processes, addresses, version })
@@ -88,8 +88,8 @@ impl Zookeeper {
         About {
             name: "zookeeper",
             version: self.version.clone(),
-            durability: "3 nodes, on disk (forceSync, the default) on a majority before an answer",
-            operations: "create of an ephemeral node under a session that is there already, delete; pipelined",
+            durability: "3 nodes, synced (forceSync, the default) on a quorum before responding",
+            operations: "create of an ephemeral node under an existing session, delete; pipelined",
         }
     }
 
@@ -151,7 +151,7 @@ async fn four_letters(address: &str, word: &str) -> Result<String, String> {
         stream.read_to_string(&mut text).await?;
         Ok::<_, std::io::Error>(text)
     };
-    let asked = tokio::time::timeout(CALL_MAX, asking).await.map_err(|_| "no answer".to_owned())?;
+    let asked = tokio::time::timeout(CALL_MAX, asking).await.map_err(|_| "no response".to_owned())?;
     asked.map_err(|error| error.to_string())
 }
 
@@ -174,7 +174,7 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     let answer = call(&mut stream, &framed).await?;
     // The answer has the protocol and the ttl. A ttl of 0 is a refusal.
     let granted = answer.get(4..8).map(|mut bytes| bytes.get_i32());
-    if granted.is_some_and(|ttl| ttl > 0) { Ok(stream) } else { Err("no session is given".to_owned()) }
+    if granted.is_some_and(|ttl| ttl > 0) { Ok(stream) } else { Err("no session was granted".to_owned()) }
 }
 
 /// Sends one request on an idle connection and returns the answer.
@@ -186,7 +186,7 @@ async fn call(stream: &mut TcpStream, request: &[u8]) -> Result<Vec<u8>, String>
         stream.read_exact(&mut answer).await?;
         Ok::<_, std::io::Error>(answer)
     };
-    let called = tokio::time::timeout(CALL_MAX, calling).await.map_err(|_| "no answer in time".to_owned())?;
+    let called = tokio::time::timeout(CALL_MAX, calling).await.map_err(|_| "response timed out".to_owned())?;
     called.map_err(|error| error.to_string())
 }
 
@@ -256,14 +256,14 @@ impl Dialect for Jute {
 
     fn read(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String> {
         let Some(mut head) = input.get(..4) else { return Ok(None) };
-        let length = usize::try_from(head.get_i32()).map_err(|_| "a message of negative length".to_owned())?;
+        let length = usize::try_from(head.get_i32()).map_err(|_| "message with a negative length".to_owned())?;
         if input.len() < 4 + length {
             return Ok(None);
         }
         input.advance(4);
         let mut answer = input.split_to(length);
         if answer.len() < 16 {
-            return Err("an answer without a header".to_owned());
+            return Err("response without a header".to_owned());
         }
         let (_xid, _zxid, error) = (answer.get_i32(), answer.get_i64(), answer.get_i32());
         match (request, error) {
@@ -271,7 +271,7 @@ impl Dialect for Jute {
             (Request::Take, NODE_EXISTS) => Ok(Some(Reply::Held)),
             (Request::Give, 0) => Ok(Some(Reply::Given)),
             (Request::Give, NO_NODE) => Ok(Some(Reply::NotHeld)),
-            (request, error) => Err(format!("{request:?} is answered with error {error}")),
+            (request, error) => Err(format!("{request:?} failed with error {error}")),
         }
     }
 }

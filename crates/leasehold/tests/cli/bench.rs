@@ -146,15 +146,15 @@ fn a_peer_that_is_not_installed_is_named_with_its_package() {
 fn what_cannot_be_compared_is_refused() {
     for (line, said) in [
         ("--peers zookeeper --workload contended", "--peers: zookeeper"),
-        ("--callers 4 --connections 8,64", "--connections: none of them is at most --callers (4)"),
+        ("--callers 4 --connections 8,64", "--connections: every value exceeds --callers (4)"),
         ("--peers grpc", "--peers: grpc has no locks"),
         (
             "--peers redis-door --workload contended",
-            "--peers: other doors, and disk, are compared by uncontended alone",
+            "--peers: other APIs and disk only support the uncontended workload",
         ),
         ("--peers consul", "consul"),
         ("--rounds 0", "--rounds"),
-        ("--peers redis --dir /nowhere/at/all", "redis-server is not found"),
+        ("--peers redis --dir /nowhere/at/all", "redis-server not found"),
     ] {
         let run = compare(line);
         assert!([64, 69].contains(&run.code) && run.stdout.is_empty(), "{line}: {run:?}");
