@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# A Leasehold cluster of real processes on this machine, to try things out and to break things on purpose.
+# A Leasehold cluster of real processes on this machine, for experiments and fault injection.
 #
-#   cluster.sh up [N]      start N nodes (default 3), or those of them that do not run, and wait for a leader
-#   cluster.sh down        end all nodes in an orderly way; their data stays
-#   cluster.sh status      what runs, and what the cluster says of itself
+#   cluster.sh up [N]      start N nodes (default 3), or those that are not running, and wait for a leader
+#   cluster.sh down        stop all nodes gracefully and keep their data
+#   cluster.sh status      show the processes and the cluster status
 #   cluster.sh kill N      kill -9 node N
-#   cluster.sh stop N      SIGSTOP node N: it freezes where it is
-#   cluster.sh cont N      SIGCONT node N
-#   cluster.sh restart N   end node N in an orderly way if it runs, and start it
-#   cluster.sh wipe N      kill -9 node N and throw its data away
-#   cluster.sh logs N      the end of node N's log
+#   cluster.sh stop N      freeze node N with SIGSTOP
+#   cluster.sh cont N      resume node N with SIGCONT
+#   cluster.sh restart N   stop node N gracefully if it is running, then start it
+#   cluster.sh wipe N      kill -9 node N and delete its data
+#   cluster.sh logs N      show the end of node N's log
 #
 # Environment:
 #   LEASEHOLD_LOCAL_DIR    data, logs and pids (default: .leasehold-local at the top of the repository)
@@ -54,7 +54,7 @@ peers() {
 
 binary() {
     if [ -n "${LEASEHOLD_BIN:-}" ]; then
-        [ -x "$LEASEHOLD_BIN" ] || fail "LEASEHOLD_BIN=$LEASEHOLD_BIN is not a program"
+        [ -x "$LEASEHOLD_BIN" ] || fail "LEASEHOLD_BIN=$LEASEHOLD_BIN is not executable"
         echo "$LEASEHOLD_BIN"
         return
     fi
@@ -84,16 +84,16 @@ state_of() {
     pid=$(pid_of "$1") || { echo down; return; }
     case $(ps -p "$pid" -o stat= 2>/dev/null || sed 's/.*) //' "/proc/$pid/stat") in
         T*) echo "stopped (pid $pid)" ;;
-        *) echo "runs (pid $pid)" ;;
+        *) echo "running (pid $pid)" ;;
     esac
 }
 
 need_node() {
     case ${1:-} in '' | *[!0-9]*) usage ;; esac
-    [ "$1" -ge 1 ] && [ "$1" -le "$(node_count)" ] || fail "there is no node $1, there are 1 to $(node_count)" 64
+    [ "$1" -ge 1 ] && [ "$1" -le "$(node_count)" ] || fail "there is no node $1: the nodes are 1 to $(node_count)" 64
 }
 
-need_running() { pid_of "$1" || fail "node $1 does not run"; }
+need_running() { pid_of "$1" || fail "node $1 is not running"; }
 
 start_node() {
     local bin
@@ -140,11 +140,11 @@ up() {
     case $count in *[!0-9]*) usage ;; esac
     if [ -r "$dir/nodes" ]; then
         [ -z "$count" ] || [ "$count" -eq "$(node_count)" ] ||
-            fail "$dir holds a cluster of $(node_count) nodes; run down and remove it, or set LEASEHOLD_LOCAL_DIR" 64
+            fail "$dir already contains a cluster of $(node_count) nodes; run down and remove it, or set LEASEHOLD_LOCAL_DIR" 64
         count=$(node_count)
     fi
     count=${count:-3}
-    [ "$count" -ge 1 ] && [ "$count" -le "$nodes_max" ] || fail "1 to $nodes_max nodes are possible" 64
+    [ "$count" -ge 1 ] && [ "$count" -le "$nodes_max" ] || fail "the number of nodes must be between 1 and $nodes_max" 64
     binary >/dev/null
     if [ -n "${LEASEHOLD_SECRET_FILE:-}" ] && [ ! -e "$LEASEHOLD_SECRET_FILE" ]; then
         (umask 077 && "$(binary)" secret >"$LEASEHOLD_SECRET_FILE")
@@ -154,11 +154,11 @@ up() {
     for ((i = 1; i <= count; i++)); do start_node "$i"; done
     for ((tries = 0; tries < 300; tries++)); do
         for ((i = 1; i <= count; i++)); do
-            pid_of "$i" >/dev/null || { tail -n 5 "$dir/node-$i.log" >&2; fail "node $i ended; its log is $dir/node-$i.log"; }
+            pid_of "$i" >/dev/null || { tail -n 5 "$dir/node-$i.log" >&2; fail "node $i exited; see $dir/node-$i.log"; }
         done
         named=$(leader) || true
         if [ -n "$named" ]; then
-            say "$count nodes run, node $named leads; data and logs are in $dir"
+            say "$count nodes are running, node $named is the leader; data and logs are in $dir"
             say "export LEASEHOLD_ENDPOINTS=$(endpoints)${LEASEHOLD_SECRET_FILE:+ LEASEHOLD_SECRET_FILE=$LEASEHOLD_SECRET_FILE}"
             return
         fi

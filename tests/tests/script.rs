@@ -46,7 +46,7 @@ impl Drop for Script {
 fn the_local_script_does_what_it_says() -> Result<()> {
     let script = Script { folder: tempfile::tempdir()?, port: free_port()?, secret: None };
     script.must(&["up", "3"])?;
-    ensure!(script.must(&["status"])?.matches(": runs").count() == 3, "all three run");
+    ensure!(script.must(&["status"])?.matches(": running").count() == 3, "all three run");
     script.must(&["up"])?;
     script.must(&["stop", "2"])?;
     ensure!(script.must(&["status"])?.contains("node 2: stopped"), "node 2 is frozen");
@@ -55,7 +55,7 @@ fn the_local_script_does_what_it_says() -> Result<()> {
     ensure!(script.must(&["status"])?.contains("node 3: down"), "node 3 is dead");
     let again = script.run(&["kill", "3"])?;
     let words = String::from_utf8_lossy(&again.stderr).into_owned();
-    ensure!(!again.status.success() && words.contains("node 3 does not run"), "{words}");
+    ensure!(!again.status.success() && words.contains("node 3 is not running"), "{words}");
     script.must(&["restart", "3"])?;
     script.must(&["up"])?;
     ensure!(script.must(&["logs", "3"])?.contains("node started"), "node 3 has a log");
