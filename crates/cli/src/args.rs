@@ -22,7 +22,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// How to reach the cluster.
 #[derive(Debug, Clone, Args)]
 pub struct ReachArgs {
-    /// Nodes to talk to, comma-separated
+    /// Node addresses, comma-separated
     #[arg(
         long,
         env = "LEASEHOLD_ENDPOINTS",
@@ -31,11 +31,11 @@ pub struct ReachArgs {
         value_name = "HOST:PORT"
     )]
     pub endpoints: Vec<String>,
-    /// How long to try to reach the cluster and get an answer, waits in a queue apart (default: 10s, or 1s where
-    /// nothing listens)
+    /// Timeout for connecting and getting a response, excluding time queued for a lock (default: 10s, or 1s if the
+    /// connection is refused)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     timeout: Option<Duration>,
-    /// Whether to go on with other nodes that the cluster names when those in --endpoints fail
+    /// Whether to fail over to other cluster members when the nodes in --endpoints fail
     #[arg(
         long,
         env = "LEASEHOLD_DISCOVER",
@@ -45,7 +45,7 @@ pub struct ReachArgs {
         action = ArgAction::Set
     )]
     pub discover: bool,
-    /// The secret of the cluster; the connections are encrypted then
+    /// File with the cluster secret; enables TLS
     // A node has a flag of this name, too, and reads another value from it. So the id is another one. The variable may
     // have the secret itself, which help must not show.
     #[arg(
@@ -57,8 +57,7 @@ pub struct ReachArgs {
         value_parser = Reader(trust_secret)
     )]
     secret_file: Option<Read<ClientTls>>,
-    /// Certificate of the authority that the nodes have theirs from, such as `leasehold secret ca` prints; the
-    /// connections are encrypted then
+    /// CA certificate for verifying the nodes, such as the output of `leasehold secret ca`; enables TLS
     #[arg(
         id = "trusted_authority",
         long = "tls-ca",
@@ -67,8 +66,7 @@ pub struct ReachArgs {
         value_parser = Reader(ClientTls::of_authority_file)
     )]
     tls_ca: Option<Read<ClientTls>>,
-    /// A certificate from that authority that names a node, such as node-1: it proves as much as the secret of a
-    /// cluster
+    /// Certificate from that CA for a node name, such as node-1; grants the same access as the cluster secret
     #[arg(
         id = "own_certificate",
         long = "tls-cert",
@@ -77,7 +75,7 @@ pub struct ReachArgs {
         requires_all = ["own_key", "trusted_authority"]
     )]
     tls_cert: Option<PathBuf>,
-    /// The key of that certificate
+    /// Private key for --tls-cert
     #[arg(
         id = "own_key",
         long = "tls-key",
@@ -86,7 +84,7 @@ pub struct ReachArgs {
         requires_all = ["own_certificate", "trusted_authority"]
     )]
     tls_key: Option<PathBuf>,
-    /// Your token, as `leasehold access grant` printed it: the cluster knows you by it
+    /// File with your access token, from `leasehold access grant`
     #[arg(
         long,
         env = "LEASEHOLD_TOKEN_FILE",
@@ -140,7 +138,7 @@ pub struct ClientArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct OutputArgs {
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, ignore_case = true, default_value_t = Format::Table)]
     pub output: Format,
 }
@@ -209,23 +207,23 @@ fn namespace(text: &str) -> Result<String, Infallible> {
 pub fn duration(text: &str) -> Result<Duration, String> {
     // Quotes around a span are never part of it.
     let text = settings::clean_address(text);
-    let advice = "write for example 500ms, 30s or 2m";
+    let advice = "use a value such as 500ms, 30s or 2m";
     // Some programs read M as a month, others as a minute.
     if !text.starts_with('P') && text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M") {
-        return Err(format!("M may be a minute or a month; {advice}"));
+        return Err(format!("has an ambiguous unit: M could mean minutes or months; {advice}"));
     }
     let spelled = text.to_lowercase().replace("milliseconds", "ms").replace("millisecond", "ms");
     humantime::parse_duration(&spelled).map_err(|error| match error {
         // This error names the known units, or says that the unit is missing.
         humantime::DurationError::UnknownUnit { .. } => format!("{error}; {advice}"),
-        _ => format!("is no span of time; {advice}"),
+        _ => format!("is not a valid duration; {advice}"),
     })
 }
 
 /// A span above zero. A ttl of zero would end at once.
 pub fn longer_than_nothing(text: &str) -> Result<Duration, String> {
     let span = duration(text)?;
-    if span.is_zero() { Err("that is no time at all: write at least 100ms".to_owned()) } else { Ok(span) }
+    if span.is_zero() { Err("must not be zero: use at least 100ms".to_owned()) } else { Ok(span) }
 }
 
 #[cfg(test)]
@@ -241,7 +239,7 @@ mod tests {
             assert_eq!(millis(text), Ok(90_000), "{text}");
         }
         for text in ["5M", "1h 5M", "90", "-1s", "1,5s", "soon", "PT1M30S", ""] {
-            assert!(duration(text).unwrap_err().ends_with("write for example 500ms, 30s or 2m"), "{text}");
+            assert!(duration(text).unwrap_err().ends_with("use a value such as 500ms, 30s or 2m"), "{text}");
         }
     }
 }

@@ -95,7 +95,7 @@ impl From<Error> for Failure {
 
 /// The cycle of a deadlock, one step on each line.
 pub fn deadlock_text(deadlock: &Deadlock) -> String {
-    let mut text = "deadlock: to wait would close a cycle, so somebody in it has to let go first".to_owned();
+    let mut text = "deadlock: waiting would complete a cycle, so one of these must release its lock first".to_owned();
     for step in &deadlock.cycle {
         let (owner, name) = (printable(&step.owner), printable(&step.name));
         let actor = if step.actor.is_empty() { String::new() } else { format!(", actor {}", printable(&step.actor)) };
@@ -181,7 +181,7 @@ impl<'a> From<&'a Failure> for FailureJson<'a> {
 pub fn report(result: Result<Exit, Failure>) -> ExitCode {
     match (result, output::lost()) {
         (Ok(Exit::Ok), Some(error)) => {
-            note(&format!("leasehold: done, but standard output could not be written: {error}"));
+            note(&format!("leasehold: succeeded, but cannot write to standard output: {error}"));
             Exit::Internal.into()
         }
         (Ok(exit), _) => exit.into(),

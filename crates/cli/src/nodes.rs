@@ -82,12 +82,13 @@ impl Nodes {
     /// Chooses a folder and ports. No node is started.
     pub fn prepare(count: u64, place: Place<'_>) -> Result<Self, Failure> {
         let failed = |what: &str, error: io::Error| Failure::internal(format!("{what}: {error}"));
-        let program = std::env::current_exe().map_err(|error| failed("the own binary is not known", error))?;
+        let program =
+            std::env::current_exe().map_err(|error| failed("cannot find the path of this executable", error))?;
         let parent = place.parent.map_or_else(std::env::temp_dir, Path::to_owned);
         let folder = tempfile::Builder::new()
             .prefix(place.prefix)
             .tempdir_in(&parent)
-            .map_err(|error| failed(&format!("no folder in {}", parent.display()), error))?;
+            .map_err(|error| failed(&format!("cannot create a directory in {}", parent.display()), error))?;
         let of_each: u16 = if place.redis { 4 } else { 3 };
         let usual = if place.usual_ports { usual_ports(count, of_each).ok() } else { None };
         // All are bound at the same time, so that no two are equal.
@@ -137,7 +138,7 @@ impl Nodes {
 
     /// Starts a node with the data that it has. Its log goes to a file in the same folder.
     pub fn start(&mut self, id: u64) -> Result<(), Failure> {
-        let failed = |error: io::Error| Failure::internal(format!("node {id} does not start: {error}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot start node {id}: {error}"));
         let peers: Vec<String> = self.nodes.iter().map(|node| format!("{}={}", node.id, node.addresses.peer)).collect();
         let log = self.open_log(id).map_err(failed)?;
         let data_dir = self.folder.path().join(format!("node-{id}"));
@@ -203,9 +204,9 @@ impl Nodes {
 
     /// Kills a node and waits for its end. Returns the process id that it had.
     pub async fn kill(&mut self, id: u64) -> Result<u32, Failure> {
-        let failed = |error: io::Error| Failure::internal(format!("node {id} cannot be killed: {error}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot kill node {id}: {error}"));
         let mut process =
-            self.node(id)?.process.take().ok_or_else(|| Failure::internal(format!("node {id} does not run")))?;
+            self.node(id)?.process.take().ok_or_else(|| Failure::internal(format!("node {id} is not running")))?;
         let pid = process.id().unwrap_or_default();
         process.kill().await.map_err(failed)?;
         Ok(pid)
@@ -221,7 +222,7 @@ impl Nodes {
     pub fn check(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             if let Some(Ok(Some(status))) = node.process.as_mut().map(Child::try_wait) {
-                return Err(Failure::internal(format!("the process of node {} has ended: {status}", node.id)));
+                return Err(Failure::internal(format!("node {} exited: {status}", node.id)));
             }
         }
         Ok(())

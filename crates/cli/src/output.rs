@@ -14,9 +14,9 @@ use crate::exit::Failure;
 /// The format of data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable
     Table,
-    /// For programs: one JSON value on each line.
+    /// One JSON value per line
     Json,
 }
 

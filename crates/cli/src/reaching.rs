@@ -68,7 +68,8 @@ pub fn trouble() -> BoxFuture<'static, Option<String>> {
 pub async fn remark_on_silence() -> Result<Exit, Failure> {
     tokio::time::sleep(SLOW).await;
     if let Some(trouble) = trouble().await {
-        let patience = ASKED.get().map_or(String::new(), |asked| format!(", up to {:?} in all", asked.call_timeout));
+        let patience =
+            ASKED.get().map_or(String::new(), |asked| format!(", for up to {:?} in total", asked.call_timeout));
         note(&format!("leasehold: {trouble}. Still trying{patience}"));
         readers::note_wait();
     }
@@ -87,10 +88,10 @@ pub fn explained(failure: Failure) -> BoxFuture<'static, Failure> {
         if trouble.is_empty() || failure.message.contains(&format!("unavailable: {trouble}")) {
             failure
         } else if failure.in_doubt && !status.cluster_id.is_empty() {
-            Failure { message: format!("fate unknown, it may have happened: {trouble}"), ..failure }
+            Failure { message: format!("outcome unknown: it may have been applied: {trouble}"), ..failure }
         } else {
             // A cluster that was never formed has done nothing.
-            Failure::new(failure.exit, format!("unavailable: {trouble}; nothing was done"))
+            Failure::new(failure.exit, format!("unavailable: {trouble}; nothing was changed"))
         }
     })
 }
@@ -166,17 +167,17 @@ async fn absent(endpoints: &[String]) -> Option<Failure> {
     let (refused, unknown) = (those(Absence::Refused), those(Absence::NoSuchName));
     let mut told = Vec::new();
     if !refused.is_empty() {
-        told.push(format!("nothing listens on {refused}"));
+        told.push(format!("connection refused by {refused}"));
     }
     if !unknown.is_empty() {
-        told.push(format!("there is no address for the name of {unknown}"));
+        told.push(format!("cannot resolve {unknown}"));
     }
     let way_out = if from_variable(endpoints) {
-        " (from LEASEHOLD_ENDPOINTS): start that cluster, name another one with --endpoints, or unset the variable"
+        " (from LEASEHOLD_ENDPOINTS): start that cluster, set --endpoints to use another, or unset the variable"
     } else if endpoints == [ENDPOINT_DEFAULT] {
-        ": start a node with `leasehold dev`, or name yours with --endpoints"
+        ": start a node with `leasehold dev`, or set --endpoints to use your cluster"
     } else {
-        ": start that cluster, or name another one with --endpoints"
+        ": start that cluster, or set --endpoints to use another"
     };
     Some(Failure::new(Exit::Unavailable, format!("unavailable: {}{way_out}", told.join(", and "))))
 }

@@ -19,7 +19,7 @@ pub struct TemporarySecret {
 impl TemporarySecret {
     pub fn new() -> Result<Self, Failure> {
         let secret = ClusterSecret::generate().map_err(Failure::internal)?;
-        let failed = |error: io::Error| Failure::internal(format!("no file for the secret: {error}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot create the secret file: {error}"));
         let mut file = tempfile::Builder::new().prefix("leasehold-secret-").tempfile().map_err(failed)?;
         writeln!(file, "{}", secret.line()).map_err(failed)?;
         let path = file.path().to_string_lossy().into_owned();

@@ -70,7 +70,7 @@ impl Signals {
     }
 
     fn of(signals: &[Signal]) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::internal(format!("signals cannot be taken: {error}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot install signal handlers: {error}"));
         // tokio makes such a pair when it first watches a signal. It panics if the process has no descriptors left for
         // it.
         drop(UnixStream::pair().map_err(failed)?);

@@ -24,9 +24,9 @@ use crate::verbs::{
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, max_term_width = 100, arg_required_else_help = true)]
 #[command(
-    after_help = "Exit codes: 0 done, 64 usage, 65 refused or stale, 69 unavailable or fate unknown, 70 internal, \
-                  75 not acquired, 76 lock lost.\n\n\
-                  Quotes and blanks around the value of a variable are no part of it; one that is set to nothing is not set."
+    after_help = "Exit codes: 0 success, 64 usage error, 65 refused or stale, 69 unavailable or outcome unknown, \
+     70 internal error, 75 not acquired, 76 lock lost.\n\nQuotes and spaces around an environment variable's \
+     value are ignored; an empty variable counts as unset."
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -34,77 +34,79 @@ pub(crate) struct Cli {
 }
 
 /// The help that the author of CMD needs.
-const COMMAND_HELP: &str = "\
-CMD is told what it holds: LEASEHOLD_LOCK (names, a line each), LEASEHOLD_TOKEN (the fencing token, of one lock alone), \
-LEASEHOLD_TOKENS (a line \"TOKEN NAME\" for each), LEASEHOLD_LEASE, and how to reach the cluster: LEASEHOLD_ENDPOINTS, \
-LEASEHOLD_NAMESPACE, and the files of the secret and the access token if there are any. It has a process group of its own, which signals are passed on to, and systemd hears from it what it says by NOTIFY_SOCKET. When it has \
-ended, or the lock is being lost, everything that came from it is ended, and named: TERM, then KILL, before the lease ends.\n\n\
-Exit code: that of CMD (128 + signal; a signal that leasehold got, too, ends both); 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be run.";
+const COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
+ LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per \
+ lock), LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token \
+ files, if any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET \
+ messages are relayed to systemd. When CMD exits or the lock is about to be lost, all processes it started are \
+ stopped and reported: TERM, then KILL, before the lease expires.\n\nExit code: that of CMD (128 + signal; a \
+ signal that leasehold also received terminates both); 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be \
+ run.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Run one node with temporary data on loopback
+    /// Run a development node on loopback, with temporary data
     Dev(DevArgs),
-    /// Run one node, of a cluster or alone
+    /// Run a node, standalone or as part of a cluster
     #[command(alias = "start")]
     Serve(ServeArgs),
     /// Watch a real cluster lose its leader and keep its lock
     Demo(DemoArgs),
-    /// Look at the cluster itself, and change it
+    /// Inspect and manage the cluster
     #[command(subcommand)]
     Cluster(ClusterVerb),
-    /// Show limits, and change them
+    /// Show and change limits
     #[command(subcommand)]
     Limits(LimitsVerb),
-    /// Say who may use the cluster, and what for
+    /// Manage access tokens and roles
     #[command(subcommand)]
     Access(AccessVerb),
-    /// Take a lock, or several at once; without --try or --wait, wait for it
+    /// Acquire one or more locks; waits indefinitely unless --try or --wait is set
     Acquire(AcquireArgs),
-    /// Convert a held lock, shared to exclusive or back, without letting go
+    /// Upgrade or downgrade a held lock without releasing it
     Convert(ConvertArgs),
     /// Renew a lease or a session
     Renew(RenewArgs),
     /// Release locks by their fencing tokens
     #[command(alias = "unlock")]
     Release(ReleaseArgs),
-    /// End a grant whatever its holder says
+    /// Forcibly release a lock that another client holds
     ForceRelease(ForceReleaseArgs),
-    /// Show who holds a lock, who waits for it, and how it was last lost
+    /// Show a lock's holders, its queue and how its last grant ended
     Get(GetArgs),
     /// List locks
     #[command(alias = "list")]
     Ls(LsArgs),
-    /// Ask whether a token is the current one of a lock
+    /// Check whether a fencing token is still current
     Check(CheckArgs),
-    /// Replace the value that a grant shows to others
+    /// Update the value published with a held lock
     SetValue(SetValueArgs),
-    /// Print what happens to locks and sessions, one event a line
+    /// Stream lock and session events, one per line
     Watch(WatchArgs),
-    /// Run a command while holding a lock, or several
+    /// Run a command while holding one or more locks
     #[command(after_help = COMMAND_HELP)]
     Lock(LockArgs),
-    /// Run a command while leading: wait to be elected, run it, resign
+    /// Wait to be elected leader, run a command, then resign
     #[command(after_help = COMMAND_HELP)]
     Elect(ElectArgs),
-    /// Print who leads an election, as it changes
+    /// Print the leader of an election whenever it changes
     Observe(ObserveArgs),
-    /// Sessions: one keep-alive for many locks
+    /// Manage sessions: one keep-alive for many locks
     #[command(subcommand)]
     Session(SessionVerb),
-    /// Make the secret that encrypts a cluster, or print its public half
+    /// Generate a cluster secret for TLS, or print its CA certificate
     Secret(SecretArgs),
-    /// Measure a cluster under load, or beside other systems
+    /// Benchmark a cluster, or compare it with other systems
     #[command(subcommand)]
     Bench(BenchVerb),
     /// Collect data for a bug report, or inspect the data of a stopped node
     #[command(subcommand)]
     Debug(DebugVerb),
-    /// Print the completions of a shell
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Print the manual, or write its pages into a folder
+    /// Print the man pages, or write them to a directory
     Man(ManArgs),
-    /// The same as `cluster status`
+    /// Alias for `cluster status`
     #[command(hide = true)]
     Status(StatusArgs),
     /// The process between `lock` and its command
@@ -117,52 +119,52 @@ pub(crate) enum Verb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterVerb {
-    /// Show the members, the leader and how far each has applied the log
+    /// Show the members, the leader and each member's applied index
     Status(StatusArgs),
     /// Raise the format level, once every member runs a build that supports it
     RaiseLevel(RaiseLevelArgs),
-    /// Make another node the leader, for example before you stop the one that leads
+    /// Transfer leadership to another node, for example before stopping the leader
     TransferLeader(TransferLeaderArgs),
-    /// Print what founds the cluster anew if a majority is ever lost: limits and members, no locks
+    /// Print a backup for restoring the cluster after a permanent loss of quorum: limits and members, no locks
     Backup(BackupArgs),
-    /// Remove a node for good; to replace a lost disk, just start the node again
+    /// Remove a node permanently; to replace a lost disk, just restart the node
     Remove(RemoveArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitsVerb {
-    /// Show limits, and how much of them is used
+    /// Show limits and current usage
     Get(LimitsGetArgs),
-    /// Change limits; those that are not named stay as they are
+    /// Change the given limits; all others keep their values
     Set(LimitsSetArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessVerb {
-    /// Let a program or a person in, and print the token that shows who it is
+    /// Create an access token and print it
     Grant(GrantArgs),
-    /// List who has a token or a configured password
+    /// List the principals that have a token or a configured password
     #[command(alias = "list")]
     Ls(AccessLsArgs),
-    /// End all tokens of a caller
+    /// Revoke all tokens of a principal
     Revoke(RevokeArgs),
-    /// Print another token for a caller; the one before works until --finish
+    /// Issue a new token for a principal; the previous one stays valid until --finish
     Rotate(RotateArgs),
-    /// Refuse callers without a token, or serve them again
+    /// Require an access token, or allow anonymous clients again
     Require(RequireArgs),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionVerb {
-    /// Open a session, and print its id; only `keep-alive` and `renew` keep it alive
+    /// Open a session and print its id; it expires unless renewed with `keep-alive` or `renew`
     Open(SessionOpenArgs),
-    /// Keep a session alive until it is lost or this process ends; with --once, renew it once
+    /// Keep a session alive until it is lost or this process exits; with --once, renew it once
     KeepAlive(KeepAliveArgs),
-    /// End a session, and every grant and wait under it
+    /// Close a session, releasing its locks and cancelling its queued requests
     Close(SessionArgs),
-    /// List the open sessions
+    /// List open sessions
     Ls(SessionLsArgs),
-    /// Show a session, with what it holds
+    /// Show a session and its locks
     Get(SessionArgs),
 }
 
@@ -178,13 +180,13 @@ pub(crate) enum DebugVerb {
 /// How long to wait for a lock.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WaitArgs {
-    /// Do not wait: if it is held, say so and exit 75
+    /// Do not wait: if the lock is held, report that and exit 75
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) try_once: bool,
-    /// Wait at most this long, then exit 75; 0s is --try
+    /// Wait at most this long, then exit 75; 0s is the same as --try
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(crate) wait: Option<Duration>,
-    /// Print no message if somebody else holds it; the exit code tells
+    /// Print no message if the lock is held; check the exit code instead
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
@@ -192,13 +194,13 @@ pub(crate) struct WaitArgs {
 /// What others see of the holder.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SelfArgs {
-    /// Name of the holder, as others see it (default: user@host:pid, or the session's owner)
+    /// Holder name shown to other clients (default: user@host:pid, or the session's owner)
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) owner: Option<String>,
-    /// A text that others see with the holder
+    /// Free-form text shown with the holder
     #[arg(long, value_name = "TEXT")]
     pub(crate) metadata: Option<String>,
-    /// A value that others see on the grant, and that `set-value` replaces
+    /// Value to publish with the grant; update it with `set-value`
     #[arg(long)]
     pub(crate) value: Option<String>,
 }
@@ -208,25 +210,25 @@ pub(crate) struct SelfArgs {
 pub(crate) struct TakeArgs {
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
-    /// Share it with others that also ask with --shared (readers)
+    /// Acquire in shared mode, alongside other --shared holders (readers)
     #[arg(long, conflicts_with_all = ["permits", "limit"])]
     shared: bool,
-    /// Take N of its --limit permits: a counting semaphore
+    /// Acquire N of the --limit permits of a semaphore
     #[arg(long, requires = "limit", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
-    /// How many permits the lock has; all who use it must name the same number
+    /// Total number of permits; all clients must use the same number
     #[arg(long, requires = "permits", value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Time to live between renewals (default: 30s)
+    /// Lease TTL: the lock expires unless renewed within this time (default: 30s)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR", conflicts_with = "session")]
     ttl: Option<Duration>,
-    /// Hold it under this session, as `session open` printed it
+    /// Hold the lock under this session, from `session open`
     #[arg(long, value_parser = session_id, value_name = "ID")]
     pub(crate) session: Option<SessionId>,
-    /// Which part of the session asks; the search for deadlocks tells actors apart
+    /// Thread or task that makes the request, for deadlock detection
     #[arg(long, requires = "session", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) actor: Option<String>,
-    /// How long nobody gets the lock after this grant expired or was ended by force
+    /// How long the lock cannot be acquired after this grant expires or is force-released
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(crate) lock_delay: Option<Duration>,
     #[command(flatten)]

@@ -129,7 +129,7 @@ fn misspelt(name: &str) -> Option<String> {
     }
     let near = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
     let right = near.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
-    Some(format!("the variable {name} is not one that is read: {right} is"))
+    Some(format!("ignoring unknown variable {name}: did you mean {right}?"))
 }
 
 fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
@@ -292,7 +292,7 @@ fn what_was_given(
         let span =
             names.iter().skip(1).find(|name| name.starts_with(|c: char| c.is_ascii_digit()) && duration(name).is_ok());
         remarks.extend(
-            span.map(|span| format!("{span} is taken for the name of a lock, too: a time to live is --ttl {span}")),
+            span.map(|span| format!("{span} is treated as another lock name: to set the TTL, use --ttl {span}")),
         );
     }
     given.flags = typed;
@@ -305,7 +305,8 @@ fn remark(variable: &str, meaning: &Meaning) -> Option<String> {
     }
     match meaning.removed {
         Some(removed) => Some(format!(
-            "{variable}: the {removed} around it are left out, it means {:?}. Earlier versions kept them, and had another name: update every host, or write it without",
+            "{variable}: ignoring the surrounding {removed} and using {:?}. Earlier versions kept them as part of \
+             the name: upgrade every host, or remove them",
             meaning.text
         )),
         None => remark_on_name(variable, meaning.text.to_str()?),
@@ -317,30 +318,30 @@ fn remark(variable: &str, meaning: &Meaning) -> Option<String> {
 fn remark_on_lock(name: &str) -> Option<String> {
     let around = match settings::trimmed(name) {
         inside if settings::is_quoted(inside) => "quotes",
-        inside if inside != name => "blanks",
+        inside if inside != name => "spaces",
         _ => {
             let odd = settings::deceptive_in(name)?;
             return Some(format!(
-                "the lock's name {} has the character U+{:04X} in it: one without it may look the same, and is another lock",
+                "lock name {} contains the character U+{:04X}: a name without it may look the same but is a different lock",
                 settings::written_out(name),
                 u32::from(odd)
             ));
         }
     };
-    Some(format!("the {around} around {name:?} are a part of the lock's name. If they are not meant, leave them out"))
+    Some(format!("the {around} around {name:?} are part of the lock name: remove them if that is not intended"))
 }
 
 /// A remark on quotes in a name. They may be meant, because a shell or the config file has removed its own.
 pub(crate) fn remark_on_name(setting: &str, typed: &str) -> Option<String> {
     let meant = settings::trimmed(typed);
     if settings::is_quoted(meant) {
-        Some(format!("{setting}: the quotes are a part of the name {meant}. If they are not meant, leave them out"))
+        Some(format!("{setting}: the quotes are part of the name {meant}: remove them if that is not intended"))
     } else if meant != typed {
-        Some(format!("{setting}: the blanks around it are left out, it means {meant:?}"))
+        Some(format!("{setting}: ignoring the surrounding spaces and using {meant:?}"))
     } else {
         let odd = settings::deceptive_in(meant)?;
         Some(format!(
-            "{setting}: {meant:?} has the character U+{:04X} in it: a name without it may look the same, and is another",
+            "{setting}: {meant:?} contains the character U+{:04X}: a name without it may look the same but is different",
             u32::from(odd)
         ))
     }

@@ -88,7 +88,7 @@ fn a_node_knows_where_its_settings_were_given() {
 #[test]
 fn a_lock_whose_name_another_host_may_read_otherwise_is_told_of() {
     let remarks = |name: &str| read(&format!("acquire {name}"), &[]).unwrap().remarks;
-    for (name, what) in [("\"nightly\"", "quotes"), ("nightly\u{a0}", "blanks"), ("nightly\r", "blanks")] {
+    for (name, what) in [("\"nightly\"", "quotes"), ("nightly\u{a0}", "spaces"), ("nightly\r", "spaces")] {
         assert!(remarks(name).len() == 1 && remarks(name)[0].contains(what), "{name:?}: {:?}", remarks(name));
     }
     for name in ["nightly", "it's", "a\"b\""] {

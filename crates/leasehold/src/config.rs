@@ -85,7 +85,7 @@ impl Settings {
                     .or_else(|| origin::line_of(&text, &format!("tuning.{}", error.field)))
                 {
                     Some(line) => format!("line {line} of the {field}"),
-                    None if path.is_some() && is_empty => format!("the {field} sets nothing"),
+                    None if path.is_some() && is_empty => format!("the {field} is empty"),
                     None => return error,
                 },
             };
@@ -127,15 +127,13 @@ impl Settings {
     /// The settings in one line.
     pub(crate) fn summary(&self) -> String {
         let Self { node, listen, redis_listen, .. } = self;
-        let redis = redis_listen.as_ref().map_or(String::new(), |address| format!(", for Redis clients on {address}"));
+        let redis = redis_listen.as_ref().map_or(String::new(), |address| format!(", Redis clients on {address}"));
         let (id, count, folder) = (node.node_id, node.peers.len(), node.data_dir.display());
         let backup = node.anew.as_ref().and_then(|anew| anew.backup.as_ref());
         let restores = backup.map_or(String::new(), |backup| {
-            format!(". It founds cluster {} anew, from a backup of {}", backup.cluster, backup.made())
+            format!(". Restores cluster {} from a backup of {}", backup.cluster, backup.made())
         });
-        format!(
-            "the settings are sound: node {id} of {count}, its data in {folder}, for clients on {listen}{redis}{restores}"
-        )
+        format!("configuration OK: node {id} of {count}, data in {folder}, clients on {listen}{redis}{restores}")
     }
 
     /// The same as `load`, for the text of a config file.
@@ -234,7 +232,7 @@ fn anew(
         Some((_, Ok(backup))) => Some(backup),
         // A service starts its node with the same command line each time, and the file may be gone by then.
         Some((path, Err(problem))) if belongs_to_cluster(data_dir) => {
-            let why = "The data folder belongs to a cluster already, so nothing is restored";
+            let why = "The data directory already belongs to a cluster, so nothing is restored";
             remarks.push(format!("restore: {}: {problem}. {why}", shown_path(path)));
             return Ok(None);
         }

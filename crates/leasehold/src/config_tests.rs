@@ -180,11 +180,11 @@ fn the_redis_table_is_read_whole() {
 #[test]
 fn bad_redis_settings_name_their_field_and_show_no_password() {
     for (text, field) in [
-        ("del-without-owner-check = 'cap'", "redis.del-without-owner-check: \"cap\" has no meaning for a deletion"),
+        ("del-without-owner-check = 'cap'", "redis.del-without-owner-check: \"cap\" does not apply to deletions"),
         ("set-without-ttl = 'cap'", "redis.set-without-ttl-cap: is required"),
         ("set-without-ttl = 'cap'\nset-without-ttl-cap = 'soon'", "redis.set-without-ttl-cap: \"soon\""),
         ("set-without-ttl = 'cap'\nset-without-ttl-cap = '0s'", "redis.set-without-ttl-cap: must be"),
-        ("set-without-ttl = 'allow'\nset-without-ttl-cap = '1h'", "redis.set-without-ttl-cap: belongs to"),
+        ("set-without-ttl = 'allow'\nset-without-ttl-cap = '1h'", "redis.set-without-ttl-cap: only applies with"),
         ("namespace = ''", "redis.namespace:"),
         ("connections-max = 0", "redis.connections-max:"),
         ("[[redis.passwords]]\nuser = 'ann'", "redis.passwords[0]: has neither"),
@@ -271,15 +271,15 @@ fn values_are_taken_in_their_usual_spellings() {
         assert_eq!((settings.node.bootstrap, settings.listen.as_str()), (true, "1.1.1.1:1"));
     }
     for (text, told) in [
-        ("[tuning]\nheartbeat = 100", "write \"100ms\""),
-        ("node-id = 'one'", "\"one\" is not a whole number"),
-        ("node-id = [1]", "expected a whole number"),
+        ("[tuning]\nheartbeat = 100", "use \"100ms\""),
+        ("node-id = 'one'", "\"one\" is not a positive whole number"),
+        ("node-id = [1]", "expected a positive whole number"),
         ("bootstrap = 'maybe'", "\"maybe\" is not true or false"),
-        ("Node_Id = 1", "write node-id"),
-        ("[tuning]\nheartbeat = 5s", "write heartbeat = \"5s\", with the quotes"),
-        ("[tuning]\nheartbeat = true", "write one such as"),
-        ("[tuning]\nmemory-mib = '1.5MB'", "write a whole number of MiB"),
-        ("peers = 1", "write peers = "),
+        ("Node_Id = 1", "did you mean node-id?"),
+        ("[tuning]\nheartbeat = 5s", "use heartbeat = \"5s\", with the quotes"),
+        ("[tuning]\nheartbeat = true", "use a value such as"),
+        ("[tuning]\nmemory-mib = '1.5MB'", "use a whole number of MiB"),
+        ("peers = 1", "use peers = "),
         ("node-id\u{a0}= 1", "U+00A0"),
     ] {
         let refusal = parse_file(text, "config file").unwrap_err().to_string();
@@ -314,25 +314,25 @@ fn what_will_not_do_as_meant_is_remarked_on() {
     for (table, told) in [
         (format!("[[redis.passwords]]\npassword-file = '{}'", lines.display()), "has 2 lines"),
         (format!("[[redis.passwords]]\npassword-file = '{}'", variable.display()), "begins with REDIS_PASSWORD="),
-        ("[[redis.passwords]]\npassword = \"a\\tb\"".to_owned(), "write the password between single ones"),
+        ("[[redis.passwords]]\npassword = \"a\\tb\"".to_owned(), "use single quotes"),
         ("[[redis.passwords]]\npassword = 'a'\nuser = ' ann '".to_owned(), "redis.passwords[0].user: "),
-        ("[redis]\nset-without-ttl = 'cap'\nset-without-ttl-cap = '48h'".to_owned(), "it will be 1day"),
-        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "write \"appid\""),
+        ("[redis]\nset-without-ttl = 'cap'\nset-without-ttl-cap = '48h'".to_owned(), "using 1day"),
+        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "use \"appid\""),
     ] {
         let remarks = loaded(format!("{LEAST}{table}").as_bytes()).unwrap().remarks;
         assert!(remarks.iter().any(|remark| remark.contains(told)), "{table}: {remarks:?}");
     }
     let two = "node-id = 1\ndata-dir = '/data'\npeer-listen = '10.0.0.1:1'\npeers = '1=10.0.0.1:1,2=0.0.0.0:1'";
-    assert!(loaded(two.as_bytes()).unwrap().remarks[0].contains("no other node reaches node 2"));
+    assert!(loaded(two.as_bytes()).unwrap().remarks[0].contains("other nodes cannot reach node 2"));
 }
 
 #[test]
 fn listeners_have_a_port_each_and_a_host() {
     let refusal = |lines: &str| loaded(format!("{LEAST}{lines}").as_bytes()).unwrap_err();
-    assert!(refusal("listen = '0.0.0.0:7402'").starts_with("http-listen: port 7402 is that of listen already"));
+    assert!(refusal("listen = '0.0.0.0:7402'").starts_with("http-listen: port 7402 is already used by listen"));
     for address in ["*:7500", ":7500", "7500"] {
         let refusal = refusal(&format!("listen = '{address}'"));
-        assert!(refusal.contains("write 127.0.0.1:7500, or 0.0.0.0:7500"), "{refusal}");
+        assert!(refusal.contains("use 127.0.0.1:7500, or 0.0.0.0:7500"), "{refusal}");
     }
 }
 
@@ -341,7 +341,7 @@ fn an_error_tells_where_the_setting_was_made() {
     let refusal = loaded(format!("{LEAST}[tuning]\nheartbeat = '0s'\n").as_bytes()).unwrap_err();
     assert!(refusal.contains("(line 5 of the config file /"), "{refusal}");
     let refusal = loaded(b"# nothing yet\n").unwrap_err();
-    assert!(refusal.contains("sets nothing)"), "{refusal}");
+    assert!(refusal.contains("is empty)"), "{refusal}");
     let refusal = loaded(format!("{LEAST}\nlisten = '7400'\n").as_bytes()).unwrap_err();
     assert!(refusal.starts_with("listen: ") && refusal.contains("(line 5 of the config file /"), "{refusal}");
     let refusal = loaded(b"node-id = 1\ndata-dir = '~/lh'\npeers = '1=10.0.0.1:7401'\n").unwrap_err();
@@ -473,7 +473,7 @@ fn the_password_of_the_console_is_set_anywhere_and_shown_nowhere() {
     assert!(!shown.contains("sesame"), "{shown}");
     for wrong in ["''", "'open sesame'", "'sésame'"] {
         let refusal = merged(&[], &format!("console-password = {wrong}")).unwrap_err().to_string();
-        assert!(refusal.starts_with("console-password: must have") && !refusal.contains("same"), "{refusal}");
+        assert!(refusal.starts_with("console-password: must be one or more") && !refusal.contains("same"), "{refusal}");
     }
     let slip = parse_file("console-password = open-sesame", "config file").unwrap_err().to_string();
     assert!(slip.contains("line 1") && !slip.contains("sesame"), "{slip}");

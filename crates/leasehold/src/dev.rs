@@ -35,13 +35,13 @@ pub(crate) struct DevArgs {
     /// free ports)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - 3)))]
     port: Option<u16>,
-    /// A config file of `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and log-format count
+    /// Config file as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and log-format are used
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Password with which operators may take locks from their holders over HTTP (default: a random one)
+    /// Password that lets operators force-release locks over HTTP (default: random)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     console_password: Option<Secret>,
-    /// Format of the log on stderr; LEASEHOLD_LOG filters it (default: text)
+    /// Log format on stderr; set LEASEHOLD_LOG to filter (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
     log_format: Option<LogFormat>,
 }
@@ -56,7 +56,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
         .prefix("leasehold-dev-")
         .tempdir()
         .and_then(|folder| crate::data_dir::create(folder.path()).map(|()| folder))
-        .map_err(|error| Failure::internal(format!("no temporary folder: {error}")))?;
+        .map_err(|error| Failure::internal(format!("cannot create a temporary directory: {error}")))?;
     let redis = bind_near("redis-listen", REDIS_LISTEN_USUAL, args.port.map(|port| port + 3)).await?;
     let client = bind_near("listen", LISTEN_DEFAULT, args.port).await?;
     let peer = bind_near("peer-listen", PEER_LISTEN_DEFAULT, args.port.map(|port| port + 1)).await?;
@@ -74,7 +74,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
         settings.frontend.dapr.stores.push(DaprStore::open_to_all(STORE_READY));
     }
     let password = match &settings.frontend.console_password {
-        Some(_) => "the one in console-password".to_owned(),
+        Some(_) => "as set in console-password".to_owned(),
         None => settings.frontend.console_password.insert(Secret::generate()).as_written.clone(),
     };
     let dapr = DaprListeners::bind(&settings.frontend.dapr.listeners).await;
@@ -92,7 +92,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let told = async {
         let state = match tokio::time::timeout(READY_MAX, ready).await {
             Ok(()) => "is ready",
-            Err(_) => "is not ready yet (its log may tell why: LEASEHOLD_LOG=info)",
+            Err(_) => "is not ready yet (set LEASEHOLD_LOG=info to see why)",
         };
         let text = how_to(state, is_elsewhere, [client, http, redis_address], &password);
         // The reader of stdout may have gone. The node still runs.
@@ -122,17 +122,17 @@ async fn bind_near(field: &str, usual: &str, asked: Option<u16>) -> Result<TcpLi
 fn how_to(state: &str, is_elsewhere: bool, [client, http, redis]: [SocketAddr; 3], password: &str) -> String {
     let leasehold = output::program();
     let mut text = format!(
-        "A Leasehold node {state}. Its data is temporary: it goes when the node stops (Ctrl-C).\n\n\
+        "A Leasehold node {state}. Its data is temporary: it is deleted when the node stops (Ctrl-C).\n\n\
          \x20 gRPC     {client}\n\
          \x20 HTTP     http://{http}/readyz\n\
          \x20 Redis    {redis}\n\
          \x20 Console  http://{http}/\n\
-         \x20 Password {password}\n\nTry, in another terminal:\n\n"
+         \x20 Password {password}\n\nTry this in another terminal:\n\n"
     );
     if is_elsewhere {
         text.insert_str(
             0,
-            &format!("{LISTEN_DEFAULT} is in use, perhaps by another node: this one has other ports.\n"),
+            &format!("{LISTEN_DEFAULT} is in use, perhaps by another node, so this node uses different ports.\n"),
         );
     }
     if client.to_string() != LISTEN_DEFAULT {
@@ -149,7 +149,7 @@ fn how_to(state: &str, is_elsewhere: bool, [client, http, redis]: [SocketAddr; 3
     let _always = writeln!(text, "  redis-cli -p {} SET a-lock me NX PX 60000", redis.port());
     let _always = writeln!(
         text,
-        "\nOr as an application of Dapr, whose sidecar this is (lock store {STORE_READY}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):\n\n\
+        "\nOr use this node as a Dapr sidecar (lock store {STORE_READY}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):\n\n\
          \x20 curl http://{http}/v1.0-alpha1/lock/{STORE_READY} \\\n\
          \x20   -d '{{\"resourceId\":\"my-lock\",\"lockOwner\":\"me\",\"expiryInSeconds\":60}}'\n\
          \x20 {leasehold} get 'lock||default||my-lock'"

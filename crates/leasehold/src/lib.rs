@@ -70,17 +70,17 @@ fn runtime() -> Result<Runtime, Failure> {
         // An operator who sets this variable has measured something.
         Ok(Some(said)) => said.text.parse::<NonZero<usize>>().map(NonZero::get).map_err(|_| {
             Failure::usage(format!(
-                "{WORKERS_VARIABLE}: {:?} is no number of threads: write 1 or more, or leave it out",
+                "{WORKERS_VARIABLE}: {:?} is not a valid thread count: use 1 or more, or unset it",
                 said.text
             ))
         })?,
         Err(flaw) => return Err(Failure::usage(format!("{WORKERS_VARIABLE}: {flaw}"))),
     };
     // tokio panics if it cannot make such a pair.
-    let refused = |error| Failure::internal(format!("this system allows no pair of sockets: {error}"));
+    let refused = |error| Failure::internal(format!("cannot create a socket pair: {error}"));
     drop(UnixStream::pair().map_err(refused)?);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
-    runtime.map_err(|error| Failure::internal(format!("the runtime does not start: {error}")))
+    runtime.map_err(|error| Failure::internal(format!("cannot start the runtime: {error}")))
 }
 
 fn run(verb: Verb) -> ExitCode {

@@ -28,10 +28,10 @@ const FILTER_VARIABLE: &str = "LEASEHOLD_LOG";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum LogFormat {
-    /// For people
+    /// Human-readable
     #[default]
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
         None => EnvFilter::new(default),
     };
     let colour = io::stderr().is_terminal();
-    let output = Output(AuditLog::to_stderr().map_err(|error| format!("logging does not start: {error}"))?);
+    let output = Output(AuditLog::to_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(colour);
     // Otherwise the library reports a failed write to stderr by writing to stderr, which panics.
     let lines = lines.log_internal_errors(false);
@@ -51,7 +51,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
         LogFormat::Text => lines.event_format(Lines::new(Format::default())).finish().try_init(),
         LogFormat::Json => lines.json().event_format(Lines::new(Format::default().json())).finish().try_init(),
     };
-    started.map_err(|error| format!("logging does not start: {error}"))
+    started.map_err(|error| format!("cannot initialize logging: {error}"))
 }
 
 /// Writes audit lines as JSON, and others as `F` does.
@@ -148,7 +148,7 @@ fn filter(text: &str) -> Result<EnvFilter, String> {
     if let Some(part) = parts.iter().find(|part| !part.contains('[') && has_wrong_sign(part)) {
         let right = part.replace([';', ' '], ",").replace("::", "\0").replace(':', "=").replace('\0', "::");
         return Err(format!(
-            "{part:?} would silence the log: write parts with commas, and a module with = and its level, such as {right}"
+            "{part:?} would silence the log: separate directives with commas and use MODULE=LEVEL, such as {right}"
         ));
     }
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();
@@ -160,9 +160,7 @@ fn filter(text: &str) -> Result<EnvFilter, String> {
         && let Some(word) = parts.iter().find(is_unknown)
     {
         let levels = "off, error, warn, info, debug or trace";
-        return Err(format!(
-            "{word:?} is no level: write {levels}, or a module with its level, such as info,openraft=debug"
-        ));
+        return Err(format!("{word:?} is not a log level: use {levels}, or MODULE=LEVEL, such as info,openraft=debug"));
     }
     EnvFilter::try_new(parts.join(",")).map_err(|error| format!("{text:?}: {error}"))
 }

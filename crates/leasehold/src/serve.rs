@@ -77,7 +77,7 @@ async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
         Failure::usage(format!("data-dir: {} cannot be used: {error}", settings.node.data_dir.display()))
     })?;
     config::note_protection(&settings.node.data_dir, settings.frontend.security.as_ref())
-        .map_err(|error| Failure::usage(format!("data-dir: cannot be written to: {error}")))?;
+        .map_err(|error| Failure::usage(format!("data-dir: not writable: {error}")))?;
     let listeners = Listeners {
         client: bind("listen", &settings.listen).await?,
         peer: bind("peer-listen", &settings.peer_listen).await?,
@@ -112,7 +112,7 @@ fn cannot_listen(error: &ListenError) -> Failure {
     match error.source.kind() {
         ErrorKind::AddrInUse => {
             let flag = error.field.rsplit('.').next().unwrap_or_default();
-            Failure::usage(format!("{error}: another process has that port. Choose one with --{flag}"))
+            Failure::usage(format!("{error}: another process is using that port. Choose another with --{flag}"))
         }
         ErrorKind::PermissionDenied | ErrorKind::InvalidInput => Failure::usage(error.to_string()),
         // When a machine boots, its network or the name may come later. This exit code tells a service manager to start
@@ -154,7 +154,10 @@ impl Running {
         let (node_id, data_dir) = (node.node_id, node.data_dir.clone());
         let files_max = descriptors::raise_limit();
         if files_max.is_some_and(|max| max < FILES_FEW) {
-            warn!(files_max, "this process may open few files: clients take one each. Raise LimitNOFILE or ulimit -n");
+            warn!(
+                files_max,
+                "the open file limit is low, and each client connection uses one: raise LimitNOFILE or ulimit -n"
+            );
         }
         let peer_port = Listener::from(listeners.peer);
         let peer_port = match &frontend.security {
@@ -173,7 +176,7 @@ impl Running {
         let redis = redis.map(display);
         info!(node_id, %client, %peer, %http, redis, data_dir = %data_dir.display(), "node started");
         for DaprAddresses { grpc, http, app_id } in dapr {
-            info!(grpc = grpc.map(display), http = http.map(display), app_id, "serves Dapr alone");
+            info!(grpc = grpc.map(display), http = http.map(display), app_id, "Dapr-only listener started");
         }
         let frontend = runtime::spawn(frontend.run(served, node.clone(), stop.clone()));
         let (told, looked_at, until) = (Arc::clone(&manager), node.clone(), stop.clone());
@@ -205,7 +208,7 @@ impl Running {
             self.node.shutdown().await;
         };
         if tokio::time::timeout(STOP_MAX, stopped).await.is_err() {
-            warn!(after = ?STOP_MAX, "the node has not stopped in time, leaving it behind");
+            warn!(after = ?STOP_MAX, "the node did not stop in time, exiting without it");
         }
         info!("stopped");
         ended.map(|()| Exit::Ok)
@@ -217,11 +220,11 @@ impl Running {
 fn end_by_force_after(limit: Duration) {
     let end = move || {
         std::thread::sleep(limit);
-        error!(after = ?limit, "the process has not ended in time, ending it: a disk may hang");
+        error!(after = ?limit, "shutdown timed out, aborting: a disk may be stuck");
         std::process::exit(Exit::Internal.code().into());
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(end) {
-        warn!(%error, "nothing ends this process if it hangs");
+        warn!(%error, "cannot start the shutdown watchdog: this process will not be aborted if it hangs");
     }
 }
 
@@ -251,7 +254,7 @@ fn local_address(listener: &TcpListener) -> Result<SocketAddr, Failure> {
 }
 
 fn unknown_address(error: std::io::Error) -> Failure {
-    Failure::internal(format!("a bound port has no address: {error}"))
+    Failure::internal(format!("cannot get the address of a bound port: {error}"))
 }
 
 /// Stops the node at the first ending signal. A signal that the process was started to ignore stays ignored, so that
@@ -260,7 +263,7 @@ fn stop_by(mut ending: Signals, started: Arc<OnceLock<Node>>, stop: &Cancellatio
     let stop = stop.clone();
     runtime::spawn(async move {
         let signal = ending.next().await;
-        info!(?signal, "told to stop");
+        info!(?signal, "shutdown requested");
         // A node that is starting from a disk that hangs does not see the token.
         end_by_force_after(SIGNALLED_END_MAX);
         manager.tell_stopping();
@@ -277,7 +280,7 @@ fn pass_over(mut signals: Signals) {
     runtime::spawn(async move {
         loop {
             let signal = signals.next().await;
-            info!(?signal, "goes on: the log is standard error, and settings are read at the start");
+            info!(?signal, "signal ignored: logs go to stderr, settings are read only at startup");
         }
     });
 }

@@ -29,7 +29,7 @@ impl ServiceManager {
         let socket = address().and_then(|address| match address.and_then(open) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                warn!(%error, "{SOCKET_VARIABLE} cannot be used: systemd does not hear that this node runs");
+                warn!(%error, "cannot use {SOCKET_VARIABLE}: systemd will not be notified that this node is running");
                 None
             }
         });

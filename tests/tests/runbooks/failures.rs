@@ -54,7 +54,7 @@ pub(crate) async fn one_failure(site: &mut Site, runbook: &mut Runbook) -> Resul
     site.machine(2).kill()?;
     site.whole_without(1).await?;
     let told = site.run(1, &runbook.next("leasehold cluster status")?).await?;
-    ensure!(told.contains("no further node may fail"), "{told}");
+    ensure!(told.contains("cannot tolerate another node failure"), "{told}");
     site.run(2, START).await.map(drop)
 }
 

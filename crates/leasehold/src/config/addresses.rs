@@ -29,8 +29,8 @@ impl Listen {
         let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
         if let Some(own) = own.filter(|own| !says_peer && !is_loopback(own)) {
             let problem = format!(
-                "is required: peers lists this node at {own}, and unless told otherwise it listens on {PEER_LISTEN_DEFAULT}, where no \
-                 other machine reaches it"
+                "is required: peers lists this node at {own}, but by default it listens on {PEER_LISTEN_DEFAULT}, \
+                 which other machines cannot reach"
             );
             return Err(ConfigError::new("peer-listen", problem));
         }
@@ -75,7 +75,7 @@ pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigErr
             item.split_once('=').ok_or_else(|| bad(format!("{item:?} is not of the form ID=HOST:PORT")))?;
         let number: u64 = id.parse().map_err(|_| bad(format!("{id:?} is not a node id")))?;
         if number == 0 {
-            return Err(bad("node ids begin at 1".into()));
+            return Err(bad("node ids start at 1".into()));
         }
         let address = check_address("peers", address)?;
         if peers.values().any(|other| *other == address) {
@@ -85,7 +85,7 @@ pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigErr
             return Err(bad(format!("node {number} is listed twice")));
         }
     }
-    if peers.is_empty() { Err(bad("lists no node".into())) } else { Ok(peers) }
+    if peers.is_empty() { Err(bad("lists no nodes".into())) } else { Ok(peers) }
 }
 
 /// Origins as browsers send them: without a slash at the end.
@@ -94,7 +94,7 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
     let origins = items.filter(|item| !item.is_empty()).map(|origin| match origin.split_once("://") {
         Some(("http" | "https", host)) if !host.is_empty() && !host.contains(['/', '*', '@']) => Ok(origin.to_owned()),
         _ => {
-            let problem = format!("{origin:?} is not the origin of a page: write it like https://locks.example.org");
+            let problem = format!("{origin:?} is not a valid origin: use a form such as https://locks.example.org");
             Err(ConfigError::new("http-origins", problem))
         }
     });
@@ -105,8 +105,9 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
 pub(super) fn remark_on_peer(id: u64, address: &str, count: usize) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     let is_anywhere = matches!(host, "0.0.0.0" | "[::]");
-    (count > 1 && (is_anywhere || port == "0"))
-        .then(|| format!("peers: no other node reaches node {id} at {address}: write the address that it has for them"))
+    (count > 1 && (is_anywhere || port == "0")).then(|| {
+        format!("peers: other nodes cannot reach node {id} at {address}: use an address that they can connect to")
+    })
 }
 
 /// Two listeners cannot share a port of one address.
@@ -120,7 +121,10 @@ fn check_distinct(listeners: &[(&str, Option<&String>)]) -> Result<(), ConfigErr
             *taken == port && (*other == host || is_every(other) || is_every(&host))
         };
         if let Some((other, ..)) = before.iter().find(same) {
-            return Err(ConfigError::new(*field, format!("port {port} is that of {other} already: write another one")));
+            return Err(ConfigError::new(
+                *field,
+                format!("port {port} is already used by {other}: choose another port"),
+            ));
         }
         before.push((field, host, port));
     }
@@ -136,7 +140,7 @@ pub(super) fn check_address(field: &str, address: &str) -> Result<String, Config
         .or_else(|| address.parse::<u16>().is_ok().then_some(address))
     {
         let problem =
-            format!("{address:?} names no host: write 127.0.0.1:{port}, or 0.0.0.0:{port} to listen on every address");
+            format!("{address:?} has no host: use 127.0.0.1:{port}, or 0.0.0.0:{port} to listen on all interfaces");
         return Err(ConfigError::new(field, problem));
     }
     let problem = || {

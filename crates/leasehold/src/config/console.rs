@@ -31,7 +31,7 @@ pub(super) fn password(password: Option<Secret>, remarks: &mut Vec<String>) -> R
     let Some(secret) = &password else { return Ok(None) };
     let text = secret.meant.as_ref().unwrap_or(&secret.as_written);
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let problem = "must have letters, digits and signs of ASCII alone, without blanks, and at least one of them";
+        let problem = "must be one or more printable ASCII characters, without spaces";
         return Err(ConfigError::new(FIELD, problem));
     }
     remarks.extend(secret.remark().map(|remark| format!("{FIELD}: {remark}")));

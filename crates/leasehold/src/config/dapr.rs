@@ -94,7 +94,11 @@ impl FileDapr {
         for token in &also {
             // Another entry may give this token to another application.
             if also.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
-                remarks.push("dapr.tokens: two are the same but for quotes or blanks around them, and stand for different applications, so they count only as they are written".into());
+                remarks.push(
+                    "dapr.tokens: two tokens for different applications differ only in surrounding \
+                 quotes or spaces, so they must match exactly as written"
+                        .into(),
+                );
             } else if !tokens.iter().any(|other: &DaprToken| other.token == token.token) {
                 tokens.push(token.clone());
             }
@@ -138,8 +142,9 @@ impl FileStore {
 fn remark_on_prefix(prefix: &str) -> Option<String> {
     let letters = |text: &str| text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_lowercase();
     let word = ["appid", "name", "none"].into_iter().find(|word| letters(prefix) == *word)?;
-    (!prefix.eq_ignore_ascii_case(word))
-        .then(|| format!("{prefix:?} is a text that all applications share. If that is not meant, write \"{word}\""))
+    (!prefix.eq_ignore_ascii_case(word)).then(|| {
+        format!("{prefix:?} is a literal prefix shared by all applications: if that is not intended, use \"{word}\"")
+    })
 }
 
 impl FileToken {
@@ -161,7 +166,9 @@ impl FileToken {
                 secret
             }
             (None, None) => return Err(refuse("token", "or token-file is required".into())),
-            (Some(_), Some(_)) => return Err(refuse("token", "must be left out where there is a token-file".into())),
+            (Some(_), Some(_)) => {
+                return Err(refuse("token", "conflicts with token-file: set only one of them".into()));
+            }
         };
         let Secret { as_written, meant } = secret;
         let app_id = self.app_id.map(|text| name(&format!("dapr.tokens[{i}].app-id"), text, remarks));

@@ -17,27 +17,27 @@ const ONLY_TLS: &str = "only-tls";
 /// Flags of `serve`. The config file has the same settings.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct EncryptionArgs {
-    /// The secret of the cluster, which `leasehold secret` prints: it encrypts all ports. The same file on every node
+    /// File with the cluster secret from `leasehold secret`; enables TLS on all ports. Use the same file on every node
     // The variable may have the secret itself, which help must not show.
     #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
-    /// Whether to accept connections without TLS (default: deny if the data directory is new or began that way,
+    /// Whether to accept connections without TLS (default: deny if the data directory is new or was created that way,
     /// otherwise allow)
     #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
     pub(super) plaintext: Option<Unencrypted>,
-    /// Names and addresses of balancers by which clients reach this node, for its certificate
+    /// Extra names and addresses for this node's certificate, such as those of load balancers
     #[arg(long, env = "LEASEHOLD_TLS_NAMES", value_name = "NAME,…")]
     pub(super) tls_names: Option<String>,
-    /// Certificate of this node from your own authority (PEM), in place of the secret; it names node-1, node-2, …
+    /// Node certificate from your own CA (PEM), instead of the secret; issued for node-1, node-2, …
     #[arg(long, env = "LEASEHOLD_TLS_CERT", value_name = "FILE")]
     pub(super) tls_cert: Option<PathBuf>,
-    /// The key of that certificate (PEM)
+    /// Private key for --tls-cert (PEM)
     #[arg(long, env = "LEASEHOLD_TLS_KEY", value_name = "FILE")]
     pub(super) tls_key: Option<PathBuf>,
-    /// Certificate of the authority that the other nodes have theirs from (PEM)
+    /// CA certificate for verifying the other nodes (PEM)
     #[arg(long, env = "LEASEHOLD_TLS_CA", value_name = "FILE")]
     pub(super) tls_ca: Option<PathBuf>,
-    /// Do not warn that nothing is encrypted
+    /// Suppress the warning about unencrypted connections
     #[arg(long, env = "LEASEHOLD_INSECURE", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) insecure: Option<bool>,
@@ -45,11 +45,11 @@ pub(crate) struct EncryptionArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 pub(super) enum Unencrypted {
-    /// They are served beside those with TLS
+    /// Accept both plaintext and TLS connections
     #[serde(rename = "allow", alias = "taken")]
     #[value(name = "allow", alias = "taken")]
     Taken,
-    /// They are told to use TLS; /livez, /readyz, /metrics and /version still answer
+    /// Reject plaintext with an error that requests TLS; /livez, /readyz, /metrics and /version still respond
     #[serde(rename = "deny", alias = "refused")]
     #[value(name = "deny", alias = "refused")]
     Refused,
@@ -93,24 +93,28 @@ impl EncryptionArgs {
                 if let Some(address) =
                     listen.iter().find(is_open).filter(|_| !self.insecure.or(file.insecure).unwrap_or_default())
                 {
-                    remarks.push(format!("nothing is encrypted, and other machines reach {address}: give all nodes a --secret-file (`leasehold secret` makes one), or say --insecure if the network is trusted"));
+                    remarks.push(format!(
+                        "connections are not encrypted, and other machines can reach {address}: \
+                     give all nodes a --secret-file (generate one with `leasehold secret`), or pass --insecure if \
+                     the network is trusted"
+                    ));
                 }
                 if self.plaintext.or(file.plaintext) == Some(Unencrypted::Refused) {
-                    let problem = "cannot be refused by a node without TLS: give it a --secret-file";
+                    let problem = "cannot be denied on a node without TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
                 }
                 return Ok(None);
             }
             (Some(_), _) => {
                 let problem =
-                    "stands beside secret-file: a node has its certificate from one of them. Leave the other out";
+                    "conflicts with secret-file: a node gets its certificate from one or the other, so set only one";
                 return Err(ConfigError::new("tls-cert", problem));
             }
             (None, own) => {
                 let lacking: Vec<&str> = own.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
                 let field = lacking.first().copied().unwrap_or("tls-cert");
                 let problem = format!(
-                    "is required: tls-cert, tls-key and tls-ca go together, and {} is missing",
+                    "is required: tls-cert, tls-key and tls-ca must be set together, and {} is missing",
                     lacking.join(" and ")
                 );
                 return Err(ConfigError::new(field, problem));
@@ -125,7 +129,7 @@ impl EncryptionArgs {
         };
         if plaintext == Plaintext::Taken {
             remarks.push(
-                "connections without TLS are taken, too: when all nodes and clients use it, say --plaintext deny"
+                "plaintext connections are still allowed: once all nodes and clients use TLS, set --plaintext deny"
                     .to_owned(),
             );
         }

@@ -80,8 +80,11 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
     toml::from_str(text).map_err(|error: toml::de::Error| {
         if let Some(number) = origin::secret_line(text, error.span()) {
             let message = Some(error.message()).filter(|message| message.starts_with("unknown field "));
-            let problem = message.unwrap_or("its text cannot be read: write it between single quotes");
-            return ConfigError::new(field, format!("line {number}, which may have a secret in it: {problem}"));
+            let problem = message.unwrap_or("cannot parse the value: put it in single quotes");
+            return ConfigError::new(
+                field,
+                format!("line {number} (not shown, as it may contain a secret): {problem}"),
+            );
         }
         let hint = origin::hint(text, error.span()).or_else(|| origin::right_key(error.message()));
         let hint = hint.map_or(String::new(), |hint| format!("\n{hint}"));

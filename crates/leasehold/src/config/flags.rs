@@ -14,88 +14,85 @@ use crate::logging::LogFormat;
 /// Flags of `serve`. Each flag has a variable, too.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ServeArgs {
-    /// Config file (TOML): the same names as here, and the tables "tuning", "dapr" and "redis"
+    /// Config file (TOML), with the same names as these flags plus the tables "tuning", "dapr" and "redis"
     #[arg(long, env = "LEASEHOLD_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Number of this node, from 1; no other node of the cluster has it. "hostname" takes it from the name of a pod:
-    /// leasehold-0 is node 1
+    /// Unique id of this node, starting at 1. "hostname" derives it from the pod name: leasehold-0 is node 1
     #[arg(long, env = "LEASEHOLD_NODE_ID", value_name = "ID")]
     pub(super) node_id: Option<NodeId>,
-    /// Folder for the data of this node; no other node may use it
+    /// Data directory of this node; must not be shared with another node
     #[arg(long, env = "LEASEHOLD_DATA_DIR", value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
-    /// Where clients connect (gRPC) (default: 127.0.0.1:7400)
+    /// Listen address for gRPC clients (default: 127.0.0.1:7400)
     #[arg(long, env = "LEASEHOLD_LISTEN", value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
-    /// Where peers connect (default: 127.0.0.1:7401)
+    /// Listen address for peers (default: 127.0.0.1:7401)
     #[arg(long, env = "LEASEHOLD_PEER_LISTEN", value_name = "HOST:PORT")]
     pub(super) peer_listen: Option<String>,
-    /// Where HTTP is served (default: 127.0.0.1:7402)
+    /// Listen address for HTTP (default: 127.0.0.1:7402)
     #[arg(long, env = "LEASEHOLD_HTTP_LISTEN", value_name = "HOST:PORT")]
     pub(super) http_listen: Option<String>,
-    /// Origins of web pages that may use the HTTP port, such as https://locks.example.org; pages of other sites are
-    /// refused
+    /// Web origins allowed to use the HTTP port, such as https://locks.example.org; other sites are rejected
     #[arg(long, env = "LEASEHOLD_HTTP_ORIGINS", value_name = "ORIGIN,…")]
     pub(super) http_origins: Option<String>,
-    /// Password with which operators may take locks from their holders over HTTP, until the cluster requires tokens
-    /// (default: none)
+    /// Password that lets operators force-release locks over HTTP, until the cluster requires tokens (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     pub(super) console_password: Option<Secret>,
     /// File with the console password, which keeps it out of the process list (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD_FILE", value_name = "FILE")]
     pub(super) console_password_file: Option<PathBuf>,
-    /// Where lock libraries written for Redis connect (default: nowhere; the usual port is 7403)
+    /// Listen address for Redis lock libraries (default: disabled; the usual port is 7403)
     #[arg(long, env = "LEASEHOLD_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub(super) redis_listen: Option<String>,
-    /// Where Redis clients reach this node; other nodes send them there (default: the redis-listen address; if that means
-    /// every address, with the host of `advertise` or `peers`)
+    /// Address that other nodes redirect Redis clients to (default: the redis-listen address; if that is a wildcard,
+    /// with the host from `advertise` or `peers`)
     #[arg(long, env = "LEASEHOLD_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) redis_advertise: Option<String>,
-    /// All members with the addresses where their peers reach them: 1=HOST:PORT,2=HOST:PORT
+    /// All members and their peer addresses: 1=HOST:PORT,2=HOST:PORT
     #[arg(long, env = "LEASEHOLD_PEERS", value_name = "ID=HOST:PORT,…")]
     pub(super) peers: Option<String>,
-    /// Address of this node for clients, as `cluster status` shows it (default: the listen address; if that means every
-    /// address, the host of `peers`)
+    /// Address advertised to clients and shown by `cluster status` (default: the listen address; if that is a wildcard,
+    /// with the host from `peers`)
     #[arg(long, env = "LEASEHOLD_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) advertise: Option<String>,
-    /// Form a new cluster once all peers say that they are new; harmless on a formed one. The clock must be right then:
-    /// fencing tokens start from it
+    /// Form a new cluster once all peers report that they are new; no effect on an existing cluster. The clock must be
+    /// correct at that point, because it seeds the fencing tokens
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap: Option<bool>,
-    /// Join a cluster that does not know this node yet; harmless on a member. A node that lost its data needs no flag
+    /// Join an existing cluster as a new member; no effect on a member. Not needed for a node that lost its data
     #[arg(long, env = "LEASEHOLD_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) join: Option<bool>,
-    /// Found the cluster anew from this file of `cluster backup`, on this node alone; the others start with empty
-    /// folders and join. Needs --bootstrap; harmless once that is done
+    /// Restore the cluster from this `cluster backup` file, on this node only; the others start with empty data
+    /// directories and join. Requires --bootstrap; no effect once restored
     #[arg(long, env = "LEASEHOLD_RESTORE", value_name = "FILE")]
     pub(super) restore: Option<PathBuf>,
-    /// Found the cluster anew, on this node alone, and grant nothing for so long: holders of a lost cluster may still
-    /// believe in their locks (default with --restore: the longest time to live that the lost cluster allowed)
+    /// Restore the cluster, on this node only, and grant no locks for this long, because clients may still act on locks
+    /// from the lost cluster (default with --restore: the lost cluster's maximum TTL)
     #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
           value_parser = leasehold_cli::args::duration)]
     pub(super) grace_period: Option<Duration>,
-    /// All programs that held locks of the lost cluster are stopped; the same as --grace-period 0s
+    /// Confirm that all clients that held locks in the lost cluster are stopped; same as --grace-period 0s
     #[arg(long, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new(), conflicts_with = "grace_period")]
     pub(super) holders_stopped: Option<bool>,
-    /// Offer a store of Dapr's lock API with this name, in the namespace "default", to every app
+    /// Serve a Dapr lock store with this name to all apps, in the namespace "default"
     #[arg(long, env = "LEASEHOLD_DAPR_STORE", value_name = "NAME")]
     pub(super) dapr_store: Option<String>,
-    /// Support format levels only up to this one, to rehearse an upgrade (default: what this build supports)
+    /// Highest format level to support, for rehearsing an upgrade (default: the highest this build supports)
     #[arg(long, env = "LEASEHOLD_LEVEL_MAX", value_name = "LEVEL")]
     pub(super) level_max: Option<u32>,
-    /// Read and check all settings, print them, and start nothing
+    /// Validate and print the configuration, without starting the node
     #[arg(long)]
     pub(crate) check: bool,
-    /// End when the process that started this one ends
+    /// Exit when the parent process exits
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,
     /// A file that says how the clock runs, for tests: see `Clock::steered`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,
-    /// Format of the log on stderr; LEASEHOLD_LOG filters it (default: text)
+    /// Log format on stderr; set LEASEHOLD_LOG to filter (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
     pub(super) log_format: Option<LogFormat>,
     #[command(flatten)]

@@ -54,12 +54,12 @@ fn parsed<'de, T: FromStr, D: Deserializer<'de>>(deserializer: D, wanted: &'stat
 
 /// A number, with or without quotes.
 pub(super) fn number<'de, N: FromStr, D: Deserializer<'de>>(deserializer: D) -> Result<Option<N>, D::Error> {
-    parsed(deserializer, "a whole number from 0, or it is too large")
+    parsed(deserializer, "a non-negative whole number, or is too large")
 }
 
 /// The number of a node, or the word for one that follows from the name of the machine.
 pub(super) fn node_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<NodeId>, D::Error> {
-    parsed(deserializer, "a whole number from 1, or \"hostname\"")
+    parsed(deserializer, "a positive whole number or \"hostname\"")
 }
 
 /// A boolean, also in the words that the flags accept.
@@ -100,19 +100,19 @@ pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     let whole =
         whole.or_else(|| part().filter(|mib| mib.fract() == 0.0 && (0.0..1e12).contains(mib)).map(|mib| mib as u64));
     whole.map(Some).ok_or_else(|| {
-        Error::custom(format!("{text:?} is no size: write a whole number of MiB, such as 512, or \"2GiB\""))
+        Error::custom(format!("{text:?} is not a valid size: use a whole number of MiB, such as 512, or \"2GiB\""))
     })
 }
 
 /// A span of time. It must be text, because a number has no unit.
 pub(super) fn span<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let Scalar { text, is_quoted } = deserializer.deserialize_any(Wanted("a span of time such as \"100ms\""))?;
+    let Scalar { text, is_quoted } = deserializer.deserialize_any(Wanted("a duration such as \"100ms\""))?;
     if is_quoted {
         Ok(Some(text))
     } else if text.parse::<f64>().is_err() {
-        Err(Error::custom(format!("{text} is no span of time: write one such as \"100ms\" or \"1h\"")))
+        Err(Error::custom(format!("{text} is not a valid duration: use a value such as \"100ms\" or \"1h\"")))
     } else {
-        Err(Error::custom(format!("{text} has no unit: write \"{text}ms\" or \"{text}s\", with the quotes")))
+        Err(Error::custom(format!("{text} has no unit: use \"{text}ms\" or \"{text}s\", with the quotes")))
     }
 }
 
@@ -125,6 +125,6 @@ pub(super) fn peers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
         Value::Table(parts) => parts.iter().map(|(id, address)| Some(format!("{id}={}", text(address)?))).collect(),
         _ => None,
     };
-    let form = "the members are text: write peers = \"1=HOST:PORT,2=HOST:PORT\"";
+    let form = "peers must be a string: use peers = \"1=HOST:PORT,2=HOST:PORT\"";
     parts.map(|parts| Some(parts.join(","))).ok_or_else(|| Error::custom(form))
 }

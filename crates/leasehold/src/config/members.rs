@@ -39,7 +39,7 @@ impl Members {
         let (node_id, data_dir, peers) = match (node_id, data_dir, peers) {
             (Some(node_id), Some(data_dir), Some(peers)) => (node_id, data_dir, peers),
             (None, Some(data_dir), None) => {
-                remarks.push("neither node-id nor peers is set: this node is a cluster of its own".to_owned());
+                remarks.push("neither node-id nor peers is set: running as a single-node cluster".to_owned());
                 let listen = args.peer_listen.as_deref().or(file.peer_listen.as_deref()).unwrap_or(PEER_LISTEN_DEFAULT);
                 (1, data_dir, format!("1={}", reachable(settings::clean_address(listen))))
             }
@@ -55,8 +55,9 @@ impl Members {
         let data_dir = data_folder(data_dir, given.raw("data-dir").map(Path::new), remarks)?;
         let peers = parse_peers(&peers)?;
         if let Some(machine) = of_machine.filter(|_| !peers.contains_key(&node_id)) {
-            let problem =
-                format!("does not list node {node_id}, which {machine} is by its name: add {node_id}=HOST:PORT");
+            let problem = format!(
+                "does not list node {node_id}, the id derived from the hostname {machine}: add {node_id}=HOST:PORT"
+            );
             return Err(ConfigError::new("peers", problem));
         }
         Ok(Self { node_id, data_dir, peers, is_alone })
@@ -64,8 +65,9 @@ impl Members {
 }
 
 fn missing_folder() -> ConfigError {
-    let problem = "is required: `leasehold serve --data-dir DIR` runs one node that keeps its data, and `leasehold dev` one that does not. A node of a cluster \
-                   needs node-id and peers, too, by flags, variables or --config";
+    let problem = "is required: `leasehold serve --data-dir DIR` runs a single node with persistent data, and \
+     `leasehold dev` one with temporary data. A cluster member also needs node-id and peers, from flags, \
+     variables or --config";
     ConfigError::new("data-dir", problem)
 }
 
@@ -74,8 +76,8 @@ fn missing(needed: [(&str, bool); 3]) -> ConfigError {
     let mut lacking = needed.iter().filter(|(_, is_there)| !is_there).map(|(name, _)| *name);
     let first = lacking.next().unwrap_or("peers");
     let rest: Vec<&str> = lacking.collect();
-    let others = if rest.is_empty() { String::new() } else { format!(", and so is {}", rest.join(" and ")) };
-    ConfigError::new(first, format!("is required{others}, for a node of a cluster"))
+    let others = if rest.is_empty() { String::new() } else { format!(" (also missing: {})", rest.join(" and ")) };
+    ConfigError::new(first, format!("is required for a cluster member{others}"))
 }
 
 /// The data folder, after quotes were removed from its variable. `as_typed` is the variable's own text. If the node
@@ -84,14 +86,15 @@ fn data_folder(path: PathBuf, as_typed: Option<&Path>, remarks: &mut Vec<String>
     let flaw = as_typed.and_then(Path::to_str).and_then(|text| settings::clean(text).err());
     let path = as_typed.filter(|typed| is_data_folder(typed)).map_or(path, Path::to_owned);
     if path.is_file() {
-        return Err(ConfigError::new("data-dir", format!("{} is a file: name a folder", shown_path(&path))));
+        return Err(ConfigError::new("data-dir", format!("{} is a file: specify a directory", shown_path(&path))));
     }
     let checked = settings::check_path(&path).map_err(|misplaced| misplaced.to_string());
     match checked.and(flaw.map_or(Ok(()), |flaw| Err(flaw.to_string()))) {
         Ok(()) => Ok(path),
         Err(misplaced) if is_data_folder(&path) => {
             remarks.push(format!(
-                "data-dir: {misplaced}. The folder that is called so has this node's data, and stays in use: to leave it, stop the node, move the folder and name the new place"
+                "data-dir: {misplaced}. The directory with that literal name contains this node's data and stays \
+                 in use: to change it, stop the node, move the directory and set the new path"
             ));
             Ok(path)
         }
@@ -99,7 +102,7 @@ fn data_folder(path: PathBuf, as_typed: Option<&Path>, remarks: &mut Vec<String>
             // Between double quotes, TOML reads \n and \t as a line end and a tab.
             let is_escape = path.to_str().is_some_and(|text| text.contains(char::is_control));
             let advice = if is_escape {
-                ". Was there a backslash between double quotes? Write it between single ones"
+                ". If the path has a backslash inside double quotes, use single quotes instead"
             } else {
                 ""
             };

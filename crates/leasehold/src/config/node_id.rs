@@ -21,7 +21,7 @@ impl FromStr for NodeId {
         if text.eq_ignore_ascii_case(HOSTNAME) {
             return Ok(Self::Hostname);
         }
-        text.parse().map(Self::Number).map_err(|_| format!("write a whole number from 1, or {HOSTNAME}"))
+        text.parse().map(Self::Number).map_err(|_| format!("use a positive whole number or {HOSTNAME}"))
     }
 }
 
@@ -36,8 +36,8 @@ impl NodeId {
         let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse::<u64>().ok());
         ordinal.and_then(|ordinal| ordinal.checked_add(1)).ok_or_else(|| {
             format!(
-                "{HOSTNAME} takes the number from a name such as leasehold-0, and this machine is called {name:?}: write \
-                 the number of this node"
+                "{HOSTNAME} derives the id from a name such as leasehold-0, but this machine is named {name:?}: \
+                 set a numeric node id"
             )
         })
     }
@@ -59,7 +59,7 @@ mod tests {
         }
         for machine in ["", "leasehold", "leasehold3", "leasehold-", "leasehold-a", "db.shop-1"] {
             let refusal = NodeId::Hostname.number(machine).unwrap_err();
-            assert!(refusal.contains("write the number of this node"), "{refusal}");
+            assert!(refusal.contains("set a numeric node id"), "{refusal}");
         }
         assert_eq!(NodeId::Number(7).number("leasehold-0"), Ok(7));
     }

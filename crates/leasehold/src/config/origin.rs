@@ -63,32 +63,32 @@ pub(super) fn hint(text: &str, place: Option<Range<usize>>) -> Option<String> {
     };
     let code = u32::from(odd);
     let advice = if odd.is_whitespace() {
-        "a blank"
+        "a space"
     } else if "“”„‘’".contains(odd) {
         "\""
     } else {
         "nothing"
     };
-    Some(format!("line {number} has the character U+{code:04X} in it: type {advice} in its place"))
+    Some(format!("line {number} contains the character U+{code:04X}: replace it with {advice}"))
 }
 
 /// The TOML for a line that is written as in another format.
 fn slip(line: &str) -> Option<String> {
     let line = line.trim();
     if line.starts_with(';') || line.starts_with("//") {
-        return Some("a comment begins with #".to_owned());
+        return Some("comments start with #".to_owned());
     }
     if line.starts_with("```") {
-        return Some("leave it out: it belongs to the page that the lines were copied from".to_owned());
+        return Some("remove this line: it is a Markdown code fence copied along with the settings".to_owned());
     }
     let Some((key, value)) = line.split_once('=') else {
         let (key, value) = line.split_once(':')?;
-        return Some(format!("write {} = {}", key.trim(), value.trim()));
+        return Some(format!("use {} = {}", key.trim(), value.trim()));
     };
     let value = value.split('#').next().unwrap_or_default().trim();
     let is_bare = !value.is_empty() && !value.starts_with(['"', '\'', '[', '{']);
     (is_bare && value.parse::<f64>().is_err() && !matches!(value, "true" | "false"))
-        .then(|| format!("write {} = \"{value}\", with the quotes", key.trim()))
+        .then(|| format!("use {} = \"{value}\", with the quotes", key.trim()))
 }
 
 /// The key that was meant, if only its spelling differs. `message` is the error that lists the known keys.
@@ -96,7 +96,7 @@ pub(super) fn right_key(message: &str) -> Option<String> {
     let mut named = message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2);
     let typed = named.next()?.replace('_', "-").to_lowercase();
     let right = named.find(|known| *known == typed)?;
-    Some(format!("write {right}"))
+    Some(format!("did you mean {right}?"))
 }
 
 #[cfg(test)]
@@ -136,17 +136,17 @@ mod tests {
     #[test]
     fn lines_of_other_formats_are_told_the_right_form() {
         for (line, advice) in [
-            ("; a comment", "a comment begins with #"),
-            ("// a comment", "a comment begins with #"),
-            ("node-id: 1", "write node-id = 1"),
-            ("heartbeat = 5s # slow", "write heartbeat = \"5s\", with the quotes"),
-            ("log-format = json", "write log-format = \"json\", with the quotes"),
+            ("; a comment", "comments start with #"),
+            ("// a comment", "comments start with #"),
+            ("node-id: 1", "use node-id = 1"),
+            ("heartbeat = 5s # slow", "use heartbeat = \"5s\", with the quotes"),
+            ("log-format = json", "use log-format = \"json\", with the quotes"),
         ] {
             assert_eq!(slip(line).as_deref(), Some(advice), "{line}");
         }
         assert_eq!(slip("node-id = 1"), None);
         let told = "unknown field `Node_Id`, expected one of `data-dir`, `node-id`";
-        assert_eq!(right_key(told).as_deref(), Some("write node-id"));
+        assert_eq!(right_key(told).as_deref(), Some("did you mean node-id?"));
         assert_eq!(right_key("unknown field `nodes`, expected `peers`"), None);
     }
 }

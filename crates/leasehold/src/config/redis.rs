@@ -77,7 +77,7 @@ impl FileRedis {
             let (least, most) = (Duration::from_millis(limits.ttl_ms_min), Duration::from_millis(limits.ttl_ms_max));
             if !(least..=most).contains(&cap) {
                 let given = humantime::format_duration(cap.clamp(least, most));
-                remarks.push(format!("redis.set-without-ttl-cap: no lock has such a time to live, it will be {given}"));
+                remarks.push(format!("redis.set-without-ttl-cap: outside the allowed TTL range, using {given}"));
             }
         }
         let del_without_owner_check = match self.del_without_owner_check {
@@ -85,7 +85,7 @@ impl FileRedis {
             Some(Policy::Refuse) => DelWithoutOwnerCheck::Refuse,
             Some(Policy::Allow) => DelWithoutOwnerCheck::Allow,
             Some(Policy::Cap) => {
-                let problem = "\"cap\" has no meaning for a deletion: write \"refuse\" or \"allow\"";
+                let problem = "\"cap\" does not apply to deletions: use \"refuse\" or \"allow\"";
                 return refuse("redis.del-without-owner-check", problem);
             }
         };
@@ -112,13 +112,12 @@ impl FileRedis {
             },
         };
         match (self.set_without_ttl, cap) {
-            (Some(Policy::Cap), None) => refuse(
-                field,
-                "is required where set-without-ttl = \"cap\": the time to live that such a lock gets, like \"1h\"",
-            ),
+            (Some(Policy::Cap), None) => {
+                refuse(field, "is required with set-without-ttl = \"cap\": set the TTL for those locks, such as \"1h\"")
+            }
             (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => refuse(field, "must be at least 1ms"),
             (Some(Policy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
-            (_, Some(_)) => refuse(field, "belongs to set-without-ttl = \"cap\" only"),
+            (_, Some(_)) => refuse(field, "only applies with set-without-ttl = \"cap\""),
             (None | Some(Policy::Refuse), None) => Ok(SetWithoutTtl::Refuse),
             (Some(Policy::Allow), None) => Ok(SetWithoutTtl::Allow),
         }
@@ -137,7 +136,11 @@ fn passwords(files: Vec<FilePassword>, remarks: &mut Vec<String>) -> Result<Vec<
         let same = |other: &&RedisPassword| (&other.user, &other.password) == (&password.user, &password.password);
         // Another entry may give this password another namespace.
         if also.iter().filter(same).any(|other| other.namespace != password.namespace) {
-            remarks.push("redis.passwords: two are the same but for quotes or blanks around them, and lead to different namespaces, so they count only as they are written".into());
+            remarks.push(
+                "redis.passwords: two passwords for different namespaces differ only in surrounding \
+             quotes or spaces, so they must match exactly as written"
+                    .into(),
+            );
         } else if !passwords.iter().any(|other| same(&other)) {
             passwords.push(password.clone());
         }
@@ -153,7 +156,7 @@ impl FilePassword {
             (Some(password), None) => {
                 let secret = Secret::from(password.as_str());
                 if password.contains(char::is_control) {
-                    remarks.push(format!("{entry}.password: has a control character in it. Between double quotes a backslash begins one: write the password between single ones"));
+                    remarks.push(format!("{entry}.password: contains a control character. A backslash inside double quotes starts an escape sequence: use single quotes"));
                 } else {
                     remarks.extend(secret.remark().map(|remark| format!("{entry}.password: {remark}")));
                 }
@@ -177,7 +180,7 @@ impl FilePassword {
             let meant = settings::trimmed(user);
             if meant != user || settings::is_quoted(meant) || settings::deceptive_in(user).is_some() {
                 remarks.push(format!(
-                    "{entry}.user: clients have to send the name as it stands here, {}, with all that is around it",
+                    "{entry}.user: clients must send the name exactly as written, {}, including any surrounding characters",
                     settings::written_out(user)
                 ));
             }

@@ -56,7 +56,7 @@ impl FileTuning {
     pub(super) fn memory_max(&self) -> Result<Option<u64>, ConfigError> {
         match self.memory_mib {
             Some(mib) if mib < MEMORY_MIB_MIN => {
-                let problem = format!("{mib} is below the lowest of {MEMORY_MIB_MIN}");
+                let problem = format!("{mib} is below the minimum of {MEMORY_MIB_MIN}");
                 Err(ConfigError::new("tuning.memory-mib", problem))
             }
             mib => Ok(mib.map(|mib| mib.saturating_mul(1 << 20))),
@@ -72,7 +72,7 @@ impl FileTuning {
         };
         let log_bytes_max = match self.log_mib {
             Some(mib) if mib < LOG_MIB_MIN => {
-                return Err(ConfigError::new("tuning.log-mib", format!("{mib} is below the lowest of {LOG_MIB_MIN}")));
+                return Err(ConfigError::new("tuning.log-mib", format!("{mib} is below the minimum of {LOG_MIB_MIN}")));
             }
             mib => mib.map_or(default.log_bytes_max, |mib| mib.saturating_mul(1 << 20)),
         };

@@ -105,7 +105,7 @@ pub(crate) struct Garbled(String);
 
 impl fmt::Display for Garbled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot be understood: {:?}", self.0)
+        write!(f, "malformed message: {:?}", self.0)
     }
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn open(places: &[String]) -> io::Result<(Incoming, Outgoing)> {
     let [orders, reports] = match places {
         [orders, reports] => [File::open(orders)?.into(), File::options().write(true).open(reports)?.into()],
         [name] => hand_over::take(name)?,
-        _ => return Err(io::Error::other("they are two files, or one name")),
+        _ => return Err(io::Error::other("expected two files or one name")),
     };
     Ok((Incoming::new(pipe::Receiver::from_owned_fd(orders)?), Outgoing::new(reports)?))
 }

@@ -126,12 +126,13 @@ pub(crate) fn run(args: ReaperArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     report(match runtime {
         Ok(runtime) => runtime.block_on(reap(args)),
-        Err(error) => Err(Failure::internal(format!("no runtime: {error}"))),
+        Err(error) => Err(Failure::internal(format!("cannot start the runtime: {error}"))),
     })
 }
 
 async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
-    let failed = |what: &str, error: std::io::Error| Failure::internal(format!("the reaper has no {what}: {error}"));
+    let failed =
+        |what: &str, error: std::io::Error| Failure::internal(format!("the reaper cannot set up its {what}: {error}"));
     // `systemctl stop` and similar tools signal the reaper, too. It ignores that, so that the command gets its time to
     // end.
     let _passed_over = (Signals::listen()?, Signals::for_a_command()?);
@@ -143,7 +144,7 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
     let (mut orders, reports) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
-        return Err(Failure::internal("leasehold reaper is started by leasehold lock only"));
+        return Err(Failure::internal("leasehold reaper is internal: only leasehold lock can start it"));
     }
     let started = start(&args);
     // The pipes at both ends of the command are its own: when it closes them, they end.
@@ -196,8 +197,8 @@ pub(crate) fn release_standard_streams() {
 /// Prints why a program cannot be run, and returns the exit code that shells use.
 fn unrunnable(program: &OsStr, error: &std::io::Error) -> u8 {
     let is_line = program.to_str().is_some_and(|text| text.contains(' ') && !text.contains('/'));
-    let advice = if is_line { ". A line of shell is run by: sh -c 'LINE'" } else { "" };
-    note(&format!("leasehold: {} cannot be run: {error}{advice}", program.display()));
+    let advice = if is_line { ". To run a shell command line, use: sh -c 'LINE'" } else { "" };
+    note(&format!("leasehold: cannot run {}: {error}{advice}", program.display()));
     if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }
 }
 
@@ -310,7 +311,10 @@ impl Reaper {
             *count += 1;
             if *count == ROUNDS_IN_SILENCE && !refused.is_empty() {
                 let pids: Vec<String> = refused.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
-                note(&format!("leasehold: processes {} run on: they may not be killed", pids.join(", ")));
+                note(&format!(
+                    "leasehold: processes {} are still running: no permission to kill them",
+                    pids.join(", ")
+                ));
             }
         }
     }
@@ -339,7 +343,8 @@ fn tell_of_leftovers() {
     }
     if !names.is_empty() {
         note(&format!(
-            "leasehold: the command has ended and left processes behind, which end with its lock: {}. What is to go on needs a lock of its own, or none",
+            "leasehold: the command exited and left processes behind, which are stopped with its lock: {}. To \
+             keep a process running, start it under its own lock or outside any lock",
             names.join(", ")
         ));
     }

@@ -12,7 +12,7 @@ use crate::cli::TakeArgs;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AcquireArgs {
-    /// The lock; or several, all or nothing
+    /// Lock names; several locks are acquired all or nothing
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]

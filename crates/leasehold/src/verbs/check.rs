@@ -12,9 +12,9 @@ use super::locks::loss_text;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
-    /// The lock
+    /// Lock name
     name: String,
-    /// A fencing token
+    /// Fencing token to check
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
     let mode = answer.current.then(|| mode_name(answer.mode()));
     if !answer.current {
         let why = answer.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
-        note(&format!("leasehold: {} is not held under token {}{why}", printable(&args.name), args.token));
+        note(&format!("leasehold: {} is not held with token {}{why}", printable(&args.name), args.token));
     }
     match args.output.output {
         Format::Json => {

@@ -43,7 +43,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         output::note(&format!("leasehold: {}", status.trouble));
     } else if status.leader.is_none() {
         // The node has no leader, and gives no reason yet.
-        output::note("leasehold: no leader is known");
+        output::note("leasehold: no leader");
     }
     if let Some(builds) = different_builds(&status.nodes) {
         output::note(&format!("leasehold: the nodes run different builds: {builds}"));
@@ -54,7 +54,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         }
         Format::Table => {
             output::table(
-                ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "TABLES", "VERSION", "PEER ADDRESS"],
+                ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"],
                 status.nodes.iter().map(row),
             );
             output::note(&format!("leasehold: format level {}", status.level));
@@ -98,7 +98,7 @@ pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
 /// Whether its tables are equal to those of the answering node.
 fn tables(node: &NodeStatus) -> String {
     match (node.differs_at, node.agreed_at) {
-        (Some(index), _) => format!("DIFFER at {index}"),
+        (Some(index), _) => format!("DIVERGED at {index}"),
         (None, Some(index)) => format!("same at {index}"),
         (None, None) => "-".to_owned(),
     }
@@ -108,7 +108,7 @@ fn tables(node: &NodeStatus) -> String {
 fn different_builds(nodes: &[NodeStatus]) -> Option<String> {
     let builds = grouped(nodes, |node| node.version.as_str());
     let tell = |(version, nodes): (&&str, &String)| {
-        let version = if version.is_empty() { "one that does not tell its version" } else { version };
+        let version = if version.is_empty() { "unknown version" } else { version };
         format!("{version} ({nodes})")
     };
     (builds.len() > 1).then(|| builds.iter().map(tell).collect::<Vec<_>>().join(", "))
@@ -126,9 +126,9 @@ fn grouped<'a, K: Ord>(nodes: &'a [NodeStatus], by: impl Fn(&'a NodeStatus) -> K
 
 fn survives(failures: u32) -> String {
     match failures {
-        0 => "no further node may fail".to_owned(),
-        1 => "1 more node may fail".to_owned(),
-        more => format!("{more} more nodes may fail"),
+        0 => "cannot tolerate another node failure".to_owned(),
+        1 => "tolerates 1 node failure".to_owned(),
+        more => format!("tolerates {more} node failures"),
     }
 }
 
@@ -155,6 +155,6 @@ mod tests {
         let mixed = [node(1, true, "1.2.0"), node(2, true, "1.1.0"), node(3, true, "1.2.0")];
         assert_eq!(told(&mixed), "1.1.0 (node 2), 1.2.0 (nodes 1, 3)");
         let old = [node(1, true, ""), node(2, true, "1.2.0")];
-        assert_eq!(told(&old), "one that does not tell its version (node 1), 1.2.0 (node 2)");
+        assert_eq!(told(&old), "unknown version (node 1), 1.2.0 (node 2)");
     }
 }

@@ -15,12 +15,12 @@ use crate::cli::WaitArgs;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConvertArgs {
-    /// The lock
+    /// Lock name
     name: String,
-    /// The fencing token under which it is held; the new grant has another one
+    /// Current fencing token; the conversion issues a new one
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
-    /// What to convert it to
+    /// Mode to convert to
     #[arg(long, value_enum)]
     to: Target,
     #[command(flatten)]
@@ -33,9 +33,9 @@ pub(crate) struct ConvertArgs {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Target {
-    /// Downgrade: at once, always
+    /// Downgrade: always immediate
     Shared,
-    /// Upgrade: when the other readers have gone, before all who wait
+    /// Upgrade: waits for the other shared holders, ahead of the queue
     Exclusive,
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
         let loss = answer.ok().and_then(|answer| answer.loss);
         if loss.is_some_and(|loss| loss.reason() == LossReason::Converted) {
             let name = printable(&name);
-            note(&format!("leasehold: {name} was converted all the same; its new token: leasehold get {name}"));
+            note(&format!("leasehold: {name} was converted anyway; to see its new token, run: leasehold get {name}"));
         }
     };
     unless_signalled(&client, !wait.quiet, Box::pin(converting), last_words).await
@@ -80,7 +80,7 @@ async fn told(client: &Client, name: &str, token: u64, error: Error) -> Failure 
     let name = printable(name);
     match lost {
         Some(loss) => Failure::new(exit, format!("{name} is no longer held: {}", loss_text(&loss))),
-        None if not_held => Failure::new(exit, format!("{name} under token {token}: {message}")),
+        None if not_held => Failure::new(exit, format!("{name} with token {token}: {message}")),
         None => Failure { exit, message, in_doubt },
     }
 }

@@ -9,7 +9,7 @@ use leasehold_platform::settings::{self, shown_path};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DebugLogArgs {
-    /// The node's data folder; the node must not be running
+    /// Data directory of the node, which must be stopped
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
 }
@@ -19,7 +19,7 @@ pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
     if !args.data_dir.is_dir() {
         let why =
             settings::check_path(&args.data_dir).err().map_or(String::new(), |misplaced| format!(": {misplaced}"));
-        return Err(Failure::usage(format!("{} is not a folder{why}", shown_path(&args.data_dir))));
+        return Err(Failure::usage(format!("{} is not a directory{why}", shown_path(&args.data_dir))));
     }
     let mut out = BufWriter::new(io::stdout().lock());
     match dump_log(&args.data_dir, &mut out).and_then(|()| Ok(out.flush()?)) {

@@ -12,18 +12,18 @@ use crate::cli::{SelfArgs, WaitArgs};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ElectArgs {
-    /// The election: the name of its lock
+    /// Election name (the name of its lock)
     name: String,
     #[command(flatten)]
     wait: WaitArgs,
-    /// Time to live of the leadership between renewals (default: 30s)
+    /// Lease TTL: leadership expires unless renewed within this time (default: 30s)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     ttl: Option<Duration>,
     #[command(flatten)]
     who: SelfArgs,
     #[command(flatten)]
     client: ClientArgs,
-    /// The command and its arguments; no shell is involved
+    /// Command and arguments, run without a shell
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
 }

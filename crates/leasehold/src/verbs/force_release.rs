@@ -11,12 +11,12 @@ use super::because;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ForceReleaseArgs {
-    /// The lock
+    /// Lock name
     name: String,
-    /// The fencing token of the grant to end, as `get` shows it; a later grant stays
+    /// Fencing token of the grant to release, as shown by `get`; a later grant is not affected
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
-    /// The reason: it is recorded, and the holder that loses the lock is told
+    /// Reason, which is logged and shown to the holder
     #[arg(long)]
     reason: String,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(super) async fn run(args: ForceReleaseArgs) -> Result<Exit, Failure> {
     let answer = client.force_release(&args.name, Token(args.token), &args.reason).await?;
     if !answer.released {
         let (name, why) = (printable(&args.name), because(answer.reason));
-        note(&format!("leasehold: {name} was no longer held under token {}{why}", args.token));
+        note(&format!("leasehold: {name} is not held with token {}{why}", args.token));
     }
     match args.output.output {
         Format::Json => {

@@ -11,7 +11,7 @@ use super::locks::{loss_text, mode_text};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GetArgs {
-    /// The lock
+    /// Lock name
     name: String,
     #[command(flatten)]
     client: ClientArgs,
@@ -34,10 +34,10 @@ pub(super) async fn run(args: GetArgs) -> Result<Exit, Failure> {
 fn print_table(name: &str, lock: &LockInfo) {
     let name = printable(name);
     if lock.holders.is_empty() {
-        note(&format!("leasehold: nobody holds {name}"));
+        note(&format!("leasehold: {name} is not held"));
     }
     if lock.delay_left_ms > 0 {
-        note(&format!("leasehold: {name} is not granted for another {}: lock-delay", span_ms(lock.delay_left_ms)));
+        note(&format!("leasehold: {name} cannot be acquired for another {} (lock delay)", span_ms(lock.delay_left_ms)));
     }
     if let Some(loss) = &lock.loss {
         note(&format!("leasehold: {name}: {}", loss_text(loss)));

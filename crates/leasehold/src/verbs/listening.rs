@@ -48,9 +48,9 @@ impl Listening {
     fn note_trouble(&mut self, trouble: Option<String>) {
         match (&self.trouble, &trouble) {
             (_, Some(trouble)) if self.trouble.as_ref() != Some(trouble) => {
-                note(&format!("leasehold: no news, as the cluster is in trouble: {trouble}. Still listening"));
+                note(&format!("leasehold: no events, the cluster is unavailable: {trouble}. Still listening"));
             }
-            (Some(_), None) => note("leasehold: the cluster answers again"),
+            (Some(_), None) => note("leasehold: the cluster is available again"),
             _ => {}
         }
         self.trouble = trouble;

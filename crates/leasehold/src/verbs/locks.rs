@@ -33,7 +33,7 @@ pub(super) fn lock_mode_text(mode: LockMode) -> String {
 pub(super) fn loss_text(loss: &LossInfo) -> String {
     let why = because((loss.reason() != LossReason::Unspecified).then_some(loss.reason()));
     let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", printable(&loss.note)) };
-    format!("token {} was lost {} ago{why}{note}", loss.token, span_ms(loss.ago_ms))
+    format!("previous holder: token {}, ended {} ago{why}{note}", loss.token, span_ms(loss.ago_ms))
 }
 
 /// Why this process no longer holds a lock, in the words that other verbs use.
@@ -46,12 +46,12 @@ pub(super) fn held_text(held: &HeldInfo) -> String {
     let name = printable(&held.name);
     let queue = match held.waiters {
         0 => String::new(),
-        1 => "; 1 waits".to_owned(),
-        count => format!("; {count} wait"),
+        1 => "; 1 queued".to_owned(),
+        count => format!("; {count} queued"),
     };
     let delay = match held.delay_left.is_zero() {
         true => String::new(),
-        false => format!("; its lock-delay has {} left", span(held.delay_left)),
+        false => format!("; lock delay ends in {}", span(held.delay_left)),
     };
     let by_self = if held.by_self { "; the same session holds it" } else { "" };
     let others = match held.holders.len() {

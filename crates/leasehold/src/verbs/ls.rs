@@ -11,13 +11,13 @@ use super::locks::mode_text;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LsArgs {
-    /// Only locks whose names begin with this
+    /// Only locks with this name prefix
     #[arg(default_value = "")]
     prefix: String,
-    /// Only locks that somebody waits for, the longest wait first
+    /// Only contended locks, longest wait first
     #[arg(long)]
     longest_wait: bool,
-    /// Only the first N
+    /// Show only the first N locks
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
         let is_last = page_token.is_empty() || left == 0;
         if is_last && page.locks.is_empty() && args.prefix.contains(['*', '?']) {
             let prefix = args.prefix.split(['*', '?']).next().unwrap_or_default();
-            note(&format!("leasehold: {:?} is no pattern, but how a name begins: leasehold ls {prefix}", args.prefix));
+            note(&format!("leasehold: ls takes a prefix, not a glob such as {:?}: leasehold ls {prefix}", args.prefix));
         }
         if !printer.print(&page.locks, is_last)? || is_last {
             return Ok(Exit::Ok);

@@ -13,14 +13,14 @@ use crate::cli::Cli;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ManArgs {
-    /// Write a page for each verb into this folder, instead of all of them to stdout
+    /// Write one page per command to this directory, instead of all pages to stdout
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -47,7 +47,8 @@ pub(super) fn man(args: &ManArgs) -> Result<Exit, Failure> {
     let mut pages = Vec::new();
     let mut command = Cli::command();
     command.build();
-    collect(&command, &mut pages).map_err(|error| Failure::internal(format!("no manual: {error}")))?;
+    collect(&command, &mut pages)
+        .map_err(|error| Failure::internal(format!("cannot generate the man pages: {error}")))?;
     match &args.dir {
         None => {
             // Prints pages in order, as long as stdout has a reader.
@@ -57,7 +58,7 @@ pub(super) fn man(args: &ManArgs) -> Result<Exit, Failure> {
             for page in &pages {
                 write(dir, page).map_err(|error| Failure::usage(format!("--dir: {}: {error}", dir.display())))?;
             }
-            output::note(&format!("leasehold: {} pages written into {}", pages.len(), dir.display()));
+            output::note(&format!("leasehold: wrote {} pages to {}", pages.len(), dir.display()));
         }
     }
     Ok(Exit::Ok)

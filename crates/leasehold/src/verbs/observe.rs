@@ -17,9 +17,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ObserveArgs {
-    /// The election: the name of its lock
+    /// Election name (the name of its lock)
     name: String,
-    /// End after so many leaders or values
+    /// Exit after this many leaders or values
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     events: Option<u64>,
     #[command(flatten)]

@@ -12,10 +12,10 @@ use super::because;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReleaseArgs {
-    /// The lock and its fencing token, as acquire printed it; or several such pairs
+    /// Lock name and its fencing token, as printed by acquire; repeat the pair for several locks
     #[arg(required = true, num_args = 2.., value_names = ["NAME", "TOKEN"])]
     locks: Vec<String>,
-    /// With several locks: release none of them if one is no longer held
+    /// With several locks: release none if any of them is no longer held
     #[arg(long)]
     all_or_nothing: bool,
     #[command(flatten)]
@@ -63,8 +63,10 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
     for lock in answers.iter().filter(|lock| !lock.released) {
         let (name, token) = (printable(&lock.name), lock.token);
         note(&match lock.still_held {
-            true => format!("leasehold: {name} is still held under token {token}: another one was not"),
-            false => format!("leasehold: {name} was no longer held under token {token}{}", because(lock.reason)),
+            true => format!(
+                "leasehold: {name} is still held with token {token}: not released because another lock was no longer held"
+            ),
+            false => format!("leasehold: {name} is not held with token {token}{}", because(lock.reason)),
         });
     }
     match (args.output.output, answers.as_slice()) {
@@ -90,9 +92,13 @@ fn pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
     let pair = |pair: &[String]| match pair {
         [name, token] => match token.parse() {
             Ok(token) => Ok((name.clone(), Token(token))),
-            Err(_) => Err(Failure::usage(format!("TOKEN: {token:?} is not a number, as acquire printed it"))),
+            Err(_) => Err(Failure::usage(format!(
+                "TOKEN: {token:?} is not a number: use the fencing token that acquire printed"
+            ))),
         },
-        alone => Err(Failure::usage(format!("TOKEN: {:?} has none; say NAME TOKEN for each lock", alone.join(" ")))),
+        alone => {
+            Err(Failure::usage(format!("TOKEN: missing for {:?}; specify NAME TOKEN for each lock", alone.join(" "))))
+        }
     };
     words.chunks(2).map(pair).collect()
 }
@@ -105,7 +111,7 @@ mod tests {
     fn locks_and_tokens_come_in_pairs() {
         let words = |words: &[&str]| pairs(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
         assert_eq!(words(&["a", "1", "b", "2"]).unwrap(), [("a".to_owned(), Token(1)), ("b".to_owned(), Token(2))]);
-        assert!(words(&["a", "1", "b"]).unwrap_err().message.contains("\"b\" has none"));
+        assert!(words(&["a", "1", "b"]).unwrap_err().message.contains("missing for \"b\""));
         assert!(words(&["a", "b"]).unwrap_err().message.contains("\"b\" is not a number"));
     }
 }

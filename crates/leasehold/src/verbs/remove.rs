@@ -8,7 +8,7 @@ use serde::Serialize;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
-    /// Number of the node, as `cluster status` shows it
+    /// Node id, as shown by `cluster status`
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     #[command(flatten)]

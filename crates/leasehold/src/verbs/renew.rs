@@ -14,10 +14,10 @@ use super::{because, whole_millis};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RenewArgs {
-    /// The lease, as acquire printed it; or a session; or a lock and its fencing token
+    /// Lease id as printed by acquire, a session id, or a lock name and its fencing token
     #[arg(required = true, num_args = 1..=2, value_names = ["LEASE", "TOKEN"])]
     held: Vec<String>,
-    /// New time to live, from now on (default: the present one)
+    /// New TTL, counted from now (default: the current TTL)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -50,11 +50,11 @@ pub(super) async fn run(args: RenewArgs) -> Result<Exit, Failure> {
             Ok(Exit::Ok)
         }
         Renewed::Ended { reason: None } if lease.as_str().parse::<u64>().is_ok() => {
-            let advice = "is it a fencing token? Then name the lock before it";
-            Err(Failure::new(Exit::Refused, format!("no lease {lease} is known: {advice}")))
+            let advice = "if this is a fencing token, put the lock name before it";
+            Err(Failure::new(Exit::Refused, format!("unknown lease {lease}: {advice}")))
         }
         Renewed::Ended { reason: None } => {
-            Err(Failure::new(Exit::Refused, format!("no lease {lease} is known: it has ended, or there never was one")))
+            Err(Failure::new(Exit::Refused, format!("unknown lease {lease}: it has ended or never existed")))
         }
         Renewed::Ended { reason } => {
             Err(Failure::new(Exit::Refused, format!("lease {lease} has ended{}", because(reason))))
@@ -64,17 +64,16 @@ pub(super) async fn run(args: RenewArgs) -> Result<Exit, Failure> {
 
 /// The lease of the grant with this token.
 async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, Failure> {
-    let number: u64 = token
-        .trim()
-        .parse()
-        .map_err(|_| Failure::usage(format!("TOKEN: {token:?} is not a number, as acquire printed it")))?;
+    let number: u64 = token.trim().parse().map_err(|_| {
+        Failure::usage(format!("TOKEN: {token:?} is not a number: use the fencing token that acquire printed"))
+    })?;
     let lock = client.get(name).await?;
     match lock.holders.iter().find(|holder| holder.token == number) {
         Some(holder) => Ok(LeaseId(holder.lease.clone())),
         None => {
             let lost = lock.loss.as_ref().filter(|loss| loss.token == number).map(loss_text);
             let why = lost.map_or(String::new(), |lost| format!(": {lost}"));
-            Err(Failure::new(Exit::Refused, format!("{} is not held under token {number}{why}", printable(name))))
+            Err(Failure::new(Exit::Refused, format!("{} is not held with token {number}{why}", printable(name))))
         }
     }
 }

@@ -16,9 +16,9 @@ pub(crate) struct SecretArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum SecretVerb {
-    /// Print the certificate by which clients know the nodes that have a secret
+    /// Print the CA certificate that clients use to verify nodes with this secret
     Ca {
-        /// The file of the secret (default: standard input)
+        /// Secret file (default: standard input)
         file: Option<PathBuf>,
     },
 }

@@ -17,16 +17,16 @@ use crate::cli::session_id;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SessionOpenArgs {
-    /// Time to live between keep-alives
+    /// Session TTL: it expires unless renewed within this time
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     ttl: Option<Duration>,
-    /// Who opens it, as others see it (default: user@host)
+    /// Owner name shown to other clients (default: user@host)
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     owner: Option<String>,
-    /// A text that others see with it: a host, a process, a note
+    /// Free-form text shown with the session, such as a host, a process or a note
     #[arg(long, value_name = "TEXT", default_value = "")]
     metadata: String,
-    /// Its id, 32 hexadecimal digits that nobody can guess (default: random); opening it twice under one id is harmless
+    /// Session id: 32 unguessable hexadecimal digits (default: random); opening the same id twice is safe
     #[arg(long, value_parser = session_id, value_name = "ID")]
     id: Option<SessionId>,
     #[command(flatten)]
@@ -37,10 +37,10 @@ pub(crate) struct SessionOpenArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct KeepAliveArgs {
-    /// The session
+    /// Session id
     #[arg(value_parser = session_id, value_name = "ID")]
     session: SessionId,
-    /// Renew it once, and end
+    /// Renew once and exit
     #[arg(long)]
     once: bool,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub(crate) struct KeepAliveArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SessionArgs {
-    /// The session
+    /// Session id
     #[arg(value_parser = session_id, value_name = "ID")]
     session: SessionId,
     #[command(flatten)]

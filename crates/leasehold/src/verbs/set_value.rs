@@ -12,14 +12,14 @@ use super::because;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetValueArgs {
-    /// The lock
+    /// Lock name
     name: String,
-    /// The fencing token of the grant that carries the value
+    /// Fencing token of the grant that carries the value
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
-    /// The new value
+    /// New value
     value: String,
-    /// The version to replace: a grant begins with 0, and each change adds one
+    /// Expected current version: starts at 0 for each grant and increases by 1 with each change
     #[arg(long)]
     version: u64,
     #[command(flatten)]
@@ -50,11 +50,11 @@ pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
     let json = match answer {
         ValueSet::Set { version } => SetValueJson { set: true, version: Some(version), reason: None },
         ValueSet::Conflict { version: current } => {
-            note(&format!("leasehold: the value of {shown} has version {current} by now, not {version}"));
+            note(&format!("leasehold: version conflict on {shown}: its value is at version {current}, not {version}"));
             SetValueJson { set: false, version: Some(current), reason: None }
         }
         ValueSet::NotHeld { reason } => {
-            note(&format!("leasehold: {shown} is no longer held under token {token}{}", because(reason)));
+            note(&format!("leasehold: {shown} is not held with token {token}{}", because(reason)));
             SetValueJson { set: false, version: None, reason: reason.and_then(reason_name) }
         }
     };

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferLeaderArgs {
-    /// Id of the next leader (default: the follower that has applied most)
+    /// Id of the new leader (default: the most up-to-date follower)
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub(super) async fn run(args: TransferLeaderArgs) -> Result<Exit, Failure> {
     };
     let (leader, leader_before) = (transferred.leader, transferred.leader_before);
     if leader == leader_before {
-        output::note(&format!("leasehold: node {leader} leads already"));
+        output::note(&format!("leasehold: node {leader} is already the leader"));
     }
     match args.output.output {
         Format::Json => {

@@ -34,7 +34,7 @@ impl Waiting<'_> {
             if !self.is_quiet
                 && let Some(text) = self.who_is_in_the_way().await
             {
-                note(&format!("leasehold: waits: {text} (--try does not wait)"));
+                note(&format!("leasehold: waiting: {text} (use --try to fail instead)"));
             }
             readers::note_wait();
             std::future::pending().await
@@ -54,7 +54,7 @@ impl Waiting<'_> {
             if found.holders.is_empty() && found.delay_left_ms == 0 && place.is_none_or(|place| place <= 1) {
                 continue;
             }
-            let place = place.map_or(String::new(), |place| format!("; place {place} in the queue"));
+            let place = place.map_or(String::new(), |place| format!("; position {place} in the queue"));
             // The queue is left out, because this request is in it.
             return Some(held_text(&HeldInfo { waiters: 0, ..held_by(found) }) + &place);
         }
@@ -76,7 +76,8 @@ impl Waiting<'_> {
             return Err(Failure::new(
                 Exit::NotAcquired,
                 format!(
-                    "{name} is held already, by the `leasehold lock` that this runs under (token {token}): to wait for it would never end. Take it in one of the two places"
+                    "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
+                     deadlock: acquire it in only one of the two places"
                 ),
             ));
         }

@@ -18,22 +18,22 @@ const PROGRESS_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct WatchArgs {
-    /// Locks whose names begin with this (default: all locks and sessions of the namespace)
+    /// Watch locks with this name prefix (default: all locks and sessions in the namespace)
     #[arg(conflicts_with_all = ["name", "session"])]
     prefix: Option<String>,
-    /// One lock
+    /// Watch one lock
     #[arg(long, conflicts_with = "session")]
     name: Option<String>,
-    /// One session: its grants, its waits and its end
+    /// Watch one session: its grants, its queued requests and its end
     #[arg(long, value_parser = session_id, value_name = "ID")]
     session: Option<SessionId>,
-    /// Begin after this revision, as an earlier watch printed it (default: from now on)
+    /// Resume after this revision, as printed by an earlier watch (default: start now)
     #[arg(long, value_name = "REV")]
     after: Option<RevisionText>,
-    /// End after so many events
+    /// Exit after this many events
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     events: Option<u64>,
-    /// Also print from time to time up to which revision nothing happened
+    /// Also print the current revision periodically while there are no events
     #[arg(long)]
     progress: bool,
     #[command(flatten)]
@@ -90,17 +90,17 @@ fn print_line(item: &WatchItem, progress: bool) -> bool {
         WatchItem::Event(event) => return output::data(&line(event)),
         WatchItem::Started { from } => note(&format!("leasehold: watching after revision {}", RevisionText(*from))),
         WatchItem::Gap { after, from } if after.index > from.index => note(&format!(
-            "leasehold: the log ends at revision {}, before {}, which is yet to come or of another cluster: all that happens from now on follows",
+            "leasehold: the log ends at revision {}, so {} is in the future or from another cluster: watching from now on",
             RevisionText(*from),
             RevisionText(*after)
         )),
         WatchItem::Gap { after, from } => note(&format!(
-            "leasehold: what happened between revisions {} and {} is no longer remembered",
+            "leasehold: events between revisions {} and {} are no longer retained",
             RevisionText(*after),
             RevisionText(*from)
         )),
         WatchItem::Progress(revision) if progress => {
-            note(&format!("leasehold: nothing up to {}", RevisionText(*revision)))
+            note(&format!("leasehold: no events up to {}", RevisionText(*revision)))
         }
         WatchItem::Progress(_) => {}
     }

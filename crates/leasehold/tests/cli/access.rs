@@ -95,7 +95,7 @@ fn a_token_opens_its_namespaces_until_it_is_revoked() {
     let refused = take(&new, "e");
     assert!(refused.code == 65 && refused.stderr.contains("revoked"), "{refused:?}");
     let again = shop.server.run(["access", "revoke", "Billing"]);
-    assert!(again.code == 65 && again.stderr.contains("nobody has the name Billing"), "{again:?}");
+    assert!(again.code == 65 && again.stderr.contains("unknown principal Billing"), "{again:?}");
 }
 
 #[test]
@@ -125,6 +125,8 @@ fn who_has_no_token_is_told_before_it_is_required_and_keeps_what_it_has() {
     let told = rehearsed.json();
     assert_eq!((told["possible"].as_bool(), told["leases_of_nobody"].as_u64()), (Some(true), Some(1)), "{told}");
     assert!(told["nodes"][0]["calls"]["connect"].as_u64() >= Some(1), "{told}");
+    let summary = shop.server.run(["access", "require", "on", "--dry-run"]);
+    assert!(summary.stderr.contains("would have been rejected; nothing was changed"), "{summary:?}");
     assert_eq!(shop.run(None, &["get", "kept"]).code, 0, "nothing was changed");
 
     let required = shop.server.run(["access", "require", "ON"]);
@@ -147,7 +149,7 @@ fn what_is_wrong_is_named_and_no_token_is_shown() {
     let grant = |more: &[&str]| ask(&[&["access", "grant", "billing"][..], more].concat());
     for (refused, why) in [
         (grant(&[]), "--namespace"),
-        (grant(&["--namespace", ""]), "write '*' for all of them"),
+        (grant(&["--namespace", ""]), "or '*' for all namespaces"),
         (grant(&["--namespace", "*", "--role", "boss"]), "read, use, admin"),
         (ask(&["access", "require", "maybe"]), "on, off"),
         (ask(&["access", "require", "off", "--dry-run"]), "--dry-run"),

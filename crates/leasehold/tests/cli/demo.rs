@@ -8,8 +8,16 @@ use crate::support::{Going, eventually, leasehold, run};
 fn it_shows_a_lock_that_survives_its_leader_and_leaves_nothing_behind() {
     let run = run(leasehold().args(["demo", "--exit"]));
     assert_eq!(run.code, 0, "{run:?}");
-    let steps =
-        ["elected leader", "alice took", "says the same", "bob waits", "kill -9", "leads now", "released", "caught up"];
+    let steps = [
+        "elected leader",
+        "alice acquired",
+        "agrees",
+        "bob is queued",
+        "kill -9",
+        "is the new leader",
+        "released",
+        "caught up",
+    ];
     let mut rest = run.stdout.as_str();
     for step in steps {
         let at = rest.find(step).unwrap_or_else(|| panic!("{step:?} is not next in {run:?}"));
@@ -26,10 +34,10 @@ fn it_shows_who_is_shut_out_by_a_secret() {
     for step in [
         "caught up",
         "all of this was encrypted",
-        "without the secret is refused",
-        "another secret is refused",
-        "takes a lock in billing-eu",
-        "in other namespaces it is refused",
+        "without the secret is rejected",
+        "the wrong secret is rejected",
+        "acquires a lock in billing-eu",
+        "in other namespaces it is denied",
     ] {
         assert!(run.stdout.contains(step), "{step:?} is not in {run:?}");
     }

@@ -40,7 +40,7 @@ fn a_running_cluster_is_converted_and_keeps_its_locks() {
         is_kept(&server);
     }
     let told = server.run(["cluster", "status"]).stderr;
-    assert!(told.contains("plaintext beside TLS: nodes 1, 2, 3"), "{told}");
+    assert!(told.contains("plaintext also allowed: nodes 1, 2, 3"), "{told}");
 
     server.secret = Some(path.clone());
     for id in 1..=3 {
@@ -173,7 +173,7 @@ fn a_wrong_file_is_named_and_nothing_is_started() {
     let check = |flags: &[&str]| run(leasehold().args(["serve", "--check", "--data-dir", "/nowhere/yet"]).args(flags));
     assert_eq!(check(&["--secret-file", &path]).code, 0);
     let open = check(&["--listen", "0.0.0.0:7400"]);
-    assert!(open.code == 0 && open.stderr.contains("nothing is encrypted"), "{open:?}");
+    assert!(open.code == 0 && open.stderr.contains("connections are not encrypted"), "{open:?}");
     let said = check(&["--listen", "0.0.0.0:7400", "--insecure"]);
     assert!(said.code == 0 && !said.stderr.contains("encrypted"), "{said:?}");
     let mut other = NamedTempFile::new().unwrap();
@@ -182,7 +182,7 @@ fn a_wrong_file_is_named_and_nothing_is_started() {
     for (flags, why) in [
         (&["--secret-file", other][..], "is not a secret of a cluster"),
         (&["--secret-file", "/no/such"], "cannot be read"),
-        (&["--plaintext", "refused"], "give it a --secret-file"),
+        (&["--plaintext", "refused"], "without TLS: set --secret-file"),
         (&["--tls-cert", other], "tls-key and tls-ca is missing"),
         (&["--tls-cert", other, "--tls-key", other, "--tls-ca", other], "has no certificate"),
     ] {

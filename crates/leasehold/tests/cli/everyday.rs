@@ -36,7 +36,7 @@ fn a_wait_says_for_whom_and_a_signal_for_others_does_not_end_it() {
     assert_eq!(server.run(["release", "a", &token]).code, 0);
     let run = going.end();
     assert_eq!((run.code, run.stdout.as_str()), (0, "ran\n"), "{run:?}");
-    for word in ["waits: a is held by", &token, "place 1 in the queue", "--try"] {
+    for word in ["waiting: a is held by", &token, "position 1 in the queue", "--try"] {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
     }
 }
@@ -51,7 +51,7 @@ fn a_lock_within_itself_is_refused_at_once() {
     };
     let refused = within(&[], &["a"]);
     assert_eq!(refused.code, 75, "{refused:?}");
-    assert!(refused.stderr.contains("a is held already") && refused.stdout.is_empty(), "{refused:?}");
+    assert!(refused.stderr.contains("a is already held") && refused.stdout.is_empty(), "{refused:?}");
     assert_eq!(within(&[], &["b"]).stdout, "inside\n");
     assert_eq!(within(&["--shared"], &["a", "--shared"]).stdout, "inside\n");
 }
@@ -93,7 +93,7 @@ fn names_that_look_alike_are_told_apart() {
     for (name, shown) in [("job\u{200b}", "job\\u{200b}"), ("a\u{a0}job", "a\\u{a0}job"), ("job ", "job\\u{20}")] {
         let acquired = server.run(["acquire", name, "--try"]);
         assert_eq!(acquired.code, 0, "{acquired:?}");
-        assert!(acquired.stderr.contains("lock's name"), "{acquired:?}");
+        assert!(acquired.stderr.contains("lock name"), "{acquired:?}");
         let listed = server.run(["ls"]).stdout;
         assert!(listed.lines().any(|line| line.starts_with(&format!("{shown} "))), "{listed}");
     }
@@ -106,9 +106,9 @@ fn a_lock_is_renewed_by_its_name_and_token() {
     let renewed = server.run(["renew", "a", &token, "--ttl", "90s", "-o", "json"]);
     assert_eq!((renewed.code, &renewed.json()["lease"]), (0, &lease.into()), "{renewed:?}");
     let stale = server.run(["renew", "a", "7"]);
-    assert!(stale.code == 65 && stale.stderr.contains("not held under token 7"), "{stale:?}");
+    assert!(stale.code == 65 && stale.stderr.contains("not held with token 7"), "{stale:?}");
     let alone = server.run(["renew", &token]);
-    assert!(alone.code == 65 && alone.stderr.contains("is it a fencing token?"), "{alone:?}");
+    assert!(alone.code == 65 && alone.stderr.contains("if this is a fencing token"), "{alone:?}");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn where_nobody_listens_it_says_so_at_once_and_what_to_do() {
     let by_variable = run(leasehold().args(["cluster", "status"]).env("LEASEHOLD_ENDPOINTS", &free));
     for (run, word) in [(by_flag, "--endpoints"), (by_variable, "from LEASEHOLD_ENDPOINTS")] {
         assert_eq!(run.code, 69, "{run:?}");
-        assert!(run.stderr.contains(&format!("nothing listens on {free}")) && run.stderr.contains(word), "{run:?}");
+        assert!(run.stderr.contains(&format!("connection refused by {free}")) && run.stderr.contains(word), "{run:?}");
     }
 }
 
@@ -173,7 +173,7 @@ fn a_node_that_keeps_its_data_takes_one_setting() {
     };
     let checked = run(serve(&["--check"]).arg("--redis-listen=127.0.0.1:0"));
     assert_eq!(checked.code, 0, "{checked:?}");
-    assert!(checked.stdout.contains("the settings are sound: node 1 of 1"), "{checked:?}");
+    assert!(checked.stdout.contains("configuration OK: node 1 of 1"), "{checked:?}");
     assert!(!data.exists(), "nothing was started");
     let lacking = run(leasehold().arg("serve"));
     assert!(
@@ -181,7 +181,7 @@ fn a_node_that_keeps_its_data_takes_one_setting() {
         "{lacking:?}"
     );
     let lacking = run(leasehold().args(["serve", "--node-id", "2"]));
-    assert!(lacking.stderr.contains("data-dir: is required, and so is peers"), "{lacking:?}");
+    assert!(lacking.stderr.contains("data-dir: is required for a cluster member (also missing: peers)"), "{lacking:?}");
 }
 
 #[test]

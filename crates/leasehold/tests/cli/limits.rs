@@ -56,7 +56,7 @@ fn a_limit_below_what_is_in_use_harms_no_holder_and_says_so() {
     server.acquire("b");
     let lowered = limits(&server, &["set", "--namespace", "default", "leases-max=1", "-o", "json"]);
     assert_eq!(lowered.code, 0, "{lowered:?}");
-    assert!(lowered.stderr.contains("namespace default uses 2 of leases-max, now 1"), "{lowered:?}");
+    assert!(lowered.stderr.contains("namespace default uses 2 of leases-max, which is now 1"), "{lowered:?}");
     let answer = lowered.json();
     let limit = one(&answer, "leases_max");
     assert_eq!((&limit["value"], &limit["value_before"], &limit["used"]), (&json!(1), &json!(4_000_000), &json!(2)));
@@ -71,7 +71,7 @@ fn a_limit_below_what_is_in_use_harms_no_holder_and_says_so() {
     server.acquire("c");
 
     let for_all = run(server.command(["limits", "set", "leases-max=9"]).env("LEASEHOLD_NAMESPACE", "billing"));
-    assert!(for_all.code == 0 && for_all.stderr.contains("for all namespaces"), "{for_all:?}");
+    assert!(for_all.code == 0 && for_all.stderr.contains("applies to all namespaces"), "{for_all:?}");
     assert_eq!(value_at(&server.endpoint, "leases_max"), 9);
 }
 
@@ -110,7 +110,7 @@ fn limits_show_their_use_and_what_they_can_be() {
     assert_eq!((&leases["used"], &leases["used_by"]), (&json!(1), &json!("default")));
     assert_eq!(one(&answer, "requests_max")["used"], 1, "what the whole cluster shares");
     let table = limits(&server, &["get"]).stdout;
-    for line in ["leases-max", "ttl-max", "1 (0 %) in default", "30s to 30days", "only this"] {
+    for line in ["leases-max", "ttl-max", "1 (0 %) in default", "30s to 30days", "fixed"] {
         assert!(table.contains(line), "{line} in {table}");
     }
     for arguments in [&["get", "default"][..], &["get", "--namespace", "default"]] {
@@ -125,14 +125,14 @@ fn slips_are_refused_with_exit_code_64_and_change_nothing() {
     let before = limits(&server, &["get", "-o", "json"]).json()["limits"].as_array().unwrap()[..14].to_vec();
     for (arguments, words) in [
         (&["set"][..], &["LIMIT=VALUE"][..]),
-        (&["set", "leases-max"], &["write for example leases-max=100000"]),
+        (&["set", "leases-max"], &["use a form such as leases-max=100000"]),
         (&["set", "lease-max=5"], &["did you mean leases-max?"]),
         (&["set", "ttl-max=2h", "leases-max=0"], &["leases-max: 0", "lowest of 1", "nobody could take a lock"]),
         (&["set", "ttl-max=5s"], &["ttl-max: 5s", "lowest of 30s", "name no time to live"]),
         (&["set", "value-max=1MiB"], &["value-max: 1024KiB", "highest of 4KiB"]),
         (&["set", "instances-max=5"], &["instances-max", "always 1,000,000", "cannot be changed"]),
         (&["set", "leases-max=5", "leases_max=6"], &["leases-max", "twice"]),
-        (&["set", "--namespace", "", "leases-max=5"], &["--namespace", "leave it out to mean all"]),
+        (&["set", "--namespace", "", "leases-max=5"], &["--namespace", "omit it to select all"]),
         (&["set", "--namespace=", "leases-max=5"], &["--namespace"]),
         (&["set", "--namespace", "a\u{7}", "leases-max=5"], &["--namespace", "control"]),
     ] {

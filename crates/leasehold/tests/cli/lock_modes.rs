@@ -123,7 +123,7 @@ fn who_leads_runs_the_command_and_resigns_after_it() {
     assert_eq!(server.run(["force-release", "boss", leader["token"].as_str().unwrap(), "--reason", "deposed"]).code, 0);
     let run = second.end();
     assert_eq!(run.code, 76, "{run:?}");
-    assert!(run.stderr.contains("the leadership of boss was lost") && run.stderr.contains("deposed"), "{run:?}");
+    assert!(run.stderr.contains("lost the leadership of boss") && run.stderr.contains("deposed"), "{run:?}");
 }
 
 fn binary_folder() -> String {

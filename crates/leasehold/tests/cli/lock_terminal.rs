@@ -216,7 +216,7 @@ fn on_loss_the_shell_gets_the_terminal_back_as_it_was() {
     terminal.expect("go-2");
     let token = server.get("a")["holders"][0]["token"].as_str().unwrap().to_owned();
     assert_eq!(server.run(["force-release", "a", &token, "--reason", "test"]).code, 0);
-    terminal.expect("was lost");
+    terminal.expect("leasehold: lost a");
     terminal.type_keys("echo code-$?\n");
     terminal.expect("echo code-");
     terminal.expect("code-76");

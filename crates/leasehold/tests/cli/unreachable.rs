@@ -33,7 +33,7 @@ fn a_port_for_somebody_else_is_told_by_every_verb() {
 #[test]
 fn a_name_without_an_address_is_told_soon() {
     for verb in [&["get", "a"][..], &["cluster", "status"]] {
-        unavailable(&at("node.invalid:7400", verb), &["there is no address for the name of node.invalid:7400"]);
+        unavailable(&at("node.invalid:7400", verb), &["cannot resolve node.invalid:7400"]);
     }
 }
 
@@ -42,7 +42,7 @@ fn a_name_without_an_address_is_told_soon() {
 fn a_cluster_that_was_not_formed_has_done_nothing() {
     let server = Server::start_some_of(1, 3, &[]);
     let client = &server.endpoint;
-    let words = ["no cluster is formed yet", "nothing was done"];
+    let words = ["no cluster is formed yet", "nothing was changed"];
     for verb in [&["acquire", "a", "--timeout", "2s"][..], &["get", "a", "--timeout", "2s"]] {
         unavailable(&at(client, verb), &words);
     }
@@ -69,7 +69,7 @@ fn the_variable_that_led_there_is_named() {
 fn a_variable_with_a_slip_in_its_name_is_told_the_right_one() {
     let server = Server::start();
     let ran = run(server.command(["ls"]).env("LEASEHOLD_NAMESPCE", "orders"));
-    assert!(ran.code == 0 && ran.stderr.contains("LEASEHOLD_NAMESPACE is"), "{ran:?}");
+    assert!(ran.code == 0 && ran.stderr.contains("did you mean LEASEHOLD_NAMESPACE?"), "{ran:?}");
     // Empty is what a script says that has not set its own.
     let ran = run(server.command(["acquire", "a", "--try", "--namespace", ""]).env("LEASEHOLD_NAMESPACE", "orders"));
     assert_eq!(ran.code, 0, "{ran:?}");

@@ -43,7 +43,7 @@ fn a_lock_from_acquire_to_release() {
     assert_eq!((released.code, released.json()), (0, json!({ "released": true, "reason": null })));
     let again = server.run(["release", "orders", token, "-o", "json"]);
     assert_eq!((again.code, again.json()), (0, json!({ "released": false, "reason": "released" })));
-    assert!(again.stderr.contains("no longer held"), "{again:?}");
+    assert!(again.stderr.contains("is not held with token"), "{again:?}");
     let ended = server.run(["renew", lease]);
     assert_eq!(ended.code, 65, "{ended:?}");
 
@@ -69,7 +69,7 @@ fn tables_are_for_people_and_json_for_programs() {
     assert_eq!(server.run(["ls", "--namespace", "elsewhere", "-o", "json"]).json(), json!([]));
     let nobody = server.run(["get", "free"]);
     assert_eq!(nobody.code, 0);
-    assert!(nobody.stderr.contains("nobody holds free"), "{nobody:?}");
+    assert!(nobody.stderr.contains("free is not held"), "{nobody:?}");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn data_that_cannot_be_written_is_a_failure() {
     let full = File::options().write(true).open("/dev/full").unwrap();
     let taken = run(server.command(["acquire", "orders"]).stdout(full));
     assert_eq!(taken.code, 70, "whoever asked has no token: {taken:?}");
-    assert!(taken.stderr.contains("standard output could not be written: No space left"), "{taken:?}");
+    assert!(taken.stderr.contains("cannot write to standard output: No space left"), "{taken:?}");
 }
 
 #[test]
@@ -181,10 +181,10 @@ fn what_is_ended_by_force_tells_why_and_honours_the_lock_delay() {
         (&json!(token), &json!("forced"), &json!("host is gone"))
     );
     let told = server.run(["get", "a"]);
-    assert!(told.stderr.contains("lock-delay") && told.stderr.contains("forced (host is gone)"), "{told:?}");
+    assert!(told.stderr.contains("lock delay") && told.stderr.contains("forced (host is gone)"), "{told:?}");
     let delayed = server.run(["acquire", "a", "--try", "-o", "json"]);
     assert_eq!(delayed.code, 75, "{delayed:?}");
-    assert!(delayed.json()["delay_left_ms"].as_u64().unwrap() > 50_000 && delayed.stderr.contains("lock-delay"));
+    assert!(delayed.json()["delay_left_ms"].as_u64().unwrap() > 50_000 && delayed.stderr.contains("lock delay"));
     assert!(server.run(["ls"]).stdout.contains("delayed"));
 }
 
@@ -204,7 +204,7 @@ fn a_token_can_be_checked() {
     );
     let never = server.run(["check", "a", "7"]);
     assert_eq!(never.code, 65, "{never:?}");
-    assert!(never.stdout.contains("no") && never.stderr.contains("not held under token 7"), "{never:?}");
+    assert!(never.stdout.contains("no") && never.stderr.contains("not held with token 7"), "{never:?}");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn the_leadership_goes_where_it_is_sent() {
     eventually("all know it", || leader() == Some(next));
     let again = transfer(Some(next));
     assert_eq!((again.code, again.json()), (0, json!({ "leader": next, "leader_before": next })));
-    assert!(again.stderr.contains("leads already"), "{again:?}");
+    assert!(again.stderr.contains("is already the leader"), "{again:?}");
     let best = transfer(None);
     assert_eq!((best.code, &best.json()["leader_before"]), (0, &json!(next)), "{best:?}");
     assert_ne!(best.json()["leader"], next);

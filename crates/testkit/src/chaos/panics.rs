@@ -22,7 +22,7 @@ const CONTAINED: [(&str, &[&str]); 2] = [
     ("/src/raft/raft_inner.rs", &["this node stops", "stopped", "does not take entries any more"]),
 ];
 /// What a process may say first that a log goes on with.
-const STARTED: [&str; 2] = ["nothing is encrypted", "node started"];
+const STARTED: [&str; 2] = ["connections are not encrypted", "node started"];
 /// What is kept of one log.
 const SHOWN_MAX: usize = 3;
 
@@ -83,7 +83,7 @@ mod tests {
     fn a_panic_of_sled_is_contained_where_the_node_says_so_or_nothing() {
         let said = format!("{SLED}\n WARN recovery: the checkpoint cannot be used; rebuilding it\n INFO node started");
         assert_eq!(uncontained(&said).count() + uncontained(SLED).count(), 0);
-        for next in ["WARN serve: nothing is encrypted, and", "INFO serve: node started"] {
+        for next in ["WARN serve: connections are not encrypted, and", "INFO serve: node started"] {
             assert_eq!(uncontained(&format!("{SLED}\nstack backtrace:\n {next}")).count(), 0);
         }
     }

@@ -21,14 +21,14 @@ use self::text::{Patterns, Role, choice};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GrantArgs {
-    /// Who gets the token: a program, or a person
+    /// Principal to issue the token to: a program or a person
     #[arg(value_parser = text::name)]
     name: String,
-    /// Namespaces that the token is for, comma-separated: a name, how names begin ('billing*'), or everything ('*')
+    /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
     // Remarks on the namespace of other verbs do not belong here, so the id is another one.
     #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = text::patterns)]
     namespaces: Vec<Patterns>,
-    /// What it allows there
+    /// Role in those namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = choice::<Role>())]
     role: Role,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) struct AccessLsArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RevokeArgs {
-    /// Whose tokens to end, as `access ls` shows it
+    /// Principal whose tokens to revoke, as shown by `access ls`
     #[arg(value_parser = text::name)]
     name: String,
     #[command(flatten)]
@@ -58,10 +58,10 @@ pub(crate) struct RevokeArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RotateArgs {
-    /// Who gets another token, as `access ls` shows it
+    /// Principal whose token to rotate, as shown by `access ls`
     #[arg(value_parser = text::name)]
     name: String,
-    /// End the older token, once the newer one is in use everywhere
+    /// Revoke the previous token, once the new one is in use everywhere
     #[arg(long)]
     finish: bool,
     #[command(flatten)]
@@ -126,11 +126,11 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
             output::json(&AccessJson { required, callers: entries.iter().map(CallerJson::from).collect() })?;
         }
         Format::Table => {
-            output::table(["NAME", "ROLE", "NAMESPACES", "PROOF", "AGE"], entries.iter().map(row));
+            output::table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(row));
             note(if required {
-                "leasehold: callers without a token are refused"
+                "leasehold: authentication is required: anonymous clients are rejected"
             } else {
-                "leasehold: callers without a token may do everything, until `leasehold access require on`"
+                "leasehold: authentication is optional: anonymous clients have full access until you run `leasehold access require on`"
             });
         }
     }
@@ -148,7 +148,7 @@ pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
         Format::Table => {
             output::table(["REVOKED"], [[name]]);
             note(
-                "leasehold: what it holds ends when its time is over; to end a lock now, use `leasehold force-release`",
+                "leasehold: its locks stay held until their leases expire; to release one now, use `leasehold force-release`",
             );
         }
     }
@@ -163,7 +163,9 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
         let rotate = RotateAccess { name: name.clone(), token_sha256: token.sha256().to_vec() };
         change_token(&options, AccessChange::Rotate(rotate), &name).await?;
         let shown = printable(&name);
-        note(&format!("leasehold: the token before works, too, until `leasehold access rotate {shown} --finish`"));
+        note(&format!(
+            "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
+        ));
         return hand_out(&token, &name, args.output.output);
     }
     let entry = change(&options, AccessChange::DropOld(DropOldAccess { name })).await?.unwrap_or_default();
@@ -171,7 +173,7 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
         Format::Json => {
             output::json(&CallerJson::from(&entry))?;
         }
-        Format::Table => output::table(["NAME", "PROOF"], [[entry.name.clone(), proof(&entry)]]),
+        Format::Table => output::table(["NAME", "CREDENTIAL"], [[entry.name.clone(), proof(&entry)]]),
     }
     Ok(Exit::Ok)
 }
@@ -186,8 +188,8 @@ fn hand_out(token: &AccessToken, name: &str, format: Format) -> Result<Exit, Fai
             data(token.text());
             let name = printable(name);
             note(&format!(
-                "leasehold: nobody can show this token again. Keep it in a file that only {name} can read, and name that in \
-                 LEASEHOLD_TOKEN_FILE"
+                "leasehold: this token is shown only once. Store it in a file that only {name} can read, and set \
+                 LEASEHOLD_TOKEN_FILE to its path"
             ));
         }
     }
@@ -213,7 +215,9 @@ async fn change_token(options: &ClientOptions, token: AccessChange, name: &str) 
     let changed = change(options, token).await;
     if changed.as_ref().is_err_and(|failure| failure.in_doubt) {
         let name = printable(name);
-        note(&format!("leasehold: if `leasehold access ls` shows a new token of {name}, revoke {name} and begin anew"));
+        note(&format!(
+            "leasehold: if `leasehold access ls` shows a new token for {name}, revoke {name} and start over"
+        ));
     }
     changed.map(drop)
 }

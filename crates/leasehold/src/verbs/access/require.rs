@@ -14,20 +14,20 @@ use super::text::choice;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Switch {
-    /// Refuse callers without a token.
+    /// Reject clients without a token
     #[value(aliases = ["true", "yes"])]
     On,
-    /// Serve everybody, as before.
+    /// Allow anonymous clients
     #[value(aliases = ["false", "no"])]
     Off,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RequireArgs {
-    /// Whether callers need a token
+    /// Whether clients need an access token
     #[arg(ignore_case = true, value_parser = choice::<Switch>())]
     state: Switch,
-    /// Change nothing, and show who would be shut out
+    /// Change nothing; count the anonymous calls that would have been rejected
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -74,7 +74,9 @@ pub(in crate::verbs) async fn run(args: RequireArgs) -> Result<Exit, Failure> {
     let (options, format) = (args.reach.options(), args.output.output);
     let (on, dry_run) = (args.state == Switch::On, args.dry_run);
     if dry_run && !on {
-        return Err(Failure::usage("--dry-run: nobody is shut out by `require off`, so leave it out"));
+        return Err(Failure::usage(
+            "--dry-run: only applies to `require on`, because `require off` rejects no clients",
+        ));
     }
     let change = AccessChange::Require(RequireAccess { on, dry_run });
     if dry_run {
@@ -89,8 +91,8 @@ pub(in crate::verbs) async fn run(args: RequireArgs) -> Result<Exit, Failure> {
         Format::Json => {
             output::json(&RequiredJson { required: on })?;
         }
-        Format::Table if on => note("leasehold: callers without a token are refused from now on"),
-        Format::Table => note("leasehold: callers without a token may do everything from now on"),
+        Format::Table if on => note("leasehold: authentication is now required: anonymous clients are rejected"),
+        Format::Table => note("leasehold: authentication is now optional: anonymous clients have full access"),
     }
     Ok(Exit::Ok)
 }
@@ -140,21 +142,24 @@ impl Unnamed {
             output::json(&RehearsalJson { possible, leases_of_nobody: leases, nodes, not_asked: &self.not_asked })?;
             return Ok(());
         }
-        output::table(
-            ["NODE", "SINCE ITS START", "DOOR", "CALLS WITHOUT A TOKEN"],
-            self.by_node.values().flat_map(rows),
-        );
+        output::table(["NODE", "UPTIME", "API", "ANONYMOUS CALLS"], self.by_node.values().flat_map(rows));
         for node in &self.not_asked {
-            note(&format!("leasehold: node {node} did not answer, and may have more"));
+            note(&format!("leasehold: node {node} did not respond, so its calls are not counted"));
         }
         if leases > 0 {
             note(&format!(
-                "leasehold: {leases} leases and sessions belong to nobody. Their holders could keep and release them, and \
-                 take nothing new"
+                "leasehold: {leases} leases and sessions were created anonymously. Their holders could still \
+                 renew and release them, but not acquire new locks"
             ));
         }
         if possible {
-            note("leasehold: `leasehold access require on` would shut out these callers. Nothing was changed");
+            let calls: u64 = self.by_node.values().flat_map(|unnamed| &unnamed.calls).map(|one| one.calls).sum();
+            let found = match calls {
+                0 => "no anonymous calls were counted".to_owned(),
+                1 => "1 anonymous call would have been rejected".to_owned(),
+                calls => format!("{calls} anonymous calls would have been rejected"),
+            };
+            note(&format!("leasehold: dry run: {found}; nothing was changed"));
         }
         Ok(())
     }

@@ -14,11 +14,11 @@ const SLIP_MAX: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Role {
-    /// Look at locks, and watch them.
+    /// Inspect and watch locks
     Read,
-    /// Also take locks.
+    /// Also acquire locks
     Use,
-    /// Also end what others hold, and set limits.
+    /// Also force-release locks and set limits
     Admin,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Patterns(pub(super) Vec<String>);
 pub(super) fn patterns(text: &str) -> Result<Patterns, String> {
     let list = settings::clean_list(text).map_err(|flaw| flaw.to_string())?;
     if list.is_empty() {
-        return Err("is empty: name a namespace, or write '*' for all of them".to_owned());
+        return Err("is empty: specify a namespace, or '*' for all namespaces".to_owned());
     }
     Ok(Patterns(list.split(',').map(str::to_owned).collect()))
 }
@@ -69,7 +69,7 @@ pub(super) fn patterns(text: &str) -> Result<Patterns, String> {
 /// Reads the name of a caller.
 pub(super) fn name(text: &str) -> Result<String, String> {
     let name = settings::clean(text).map_err(|flaw| flaw.to_string())?.text;
-    if name.is_empty() { Err("is empty: name who the token is for".to_owned()) } else { Ok(name) }
+    if name.is_empty() { Err("is empty: specify the principal that the token is for".to_owned()) } else { Ok(name) }
 }
 
 /// Finds the caller that is meant.
@@ -84,9 +84,9 @@ pub(super) fn find(known: &[AccessEntry], name: &str) -> Result<String, Failure>
     let nearest = names().min_by_key(distance).filter(|known| distance(known) <= SLIP_MAX);
     let advice = match nearest {
         Some(nearest) => format!("did you mean {}?", printable(nearest)),
-        None => "`leasehold access ls` shows those that there are".to_owned(),
+        None => "run `leasehold access ls` to list them".to_owned(),
     };
-    Err(Failure::new(Exit::Refused, format!("nobody has the name {}: {advice}", printable(name))))
+    Err(Failure::new(Exit::Refused, format!("unknown principal {}: {advice}", printable(name))))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ leasehold debug bundle --log node-2.log";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BundleArgs {
-    /// The file to write
+    /// Output file
     #[arg(long, value_name = "FILE", default_value = "leasehold-debug.tar.gz")]
     out: PathBuf,
     /// A log file to add; can be repeated

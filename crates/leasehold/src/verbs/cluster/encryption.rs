@@ -16,11 +16,11 @@ pub(super) fn encryption(nodes: &[NodeStatus]) -> Option<String> {
     }
     if !groups.contains_key("optional") && !groups.contains_key("required") {
         let is_open = nodes.iter().any(|node| !node.address.starts_with("127.") && !node.address.starts_with("[::1]"));
-        return is_open.then(|| "nothing is encrypted".to_owned());
+        return is_open.then(|| "connections are not encrypted".to_owned());
     }
     let tell = |(encryption, nodes): (&&str, &String)| match *encryption {
         "required" => None,
-        "optional" => Some(format!("plaintext beside TLS: {nodes}")),
+        "optional" => Some(format!("plaintext also allowed: {nodes}")),
         _ => Some(format!("no TLS: {nodes}")),
     };
     Some(groups.iter().filter_map(tell).collect::<Vec<_>>().join("; "))
@@ -33,17 +33,17 @@ pub(super) fn secrets(nodes: &[NodeStatus]) -> Option<String> {
     }
     let name = |node: &NodeStatus| match node.secrets.as_slice() {
         [] if node.encryption == "none" => "no secret".to_owned(),
-        [] => "secret not known".to_owned(),
-        [own] if own == OWN => "own certificate".to_owned(),
+        [] => "secret unknown".to_owned(),
+        [own] if own == OWN => "custom certificate".to_owned(),
         [used] => format!("secret {used}"),
-        [used, trusted @ ..] => format!("secret {used}, and {} is trusted, too", trusted.join(", ")),
+        [used, trusted @ ..] => format!("secret {used}, also trusts {}", trusted.join(", ")),
     };
     let groups = grouped(nodes, name);
     let told: Vec<String> = groups.iter().map(|(secret, nodes)| format!("{nodes}: {secret}")).collect();
     let advice = match SecretRound::of(nodes) {
         None => "",
-        Some(SecretRound::Open) => ". Give all nodes the same file before the next round",
-        Some(SecretRound::Done) => ". The next round may begin when all clients have this file, too",
+        Some(SecretRound::Open) => ". Give all nodes the same file before the next step",
+        Some(SecretRound::Done) => ". Start the next step once all clients also have this file",
     };
     Some(told.join("; ") + advice)
 }
@@ -62,10 +62,10 @@ mod tests {
             encryption(&(1..).zip(encryptions).map(node).collect::<Vec<_>>()).unwrap_or_default()
         };
         assert_eq!(told("127.0.0.1:7400", &["none", "none"]), "");
-        assert_eq!(told("10.0.0.1:7400", &["none", ""]), "nothing is encrypted");
+        assert_eq!(told("10.0.0.1:7400", &["none", ""]), "connections are not encrypted");
         assert_eq!(told("10.0.0.1:7400", &["required", "required"]), "all connections are encrypted");
         let half = told("10.0.0.1:7400", &["optional", "none", "required", "optional"]);
-        assert_eq!(half, "no TLS: node 2; plaintext beside TLS: nodes 1, 4");
+        assert_eq!(half, "no TLS: node 2; plaintext also allowed: nodes 1, 4");
     }
 
     /// Nodes with these secrets. `-` is down, and `?` is of a build that does not tell them.
@@ -84,13 +84,11 @@ mod tests {
         assert_eq!(told(&["own", "own"]), "");
         assert_eq!(told(&["?", "?"]), "");
         assert_eq!(told(&["a", "a"]), "nodes 1, 2: secret a");
-        let done = "nodes 1, 2: secret a, and b is trusted, too. The next round may begin when all clients have this file, too";
+        let done = "nodes 1, 2: secret a, also trusts b. Start the next step once all clients also have this file";
         assert_eq!(told(&["a b", "a b"]), done);
         let open = told(&["a b", "a", "?"]);
         assert!(
-            open.starts_with(
-                "node 2: secret a; node 1: secret a, and b is trusted, too; node 3: secret not known. Give"
-            ),
+            open.starts_with("node 2: secret a; node 1: secret a, also trusts b; node 3: secret unknown. Give"),
             "{open}"
         );
     }

@@ -19,13 +19,13 @@ use story::Story;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DemoArgs {
-    /// Nodes to start
+    /// Number of nodes to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(3..=9))]
     nodes: u64,
-    /// End after the demonstration, instead of leaving the cluster running
+    /// Exit after the demo instead of leaving the cluster running
     #[arg(long)]
     exit: bool,
-    /// Encrypt everything with a secret, and show who is shut out
+    /// Enable TLS with a secret, and show which clients are rejected
     #[arg(long)]
     secure: bool,
 }
@@ -52,8 +52,8 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
     };
     nodes.end().await;
     if let Err(failure) = &ended {
-        note(&format!("leasehold: the demonstration did not go as it should: {}", failure.message));
-        note(&format!("leasehold: what the nodes logged is left in {}", nodes.keep_folder().display()));
+        note(&format!("leasehold: the demo failed: {}", failure.message));
+        note(&format!("leasehold: the node logs are kept in {}", nodes.keep_folder().display()));
         return Ok(failure.exit);
     }
     ended
@@ -84,7 +84,7 @@ async fn play(nodes: &mut Nodes, exit: bool, secured: Option<&Secured>) -> Resul
         return Ok(Exit::Ok);
     }
     data("");
-    data("The cluster goes on running until Ctrl-C. Try, in another terminal:");
+    data("The cluster keeps running until you press Ctrl-C. Try this in another terminal:");
     data("");
     data(&format!("  export LEASEHOLD_ENDPOINTS={}", nodes.endpoints().join(",")));
     if let Some(secured) = secured {
@@ -102,6 +102,6 @@ async fn play(nodes: &mut Nodes, exit: bool, secured: Option<&Secured>) -> Resul
 async fn in_time<T>(what: &str, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     match tokio::time::timeout(STEP_MAX, step).await {
         Ok(result) => result.map_err(|failure| Failure::internal(format!("{what}: {}", failure.message))),
-        Err(_) => Err(Failure::internal(format!("{what}: not within {STEP_MAX:?}"))),
+        Err(_) => Err(Failure::internal(format!("timed out after {STEP_MAX:?} waiting for {what}"))),
     }
 }

@@ -35,17 +35,18 @@ impl Secured {
     /// Shows that others are refused.
     pub(super) async fn tell(&self, story: &Story, nodes: &Nodes) -> Result<(), Failure> {
         story.say(&format!(
-            "all of this was encrypted: each node made its certificate from the line in {}",
+            "all of this was encrypted: each node derived its certificate from the secret in {}",
             self.path()
         ));
         let foreign = TemporarySecret::new()?.dialer();
-        for (who, dialer) in [("a client without the secret", Dialer::tcp()), ("a client with another secret", foreign)]
+        for (who, dialer) in
+            [("a client without the secret", Dialer::tcp()), ("a client with the wrong secret", foreign)]
         {
             let options = ClientOptions { dialer, ..ClientOptions::new(nodes.endpoints().first()) };
             let asked = in_time(who, async { Ok(cluster_status(&options).await) }).await?;
             match asked {
-                Ok(_) => return Err(Failure::internal(format!("{who} was answered"))),
-                Err(why) => story.say(&format!("{who} is refused: {why}")),
+                Ok(_) => return Err(Failure::internal(format!("{who} was not rejected"))),
+                Err(why) => story.say(&format!("{who} is rejected: {why}")),
             }
         }
         in_time("a token", self.tell_of_tokens(story, nodes)).await
@@ -68,12 +69,16 @@ impl Secured {
             let options = ClientOptions { namespace: namespace.to_owned(), ..options()?.with_token(token.text())? };
             match Client::connect(options).await?.lock("invoice-7").try_acquire().await {
                 Ok(TryAcquire::Acquired(_)) if namespace != "default" => {
-                    story.say(&format!("billing has a token for billing*, and takes a lock in {namespace}"));
+                    story.say(&format!("billing has an access token for billing*, and acquires a lock in {namespace}"));
                 }
                 Err(Error::Refused { message, .. }) if namespace == "default" => {
-                    story.say(&format!("in other namespaces it is refused: {message}"));
+                    story.say(&format!("in other namespaces it is denied: {message}"));
                 }
-                other => return Err(Failure::internal(format!("in namespace {namespace} a token led to {other:?}"))),
+                other => {
+                    return Err(Failure::internal(format!(
+                        "unexpected result for the access token in namespace {namespace}: {other:?}"
+                    )));
+                }
             }
         }
         Ok(())
@@ -84,7 +89,7 @@ impl Secured {
 fn public_half(secret: &str) -> Result<NamedTempFile, Failure> {
     let public = read_secrets(secret.as_ref()).and_then(|secrets| authorities_pem(&secrets));
     let public = public.map_err(Failure::internal)?;
-    let failed = |error: io::Error| Failure::internal(format!("no file for the certificate: {error}"));
+    let failed = |error: io::Error| Failure::internal(format!("cannot create the certificate file: {error}"));
     let mut file = NamedTempFile::new().map_err(failed)?;
     file.write_all(public.as_bytes()).map_err(failed)?;
     Ok(file)

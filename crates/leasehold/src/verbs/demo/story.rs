@@ -84,13 +84,13 @@ impl Story {
     async fn taken(&self, alice: &Client, bob: &Client, one: u64, other: u64) -> Result<Guard, Failure> {
         let tried = in_time("the lock", async { Ok(alice.lock(LOCK).try_acquire().await?) }).await?;
         let TryAcquire::Acquired(guard) = tried else {
-            return Err(Failure::internal(format!("{LOCK} is held in a new cluster")));
+            return Err(Failure::internal(format!("{LOCK} is already held in a new cluster")));
         };
         let token = guard.token();
-        self.say(&format!("alice took the lock {LOCK:?} through node {one}: fencing token {token}"));
-        let lock = in_time("reading the lock", async { Ok(bob.get(LOCK).await?) }).await?;
+        self.say(&format!("alice acquired the lock {LOCK:?} through node {one}: fencing token {token}"));
+        let lock = in_time("a read of the lock", async { Ok(bob.get(LOCK).await?) }).await?;
         expect_holder(&lock, "alice", token)?;
-        self.say(&format!("node {other} says the same: held by alice, token {token}"));
+        self.say(&format!("node {other} agrees: held by alice, token {token}"));
         Ok(guard)
     }
 
@@ -103,7 +103,7 @@ impl Story {
             Ok(())
         })
         .await?;
-        self.say(&format!("bob waits for it in the queue, through node {other}"));
+        self.say(&format!("bob is queued for it, through node {other}"));
         Ok(waiting)
     }
 
@@ -117,8 +117,8 @@ impl Story {
     ) -> Result<(), Failure> {
         let pid = nodes.kill(leader).await?;
         let killed = self.clock.now();
-        self.say(&format!("kill -9 {pid}: node {leader}, the leader, is gone"));
-        let lock = in_time("reading the lock without the old leader", async { Ok(bob.get(LOCK).await?) }).await?;
+        self.say(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
+        let lock = in_time("a read of the lock without the old leader", async { Ok(bob.get(LOCK).await?) }).await?;
         let gap = self.clock.now().since(killed);
         expect_holder(&lock, "alice", guard.token())?;
         let survivors = self.options(vec![nodes.endpoint(other)?], "demo");
@@ -133,7 +133,7 @@ impl Story {
         .await?;
         let (term, token) = (status.term, guard.token());
         self.say(&format!(
-            "node {successor} leads now, term {term}; {} ms after the kill it was known: held by alice, still token {token}",
+            "node {successor} is the new leader, term {term}; a read {} ms after the kill shows: held by alice, still token {token}",
             gap.as_millis()
         ));
         if !guard.is_held() {
@@ -146,7 +146,7 @@ impl Story {
         let old = guard.token();
         let answer = in_time("the release", async { Ok(guard.release().await?) }).await?;
         if !answer.released {
-            return Err(Failure::internal("alice's lock had been lost before its release"));
+            return Err(Failure::internal("alice lost the lock before releasing it"));
         }
         self.say("alice released it");
         let guard = in_time("bob's turn", async {
@@ -155,10 +155,10 @@ impl Story {
         .await?;
         let new = guard.token();
         if new <= old {
-            return Err(Failure::internal(format!("bob's token {new} is not above alice's, {old}")));
+            return Err(Failure::internal(format!("bob's token {new} is not greater than alice's token {old}")));
         }
         self.say(&format!(
-            "bob, first in the queue, has it: token {new} > {old}, so a late write of alice's is refused"
+            "bob, first in the queue, acquired it: token {new} > {old}, so storage can reject a late write from alice"
         ));
         in_time("bob's release", async { Ok(guard.release().await?) }).await?;
         Ok(())
@@ -166,9 +166,9 @@ impl Story {
 
     async fn caught_up(&self, nodes: &mut Nodes, dead: u64) -> Result<(), Failure> {
         nodes.start(dead)?;
-        self.say(&format!("node {dead} is started again on its old data"));
+        self.say(&format!("restarting node {dead} with its existing data"));
         let all = self.options(nodes.endpoints(), "demo");
-        let applied = in_time("catching up", async {
+        let applied = in_time("the node to catch up", async {
             loop {
                 nodes.check()?;
                 if let Some((_, status)) = led(&all).await
@@ -180,7 +180,10 @@ impl Story {
             }
         })
         .await?;
-        self.say(&format!("it has caught up: all {} nodes have applied the log to index {applied}", nodes.ids().len()));
+        self.say(&format!(
+            "it has caught up: all {} nodes have applied the log up to index {applied}",
+            nodes.ids().len()
+        ));
         Ok(())
     }
 }
@@ -202,6 +205,8 @@ fn level(status: &StatusResponse) -> Option<u64> {
 fn expect_holder(lock: &LockInfo, owner: &str, token: Token) -> Result<(), Failure> {
     match lock.holders.as_slice() {
         [holder] if holder.owner == owner && holder.token == token.0 => Ok(()),
-        other => Err(Failure::internal(format!("{owner} should hold it under token {token}, but: {other:?}"))),
+        other => {
+            Err(Failure::internal(format!("expected {owner} to hold the lock with token {token}, found: {other:?}")))
+        }
     }
 }

@@ -18,10 +18,10 @@ const NAMESPACE_VARIABLE: &str = "LEASEHOLD_NAMESPACE";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LimitsGetArgs {
-    /// The namespace; without it, the limits that all namespaces share, and those of the cluster as a whole
+    /// Namespace; if omitted, show the limits common to all namespaces and the cluster-wide limits
     #[arg(value_parser = text::namespace)]
     namespace: Option<String>,
-    /// The same as NAMESPACE
+    /// Same as NAMESPACE
     #[arg(long = "namespace", id = "flag", hide = true, conflicts_with = "namespace", value_name = "NAMESPACE")]
     #[arg(value_parser = text::namespace)]
     by_flag: Option<String>,
@@ -33,10 +33,10 @@ pub(crate) struct LimitsGetArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LimitsSetArgs {
-    /// What to change, such as leases-max=100000 or ttl-max=1h; the value `default` takes a change back
+    /// Limits to change, such as leases-max=100000 or ttl-max=1h; the value `default` resets a limit
     #[arg(required = true, value_name = "LIMIT=VALUE")]
     changes: Vec<String>,
-    /// Only for this namespace; without it, for all that have no value of their own
+    /// Apply to this namespace only; if omitted, apply to all namespaces that do not override the limit
     #[arg(long, value_parser = text::namespace)]
     namespace: Option<String>,
     #[command(flatten)]
@@ -102,7 +102,7 @@ pub(super) async fn get(args: LimitsGetArgs) -> Result<Exit, Failure> {
             let json = limits.iter().map(|info| LimitJson::new(info, None)).collect();
             output::json(&LimitsJson { namespace: namespace.as_deref(), limits: json })?;
         }
-        Format::Table => output::table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "CAN BE"], limits.iter().map(row)),
+        Format::Table => output::table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(row)),
     }
     Ok(Exit::Ok)
 }
@@ -110,7 +110,7 @@ pub(super) async fn get(args: LimitsGetArgs) -> Result<Exit, Failure> {
 fn row(info: &LimitInfo) -> [String; 5] {
     let text = |value| value_text(value, info.unit());
     let can_be = if info.lowest == info.highest {
-        "only this".to_owned()
+        "fixed".to_owned()
     } else {
         format!("{} to {}", text(info.lowest), text(info.highest))
     };
@@ -141,7 +141,7 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
         Err(error) => return Err(reaching::unreached(&options, error).await),
     };
     if namespace.is_none() && settings::variable(NAMESPACE_VARIABLE).is_ok_and(|name| name.is_some()) {
-        note(&format!("leasehold: this is for all namespaces: {NAMESPACE_VARIABLE} has no effect here"));
+        note(&format!("leasehold: this applies to all namespaces: {NAMESPACE_VARIABLE} is ignored here"));
     }
     let changed: Vec<(LimitInfo, u64)> =
         changed.into_iter().filter_map(|one| Some((one.limit?, one.value_before))).collect();
@@ -168,7 +168,7 @@ fn too_low(info: &LimitInfo, namespace: Option<&str>) -> Option<String> {
     let (name, whose) = (short_name(&info.name), printable(namespace.unwrap_or(&info.used_by)));
     let (used, value) = (value_text(used, info.unit()), value_text(info.value, info.unit()));
     Some(format!(
-        "leasehold: namespace {whose} uses {used} of {name}, now {value}. Holders keep what they have. New requests \
-         are refused until there is room"
+        "leasehold: namespace {whose} uses {used} of {name}, which is now {value}. Existing holders are not \
+         affected. New requests are rejected until usage is below the limit"
     ))
 }

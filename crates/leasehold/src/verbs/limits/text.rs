@@ -26,7 +26,7 @@ pub(super) fn short_name(name: &str) -> String {
 /// Reads a namespace. An empty one may come from a script with an unset variable, and must not mean all namespaces.
 pub(super) fn namespace(text: &str) -> Result<String, String> {
     match settings::trimmed(text) {
-        "" => Err("is empty; leave it out to mean all namespaces".to_owned()),
+        "" => Err("is empty; omit it to select all namespaces".to_owned()),
         name => Ok(name.to_owned()),
     }
 }
@@ -34,7 +34,7 @@ pub(super) fn namespace(text: &str) -> Result<String, String> {
 /// Reads `LIMIT=VALUE`.
 pub(super) fn change(text: &str, known: &[LimitInfo]) -> Result<LimitChange, String> {
     let Some((name, value)) = text.split_once('=') else {
-        return Err(format!("{text:?} has no value: write for example leases-max=100000"));
+        return Err(format!("{text:?} has no value: use a form such as leases-max=100000"));
     };
     let (name, value) = (settings::trimmed(name), settings::clean_address(value));
     let info = known.iter().find(|info| words(&info.name) == words(name)).ok_or_else(|| unknown(name, known))?;
@@ -62,10 +62,10 @@ fn unknown(name: &str, known: &[LimitInfo]) -> String {
     let distance = |info: &&LimitInfo| strsim::damerau_levenshtein(&sorted(&info.name), &sorted(name));
     let nearest = known.iter().min_by_key(distance).filter(|info| distance(info) <= SLIP_MAX);
     match nearest {
-        Some(info) => format!("{name:?} is no limit: did you mean {}?", short_name(&info.name)),
+        Some(info) => format!("unknown limit {name:?}: did you mean {}?", short_name(&info.name)),
         None => {
             let names: Vec<String> = known.iter().map(|info| short_name(&info.name)).collect();
-            format!("{name:?} is no limit; there are {}", names.join(", "))
+            format!("unknown limit {name:?}; the limits are {}", names.join(", "))
         }
     }
 }
@@ -80,14 +80,14 @@ fn count(text: &str) -> Result<u64, String> {
         Some(digits) => (digits, 1_000),
         None => (text, 1),
     };
-    let wrong = || "is no whole number; write for example 100000 or 100,000".to_owned();
+    let wrong = || "is not a whole number; use a value such as 100000 or 100,000".to_owned();
     let groups: Vec<&str> = digits.split(['_', ',', ' ', '\'']).collect();
     let is_grouped = groups.len() == 1 || (groups[0].len() <= 3 && groups[1..].iter().all(|group| group.len() == 3));
     if !is_grouped || !groups.iter().all(|group| is_number(group)) {
         return Err(wrong());
     }
     let number = groups.concat().parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    number.ok_or_else(|| "is more than any limit can be".to_owned())
+    number.ok_or_else(|| "is too large for any limit".to_owned())
 }
 
 /// A number of bytes: `4096`, `4096B`, `4KiB`, `1MiB`.
@@ -100,12 +100,12 @@ fn bytes(text: &str) -> Result<u64, String> {
         "mi" | "mib" => 1 << 20,
         "gi" | "gib" => 1 << 30,
         "k" | "kb" | "m" | "mb" | "g" | "gb" => {
-            return Err(format!("may be counted in thousands or in 1024s: write for example 4KiB, not {unit}"));
+            return Err(format!("has an ambiguous unit ({unit} could be decimal or binary): use a value such as 4KiB"));
         }
-        _ => return Err("is no number of bytes; write for example 512 or 4KiB".to_owned()),
+        _ => return Err("is not a valid size; use a value such as 512 or 4KiB".to_owned()),
     };
     let number = count(settings::trimmed(number))?;
-    number.checked_mul(factor).ok_or_else(|| "is more than any limit can be".to_owned())
+    number.checked_mul(factor).ok_or_else(|| "is too large for any limit".to_owned())
 }
 
 /// A value for people. It can be written back.
@@ -187,21 +187,21 @@ mod tests {
     #[test]
     fn slips_are_refused_with_the_right_form() {
         for (text, words) in [
-            ("leases-max", "write for example leases-max=100000"),
-            ("leases-max=", "no whole number"),
-            ("leases-max=many", "write for example 100000"),
-            ("leases-max=100.000", "write for example 100000"),
-            ("leases-max=1,00", "write for example 100000"),
-            ("leases-max=-1", "write for example 100000"),
-            ("leases-max=99999999999999999999", "more than any limit"),
-            ("ttl-max=3600", "write for example 500ms"),
+            ("leases-max", "use a form such as leases-max=100000"),
+            ("leases-max=", "not a whole number"),
+            ("leases-max=many", "use a value such as 100000"),
+            ("leases-max=100.000", "use a value such as 100000"),
+            ("leases-max=1,00", "use a value such as 100000"),
+            ("leases-max=-1", "use a value such as 100000"),
+            ("leases-max=99999999999999999999", "too large for any limit"),
+            ("ttl-max=3600", "use a value such as 500ms"),
             ("ttl-max=5M", "month"),
             ("value-max=4kB", "4KiB"),
             ("value-max=4 pages", "4KiB"),
             ("lease-max=1", "did you mean leases-max?"),
             ("max-ttl=1h", "did you mean ttl-max?"),
             ("locks-per-leases-max=1", "did you mean locks-per-lease-max?"),
-            ("colour=blue", "there are leases-max, locks-per-lease-max, ttl-max, value-max"),
+            ("colour=blue", "the limits are leases-max, locks-per-lease-max, ttl-max, value-max"),
         ] {
             let refusal = change(text, &known()).unwrap_err();
             assert!(refusal.contains(words), "{text}: {refusal}");

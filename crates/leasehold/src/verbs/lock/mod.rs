@@ -34,18 +34,18 @@ const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LockArgs {
-    /// The lock; or several, all or nothing
+    /// Lock names; several locks are acquired all or nothing
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
     take: TakeArgs,
-    /// Hold it at least this long, though CMD ends sooner: for jobs that several hosts start at the same time, by
-    /// clocks that differ
+    /// Hold the lock at least this long, even if CMD exits sooner: for jobs scheduled on several hosts whose clocks
+    /// differ
     #[arg(long, value_parser = duration, value_name = "DUR")]
     at_least: Option<Duration>,
     #[command(flatten)]
     client: ClientArgs,
-    /// The command and its arguments; no shell is involved
+    /// Command and arguments, run without a shell
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
@@ -221,7 +221,7 @@ async fn hold(campaign: &Campaign, guard: MultiGuard, signals: &mut Signals) -> 
     };
     let (exit, is_known, is_over) = match ending {
         Ending::Lost(why) => {
-            note(&format!("leasehold: {} was lost: {why}", campaign.title));
+            note(&format!("leasehold: lost {}: {why}", campaign.title));
             return Ok(Ok(Exit::Lost));
         }
         Ending::Exited { code, is_over } => (Ok(Exit::Of(code)), true, is_over),
@@ -229,7 +229,7 @@ async fn hold(campaign: &Campaign, guard: MultiGuard, signals: &mut Signals) -> 
     };
     // If a lock was lost before the command ended, its last work was not protected.
     if let Some(loss) = guard.loss() {
-        note(&format!("leasehold: {} was lost: {}", campaign.title, why_text(&loss)));
+        note(&format!("leasehold: lost {}: {}", campaign.title, why_text(&loss)));
         return Ok(Ok(Exit::Lost));
     }
     let signalled = if is_over { None } else { hold_on(campaign, &guard, end, signals).await };
@@ -260,7 +260,7 @@ async fn hold_on(campaign: &Campaign, guard: &MultiGuard, end: Moment, signals: 
             () = tokio::time::sleep(left.min(LOOK_EVERY)) => {}
             signal = signals.next() => return Some(signal),
             loss = guard.lost() => {
-                note(&format!("leasehold: {} was not held as long as --at-least says: {}", campaign.title, why_text(&loss)));
+                note(&format!("leasehold: lost {} before --at-least elapsed: {}", campaign.title, why_text(&loss)));
                 return None;
             }
         }
@@ -276,16 +276,16 @@ async fn release(campaign: &Campaign, guard: MultiGuard) -> bool {
             let held = lost.clone().count() == 0;
             for lock in lost {
                 let (name, why) = (printable(&lock.name), because(lock.reason));
-                note(&format!("leasehold: {name} was lost before it was released{why}"));
+                note(&format!("leasehold: lost {name} before releasing it{why}"));
             }
             held
         }
         Err(error) => {
             let until = match campaign.session {
-                None => "it runs out by itself".to_owned(),
-                Some(session) => format!("it is held until session {session} ends"),
+                None => "it will expire on its own".to_owned(),
+                Some(session) => format!("it stays held until session {session} ends"),
             };
-            note(&format!("leasehold: {} was not released, {until}: {error}", campaign.title));
+            note(&format!("leasehold: cannot release {} ({until}): {error}", campaign.title));
             true
         }
     }

@@ -22,7 +22,7 @@ pub(super) async fn tell(subject: &Subject<'_>) -> Infallible {
         let why = reaching::trouble().await.map_or(String::new(), |trouble| format!(" ({trouble})"));
         let left = span(subject.guard.deadline_left());
         note(&format!(
-            "leasehold: {} is not being renewed{why}: unless that changes, the command is ended in less than {left}",
+            "leasehold: cannot renew {}{why}: unless renewal succeeds, the command will be stopped within {left}",
             subject.title
         ));
         while subject.guard.deadline_left() <= half {
@@ -31,6 +31,6 @@ pub(super) async fn tell(subject: &Subject<'_>) -> Infallible {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        note(&format!("leasehold: {} is renewed again", subject.title));
+        note(&format!("leasehold: renewal of {} has resumed", subject.title));
     }
 }

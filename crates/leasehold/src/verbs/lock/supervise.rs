@@ -55,7 +55,7 @@ pub(super) async fn supervise(
     subject: &Subject<'_>,
     signals: &mut Signals,
 ) -> Result<Ending, Failure> {
-    let failed = |error: io::Error| Failure::internal(format!("the command's reaper cannot be started: {error}"));
+    let failed = |error: io::Error| Failure::internal(format!("cannot start the command's reaper: {error}"));
     // If the reaper dies, its descendants become children of this process. Some containers refuse that.
     let _refused = set_child_subreaper(Some(getpid()));
     let mut job = Signals::for_a_command()?;
@@ -266,12 +266,12 @@ impl<'a> Watch<'a> {
 
     fn running_out(&mut self) {
         if self.lost.is_none() {
-            self.losing("its lease runs out and cannot be renewed".to_owned());
+            self.losing("cannot renew its lease before it expires".to_owned());
         }
     }
 
     fn losing(&mut self, why: String) {
-        note(&format!("leasehold: {} is being lost: {why}; ending the command", self.subject.title));
+        note(&format!("leasehold: losing {}: {why}; stopping the command", self.subject.title));
         self.lost = Some(why);
     }
 
@@ -296,11 +296,9 @@ impl<'a> Watch<'a> {
             (None, Some(signal), ..) => Ok(Ending::Signalled { signal, told, is_over }),
             (None, None, Some(code), _) => Ok(Ending::Exited { code, is_over }),
             (None, None, None, Ok(status)) => {
-                Err(Failure::internal(format!("the command was ended, because its reaper had ended: {status}")))
+                Err(Failure::internal(format!("the command was stopped because its reaper exited: {status}")))
             }
-            (None, None, None, Err(error)) => {
-                Err(Failure::internal(format!("the reaper cannot be waited for: {error}")))
-            }
+            (None, None, None, Err(error)) => Err(Failure::internal(format!("cannot wait for the reaper: {error}"))),
         }
     }
 }
