@@ -51,27 +51,28 @@ pub struct Backup {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// There is nothing in it.
-    #[error("the file is empty: `leasehold cluster backup` failed when it was made")]
+    #[error("the file is empty: the `leasehold cluster backup` command that created it failed")]
     Empty,
     /// It is another file.
-    #[error("this is no backup of Leasehold: `leasehold cluster backup` makes one")]
+    #[error("not a Leasehold backup: create one with `leasehold cluster backup`")]
     Foreign,
     /// Its end is missing.
-    #[error("the end of this backup is missing: take another copy")]
+    #[error("this backup is truncated: use another copy")]
     Cut,
     /// It is not as it was written.
-    #[error("this backup was changed or damaged, its checksum is not that of its text: take another copy")]
+    #[error("this backup was modified or is corrupt (checksum mismatch): use another copy")]
     Damaged,
     /// This build does not know its format.
     #[error(
-        "this backup has format {found}, and this build reads formats up to {FORMAT}: install the build that made it"
+        "this backup has format {found}, but this build reads formats up to {FORMAT}: install the build that created \
+         it"
     )]
     Newer {
         /// Its format.
         found: u32,
     },
     /// Its checksum is right, and its content is not.
-    #[error("this backup says what no cluster can have: {0}")]
+    #[error("this backup has invalid contents: {0}")]
     Malformed(String),
 }
 
@@ -252,7 +253,7 @@ impl Content {
         limits_of(self.limits)?.into_iter().for_each(|(limit, value)| limit.put(&mut limits, value));
         let of_namespace = |(namespace, own)| Ok((namespace, limits_of(own)?));
         let member = |(node, address): (String, String)| {
-            node.parse().map(|node| (node, address)).map_err(|_| format!("{node:?} is no number of a node"))
+            node.parse().map(|node| (node, address)).map_err(|_| format!("{node:?} is not a node ID"))
         };
         let lost = |one: Lost| Ok(Replaced { cluster: cluster(&one.cluster)?, addresses: one.addresses });
         let own = cluster(&self.cluster)?;
@@ -288,15 +289,15 @@ impl Caller {
 }
 
 fn cluster(text: &str) -> Result<ClusterId, String> {
-    u128::from_str_radix(text, 16).map(ClusterId).map_err(|_| format!("{text:?} is no id of a cluster"))
+    u128::from_str_radix(text, 16).map(ClusterId).map_err(|_| format!("{text:?} is not a cluster ID"))
 }
 
 fn limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
     let limit = Limit::ALL.into_iter().find(|limit| limit.name() == name);
-    let limit = limit.ok_or_else(|| format!("there is no limit {name}"))?;
+    let limit = limit.ok_or_else(|| format!("unknown limit {name}"))?;
     let LimitRange { lowest, highest, .. } = limit.range();
     if !(lowest..=highest).contains(&value) {
-        return Err(format!("{name} is {value}, {lowest} to {highest} are possible"));
+        return Err(format!("{name} is {value}, must be between {lowest} and {highest}"));
     }
     Ok((limit, value))
 }

@@ -36,7 +36,7 @@ pub enum DumpError {
     #[error("{0}")]
     Data(String),
     /// The dump cannot be written.
-    #[error("cannot read the folder, or write the dump: {0}")]
+    #[error("cannot read the directory or write the dump: {0}")]
     Output(#[from] std::io::Error),
 }
 
@@ -132,8 +132,12 @@ pub fn backup_of(data_dir: &Path) -> Result<Backup, DumpError> {
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let Stopped { _dir, log, mut state } = Stopped::open(&Storage::files(), data_dir)?;
     replay(&log, &mut state, |_| Ok(()))?;
-    let none =
-        || DumpError::Folder(format!("{} belongs to no cluster yet: there is nothing to save", shown_path(data_dir)));
+    let none = || {
+        DumpError::Folder(format!(
+            "{} does not belong to a cluster yet: there is nothing to back up",
+            shown_path(data_dir)
+        ))
+    };
     let membership = stored_membership(state.membership())?;
     let membership = membership.membership();
     let voters = membership.voter_ids().filter_map(|id| Some((slot_of(id), membership.get_node(&id)?)));
@@ -156,7 +160,7 @@ impl Stopped {
         let failed = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
         if !data_dir.join("log").exists() {
             return Err(DumpError::Folder(format!(
-                "{} is not a data folder of a node: it has no log",
+                "{} is not a node's data directory: it has no log",
                 shown_path(data_dir)
             )));
         }
@@ -192,7 +196,10 @@ fn replay(
     while next < end {
         let entries = log.read(next, end, READ_BYTES).map_err(|error| failed(&error))?;
         if entries.is_empty() {
-            return Err(DumpError::Data(format!("the log has no entry {next}, though it reaches to {}", end - 1)));
+            return Err(DumpError::Data(format!(
+                "log entry {next} is missing, although the log extends to {}",
+                end - 1
+            )));
         }
         for entry in entries {
             next = entry.log_id.index + 1;

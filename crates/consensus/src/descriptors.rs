@@ -30,7 +30,7 @@ pub(crate) fn wait_for_one<T>(mut work: impl FnMut() -> io::Result<T>) -> io::Re
         match work() {
             Err(error) if are_gone(&error) => {
                 if !std::mem::replace(&mut told, true) {
-                    tracing::warn!(%error, "this node waits for a free file descriptor");
+                    tracing::warn!(%error, "this node is waiting for a free file descriptor");
                 }
                 std::thread::sleep(PAUSE);
             }

@@ -9,15 +9,14 @@ use leasehold_state_machine::storage::files::RecordError;
 use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
 /// For a node whose own data are of no use.
-pub(crate) const REPLACE: &str = "Run `leasehold cluster status` at another node. If it reports a leader and no trouble, \
-                                  the cluster has all locks: move this data folder away and start this node again, and it joins anew. \
-                                  Otherwise this folder may be the only copy: keep it, and see \"Loss of quorum\" in \
-                                  docs/runbook.md";
+pub(crate) const REPLACE: &str = "Run `leasehold cluster status` against another node. If it reports a leader and no \
+     problem, the cluster has all locks: move this data directory aside and restart this node, and it will rejoin. \
+     Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in docs/runbook.md";
 
 /// For a node that does not reach a majority.
-pub(crate) const ASK_OTHERS: &str = "Run `leasehold cluster status` at every other node before you change anything. If one \
-                                     reports a leader and no trouble, the cluster works, and only this node is cut off. Otherwise see \
-                                     \"Loss of quorum\" in docs/runbook.md";
+pub(crate) const ASK_OTHERS: &str = "Run `leasehold cluster status` against every other node before you change \
+     anything. If one reports a leader and no problem, the cluster works, and only this node is cut off. Otherwise \
+     see \"Loss of quorum\" in docs/runbook.md";
 
 /// What to do about a file that cannot be used. Only its content can be damaged. A missing permission, too many open
 /// files or a failing disk say nothing about that.
@@ -25,12 +24,12 @@ pub(crate) fn of(error: &Error) -> &'static str {
     match error.kind() {
         ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE,
         ErrorKind::PermissionDenied => {
-            "The data are not damaged: make the user that runs this node the owner of the data folder and of all files in it \
-             (`chown -R`)"
+            "The data is not corrupt: make the user that runs this node the owner of the data directory and all files \
+             in it (`chown -R`)"
         }
         _ => {
-            "This does not mean that the data are damaged: keep the folder. Check the limit of open files (`LimitNOFILE`) and \
-             the disk (`dmesg`)"
+            "This does not mean that the data is corrupt: keep the directory. Check the open file limit \
+             (`LimitNOFILE`) and the disk (`dmesg`)"
         }
     }
 }
@@ -48,7 +47,7 @@ pub(crate) fn of_record(error: &RecordError) -> String {
 pub(crate) fn of_snapshot(error: &SnapshotError) -> String {
     match error {
         SnapshotError::Io { source, .. } => format!("{error}. {}", of(source)),
-        SnapshotError::Damaged { .. } => format!("{error}. Nothing else holds what it had. {REPLACE}"),
+        SnapshotError::Damaged { .. } => format!("{error}. This node has no other copy of its contents. {REPLACE}"),
         SnapshotError::Checkpoint(error) => of_checkpoint(error),
         SnapshotError::Version { .. } | SnapshotError::Cluster { .. } => error.to_string(),
     }
@@ -57,7 +56,7 @@ pub(crate) fn of_snapshot(error: &SnapshotError) -> String {
 /// The same for a checkpoint that no snapshot and no log can replace.
 pub(crate) fn of_checkpoint(error: &CheckpointError) -> String {
     let advice = error.io().map_or(REPLACE, of);
-    format!("{error}. No snapshot and no log can replace it, so the folder is left as it is. {advice}")
+    format!("{error}. It cannot be rebuilt from a snapshot or the log, so the directory was left unchanged. {advice}")
 }
 
 #[cfg(test)]

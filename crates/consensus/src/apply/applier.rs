@@ -85,7 +85,7 @@ impl Snapshots {
                 tracing::warn!(
                     free,
                     bytes,
-                    "the disk is too full for a snapshot: the log grows until there is room for one"
+                    "not enough disk space for a snapshot: the log will grow until space is available"
                 );
             }
             tokio::time::sleep(FULL_PAUSE).await;
@@ -96,7 +96,7 @@ impl Snapshots {
         let (dir, file) = (self.dir.clone(), file.clone());
         let removed = spawn_blocking(move || file.remove_older(&dir)).await;
         if let Err(error) = removed.map_err(io::Error::other).and_then(|removed| removed.map_err(io::Error::other)) {
-            tracing::warn!(%error, "an older snapshot could not be removed");
+            tracing::warn!(%error, "failed to remove an old snapshot");
         }
     }
 
@@ -345,12 +345,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                 Err(ref error @ SnapshotError::Io { ref source, .. })
                     if source.kind() == io::ErrorKind::StorageFull =>
                 {
-                    tracing::warn!(%error, "the snapshot is tried again later");
+                    tracing::warn!(%error, "the snapshot will be retried later");
                     tokio::time::sleep(FULL_PAUSE).await;
                 }
                 // The disk is not at fault, and nothing waits for a snapshot. On an error openraft would end the node.
                 Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::are_gone(source) => {
-                    tracing::warn!(%error, "the snapshot waits for a free file descriptor");
+                    tracing::warn!(%error, "the snapshot is waiting for a free file descriptor");
                     tokio::time::sleep(descriptors::PAUSE).await;
                 }
                 written => break written.map_err(io::Error::other)?,

@@ -71,7 +71,7 @@ impl Checkpointer {
                 }
                 match this.checkpoint_now().await {
                     Ok(()) => written = Some(applied),
-                    Err(error) => return fatal(format!("the checkpoint could not be written: {error}")),
+                    Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
                 }
                 let end = this.shared.clock.monotonic();
                 rested = end + pause_after(end.saturating_sub(begin));
@@ -95,9 +95,7 @@ impl Checkpointer {
             let taken = {
                 let mut state = shared.state.write();
                 if !state.is_whole() {
-                    return Err(io::Error::other(
-                        "applying an entry ended half-way, and the tables are not to be kept",
-                    ));
+                    return Err(io::Error::other("an entry was only partly applied, so the state must not be saved"));
                 }
                 state.take()
             };

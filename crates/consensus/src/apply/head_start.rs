@@ -52,8 +52,8 @@ impl HeadStart {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the tables of this node include {}, but the cluster has committed {}: the other nodes have lost what \
-                     they acknowledged",
+                    "this node's state includes {}, but the cluster has committed {}: the other nodes have lost \
+                     acknowledged entries",
                     log_id(tables),
                     log_id(entry)
                 ),

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 /// Something needs a format level that this node does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} needs format level {needed}, this node supports level {level_max}: it cannot follow its cluster. Start a build \
-     that supports level {needed} on this data folder (this one was built for levels up to {built})"
+    "{what} needs format level {needed}, this node supports level {level_max}: it cannot follow its cluster. Start a \
+     build that supports level {needed} on this data directory (this build supports levels up to {built})"
 )]
 pub(crate) struct AboveLevel {
     pub(crate) what: String,

@@ -91,8 +91,8 @@ impl Recall {
                 let missing = promise.last.map_or(0, |id| id.index).saturating_sub(has.1.map_or(0, |id| id.index));
                 tracing::warn!(
                     missing,
-                    "this data folder is older than what this node has promised to the others: was a copy put back? The node \
-                     has no vote until it has caught up"
+                    "this data directory is older than what this node has acknowledged to its peers: was it reverted \
+                     to an old copy? The node will not vote until it has caught up"
                 );
                 owed = Some(promise);
             }
@@ -104,7 +104,9 @@ impl Recall {
                 };
                 let is_lost = !has_leader && has_all_answered && answers.iter().all(lacks_it);
                 if is_lost {
-                    tracing::warn!("no node has what this one had promised: they go on without it");
+                    tracing::warn!(
+                        "no node has the entries that this node had acknowledged: the cluster continues without them"
+                    );
                 }
                 if is_lost || is_kept(promise, has) {
                     owed = None;

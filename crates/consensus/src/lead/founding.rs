@@ -24,13 +24,13 @@ pub(super) const BUILT_AFTER: Duration = Duration::from_secs(1_776_124_800);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ClockBehind {
     #[error(
-        "the clock of this node is wrong: it is {days} days behind this build. Fencing tokens start from it, so no cluster is founded before it is set: \
-         see `date`, and what sets it (NTP)"
+        "this node's clock is wrong: it is {days} days behind this build. Fencing tokens start from the clock, so the \
+         cluster cannot be bootstrapped until it is corrected: check `date` and NTP"
     )]
     Build { days: u64 },
     #[error(
-        "the clock of this node is wrong, or that of the backup was: it is {seconds} s before the time of the backup. Fencing tokens would go back, so \
-         nothing is restored before the clock is set: see `date`, and what sets it (NTP)"
+        "this node's clock is wrong, or the backup's was: it is {seconds} s before the time of the backup. Fencing \
+         tokens would decrease, so the restore cannot start until the clock is corrected: check `date` and NTP"
     )]
     Backup { seconds: u64 },
 }

@@ -26,8 +26,8 @@ pub(crate) async fn hand_over(raft: &Raft) {
     let transferred = tokio::time::timeout(HAND_OVER_MAX, transfer(raft, successor)).await;
     let successor = slot_of(successor);
     match transferred {
-        Ok(()) => tracing::info!(successor, "another node leads, this one can stop"),
-        Err(_) => tracing::warn!(successor, "no other node leads yet, this one stops all the same"),
+        Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
+        Err(_) => tracing::warn!(successor, "no other node is the leader yet; stopping anyway"),
     }
 }
 
@@ -45,7 +45,10 @@ pub(crate) async fn hand_over_to(raft: &Raft, shared: &Shared, to: Option<NodeId
             let _in_time = tokio::time::timeout(ELECTION_MAX, transfer(raft, successor)).await;
         } else {
             let successor = slot_of(successor);
-            tracing::warn!(successor, "the node has not taken the last entry in time, so this one goes on leading");
+            tracing::warn!(
+                successor,
+                "the target node did not accept the last entry in time; this node remains the leader"
+            );
         }
     }
     raft.server_metrics().borrow_watched().current_leader

@@ -115,7 +115,7 @@ impl Watch {
         if !is_refused(&self.dialer, &address, probes_max).await || self::vote(&self.raft) != vote {
             return;
         }
-        tracing::info!(leader = slot_of(leader), "the leader's process is gone");
+        tracing::info!(leader = slot_of(leader), "the leader's process has exited");
         // This makes openraft take back the lease of a leader. It names no successor, so no node campaigns because of
         // it without a pre-vote.
         let lease = TransferLeaderRequest::new(vote, leader, None);

@@ -61,7 +61,7 @@ impl KnownLeader {
             let (slot, before) = (leader.map(slot_of), *known);
             *known = slot;
             if before != slot {
-                tracing::info!(leader = slot, before, "leader known to this node changed");
+                tracing::info!(leader = slot, before, "leader changed");
             }
             before != slot
         });

@@ -267,7 +267,7 @@ impl Proposer {
         let operation = match self.founding.operation(cluster, unix, self.found_level()) {
             Ok(operation) => operation,
             Err(behind) => {
-                tracing::warn!("the cluster is not founded: {behind}");
+                tracing::warn!("the cluster is not bootstrapped: {behind}");
                 self.found_after = self.shared.clock.monotonic() + CLOCK_PAUSE;
                 return None;
             }
@@ -348,7 +348,7 @@ impl Proposer {
         let callback = Callback(Box::new(move |result| entry.complete(result)));
         self.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader)).responder(callback).await.map_err(|error| {
             if !self.stop.is_cancelled() {
-                tracing::error!(%error, "raft does not take entries any more");
+                tracing::error!(%error, "raft no longer accepts entries");
             }
             RaftStopped
         })

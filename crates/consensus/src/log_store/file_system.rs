@@ -24,12 +24,12 @@ pub(super) fn heeds_synced_writes(dir: &Path) -> bool {
     let kind = statfs(dir).map(|found| found.f_type);
     let known = kind.as_ref().ok().and_then(|kind| name_if_heeding(*kind));
     match (known, kind) {
-        (Some(file_system), _) => tracing::info!(file_system, "the log is written by synchronous direct writes"),
+        (Some(file_system), _) => tracing::info!(file_system, "the log uses synchronous direct writes"),
         (None, Ok(kind)) => {
-            tracing::info!(file_system = format!("{kind:#x}"), "each write of the log is followed by an fsync");
+            tracing::info!(file_system = format!("{kind:#x}"), "the log uses fsync after each write");
         }
         (None, Err(error)) => {
-            tracing::info!(%error, "the file system of the log is unknown: each write is followed by an fsync");
+            tracing::info!(%error, "cannot identify the log's file system: using fsync after each write");
         }
     }
     known.is_some()

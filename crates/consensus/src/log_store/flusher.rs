@@ -71,7 +71,7 @@ impl Drop for Synced {
     /// The worker ended before it could report. Callers must not wait for it for ever.
     fn drop(&mut self) {
         for waiting in self.waiting.drain(..) {
-            waiting.complete(Err(io::Error::other("the log's worker has stopped")));
+            waiting.complete(Err(io::Error::other("the log worker has stopped")));
         }
     }
 }
@@ -183,7 +183,7 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.in_flight = false;
         if let Err(error) = result {
-            tracing::error!(%error, "the log could not be synced; this node stops");
+            tracing::error!(%error, "failed to sync the log; stopping this node");
             queue.failed.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));
         }
         if !queue.waiting.is_empty() {

@@ -58,7 +58,7 @@ impl Header {
         let whole = block;
         let mut bytes = block;
         if take(&mut bytes)? != MAGIC {
-            return Err(damaged("the header of a file of the log".to_owned()));
+            return Err(damaged("invalid log file header".to_owned()));
         }
         let [version] = take(&mut bytes)?;
         if version != VERSION {
@@ -70,7 +70,7 @@ impl Header {
         let vote = take_flag(&mut bytes)?.then(|| StoredVote::take(&mut bytes)).transpose()?;
         let checksum = crc32fast::hash(&whole[..whole.len() - bytes.len()]);
         if u32::from_le_bytes(take(&mut bytes)?) != checksum || bytes.iter().any(|byte| *byte != 0) {
-            return Err(damaged("the header of a file of the log".to_owned()));
+            return Err(damaged("invalid log file header".to_owned()));
         }
         Ok(Some((Self { number, follows, state: WalState { last, purged, committed, vote } }, checksum)))
     }
@@ -97,7 +97,7 @@ impl Record {
             let (length, max) = (payload.len(), codec::VALUE_BYTES_MAX);
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("an entry has {length} bytes, the largest {max}"),
+                format!("an entry is {length} bytes long, the maximum is {max}"),
             ));
         }
         let start = out.len();
@@ -155,7 +155,7 @@ impl Record {
             other => return Err(damaged(format!("a record of unknown kind {other}"))),
         };
         if !body.is_empty() {
-            return Err(damaged(format!("a record of kind {kind} with {} bytes too many", body.len())));
+            return Err(damaged(format!("a record of kind {kind} has {} trailing bytes", body.len())));
         }
         Ok(Some((record, end, sum)))
     }
@@ -183,17 +183,17 @@ fn take_flag(bytes: &mut &[u8]) -> io::Result<bool> {
     match take(bytes)? {
         [0] => Ok(false),
         [1] => Ok(true),
-        [other] => Err(damaged(format!("a flag is {other}"))),
+        [other] => Err(damaged(format!("invalid flag value {other}"))),
     }
 }
 
 /// Takes the next bytes off.
 pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u8; N]> {
-    let (taken, rest) = bytes.split_first_chunk().ok_or_else(|| damaged("a record ends too early".to_owned()))?;
+    let (taken, rest) = bytes.split_first_chunk().ok_or_else(|| damaged("truncated record".to_owned()))?;
     *bytes = rest;
     Ok(*taken)
 }
 
 pub(super) fn damaged(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("damaged: {what}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("corrupt: {what}"))
 }

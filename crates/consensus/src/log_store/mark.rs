@@ -90,7 +90,7 @@ impl MarkFile {
         match newest {
             Some((sequence, mark)) => Ok(Self { file, sequence, mark }),
             None if bytes.is_empty() => Ok(Self { file, sequence: 0, mark: Mark::default() }),
-            None => Err(damaged(format!("{} is damaged", path.display()))),
+            None => Err(damaged(format!("{} is corrupt", path.display()))),
         }
     }
 
@@ -151,7 +151,7 @@ pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> io::Result<Option<(u64, Mark)>
     }
     if content[0] != VERSION {
         return Err(damaged(format!(
-            "format version {} of the mark is unknown; this build reads {VERSION}",
+            "commit marker format version {} is unknown; this build reads {VERSION}",
             content[0]
         )));
     }

@@ -190,7 +190,7 @@ impl LogStore {
     async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
         self.flusher.sync(&mut **self.log.lock(), Waiting::Task(done));
-        synced.await.map_err(|_| io::Error::other("the log's worker has stopped"))?
+        synced.await.map_err(|_| io::Error::other("the log worker has stopped"))?
     }
 
     fn forget_through(&self, id: StoredLogId) -> io::Result<()> {
@@ -247,7 +247,7 @@ fn check_against_mark(state: &WalState, mark: &MarkFile) -> io::Result<()> {
         return damaged(format!("{}, but {} was acknowledged: the disk lost data", end(state.last), entry(mark.last)));
     }
     if state.vote < mark.vote {
-        return damaged("it lacks the last vote that this node has given: the disk lost data".to_owned());
+        return damaged("it is missing this node's last vote: the disk lost data".to_owned());
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ impl StoredLogId {
     pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
         let [term, node, index] = take_words(bytes)?;
         if index == u64::MAX {
-            return Err(damaged("an index that none can follow".to_owned()));
+            return Err(damaged("log index overflow".to_owned()));
         }
         Ok(Self { term, node, index })
     }
@@ -78,7 +78,7 @@ impl StoredVote {
     pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
         let [term, node, committed] = take_words(bytes)?;
         if committed > 1 {
-            return Err(damaged(format!("a vote's flag is {committed}")));
+            return Err(damaged(format!("invalid vote flag {committed}")));
         }
         Ok(Self { term, node, committed: committed == 1 })
     }
@@ -115,10 +115,9 @@ impl StoredPayload {
         };
         let length = u32::from_le_bytes(take(bytes)?) as usize;
         if length > codec::VALUE_BYTES_MAX {
-            return Err(damaged(format!("an entry of {length} bytes; the largest has {}", codec::VALUE_BYTES_MAX)));
+            return Err(damaged(format!("an entry of {length} bytes; the maximum is {}", codec::VALUE_BYTES_MAX)));
         }
-        let (payload, rest) =
-            bytes.split_at_checked(length).ok_or_else(|| damaged("an entry ends too early".to_owned()))?;
+        let (payload, rest) = bytes.split_at_checked(length).ok_or_else(|| damaged("truncated entry".to_owned()))?;
         *bytes = rest;
         Ok(Self { kind, bytes: Bytes::copy_from_slice(payload) })
     }

@@ -25,7 +25,7 @@ pub(super) fn read(dir: &Path, mut content: Content) -> io::Result<(Content, Vec
                 unused.push(path);
                 break;
             }
-            return Err(named(damaged("it was never begun, and there are later ones".to_owned())));
+            return Err(named(damaged("it was never initialized, but later files exist".to_owned())));
         };
         match content.segments.back() {
             None => (content.state, before) = (header.state, header.state.last),
@@ -85,7 +85,7 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
         }
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
         let number = number.filter(|number| *number < u64::MAX && path_of(dir, *number) == path);
-        numbers.push(number.ok_or_else(|| damaged(format!("{} is no file of the log", path.display())))?);
+        numbers.push(number.ok_or_else(|| damaged(format!("{} is not a log file", path.display())))?);
     }
     numbers.sort_unstable();
     Ok(numbers)

@@ -318,7 +318,7 @@ impl Wal for Segments {
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
         let unwritten = self.recorded - self.writer.written();
         if unwritten > self.unwritten_bytes_max {
-            let problem = format!("the disk does not keep up: {unwritten} bytes of the log wait to be written");
+            let problem = format!("the disk cannot keep up: {unwritten} bytes of the log are waiting to be written");
             return Err(io::Error::new(io::ErrorKind::TimedOut, problem));
         }
         for (id, payload) in entries {

@@ -136,7 +136,7 @@ async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
     file.set_len(end - 37).unwrap();
     let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
     assert!(error.contains("was acknowledged"), "{error}");
-    assert!(error.contains("it joins anew"), "{error}");
+    assert!(error.contains("it will rejoin"), "{error}");
 }
 
 /// The file system refuses to open it, as it does for want of permission.
@@ -148,8 +148,8 @@ async fn a_file_that_cannot_be_read_is_named_and_not_called_damaged() {
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
     let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
-    assert!(error.contains(&*file.to_string_lossy()) && error.contains("keep the folder"), "{error}");
-    assert!(!error.contains("joins anew"), "{error}");
+    assert!(error.contains(&*file.to_string_lossy()) && error.contains("keep the directory"), "{error}");
+    assert!(!error.contains("rejoin"), "{error}");
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn a_damaged_mark_is_refused() {
     file.seek(SeekFrom::Start(0)).unwrap();
     file.write_all(&vec![0xAA; bytes.len()]).unwrap();
     let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
-    assert!(error.contains("mark is damaged"), "{error}");
+    assert!(error.contains("mark is corrupt"), "{error}");
 }
 
 #[tokio::test]
@@ -261,7 +261,7 @@ fn a_log_that_the_disk_does_not_keep_up_with_takes_no_more() {
     let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
     (0..4).for_each(|index| append(index).unwrap());
     let refused = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
-    assert!(refused.to_string().contains("the disk does not keep up"), "{refused}");
+    assert!(refused.to_string().contains("the disk cannot keep up"), "{refused}");
 }
 
 #[tokio::test]
@@ -279,7 +279,7 @@ async fn a_log_without_one_of_its_files_is_refused() {
         let content = fs::read(&file).unwrap();
         fs::remove_file(&file).unwrap();
         let error = LogStore::open(dir.path(), &storage).err().unwrap().to_string();
-        assert!(error.contains("it joins anew"), "{error}");
+        assert!(error.contains("it will rejoin"), "{error}");
         fs::write(&file, content).unwrap();
     }
     // So it is when the process ended while it began another file.

@@ -75,7 +75,7 @@ impl Writer {
 
     pub(super) fn write(&self, job: Job) -> io::Result<()> {
         let jobs = self.jobs.as_ref().expect("it is there until this is dropped");
-        jobs.send(job).map_err(|_| io::Error::other("the log's writer has stopped"))
+        jobs.send(job).map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     /// How much of what was recorded can be read from the files.
@@ -88,7 +88,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.jobs = None;
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the log's writer panicked");
+            tracing::error!("the log writer panicked");
         }
     }
 }
@@ -218,7 +218,9 @@ impl Files {
                 Ok(written) => done += written,
                 Err(Errno::INTR) => {}
                 Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
-                    tracing::info!("the file system of the log has no direct writes: each is followed by an fsync");
+                    tracing::info!(
+                        "the log's file system does not support direct writes: using fsync after each write"
+                    );
                     self.direct = false;
                     open.file = File::options().write(true).open(path_of(&self.dir, open.number))?;
                 }
@@ -276,7 +278,7 @@ impl Files {
             self.unsynced = true;
         }
         if let Err(error) = removed.and_then(|()| self.sync_removal()) {
-            tracing::warn!(%error, path = %path.display(), "a file of the log that is not needed any more could not be removed");
+            tracing::warn!(%error, path = %path.display(), "failed to remove an obsolete log file");
             self.stuck = true;
         }
     }

@@ -78,17 +78,17 @@ impl Old {
             Self::Succeeded(silent) if silent >= MOVE_MAX => Ok(()),
             Self::Silent(silent) if silent >= SILENCE_MAX => Ok(()),
             Self::Succeeded(_) => Err(format!(
-                "node {slot} ran on another data folder until a moment ago: this one takes its place in {} s",
+                "node {slot} was running on another data directory a moment ago: this node will replace it in {} s",
                 MOVE_MAX.as_secs()
             )),
             Self::Answers => Err(format!(
-                "node {slot} runs at {address}, on another data folder: two nodes have the number {slot}. Stop one of \
-                 them, or give the new one a number of its own"
+                "node {slot} is already running at {address} on another data directory: two nodes have the ID {slot}. \
+                 Stop one of them, or give the new one a unique ID"
             )),
             Self::Silent(silent) => Err(format!(
-                "node {slot} was at {address} until {} s ago, and this folder answers elsewhere. It takes the place of \
-                 that node once that has been silent for {} minutes. To have it at once, start it at {address}, or run \
-                 `leasehold cluster remove {slot}` and start it with --join",
+                "node {slot} was last seen at {address} {} s ago, and this node has a different address. It will \
+                 replace that node once that node has been unreachable for {} minutes. To skip the wait, start it at \
+                 {address}, or run `leasehold cluster remove {slot}` and start it with --join",
                 silent.as_secs(),
                 SILENCE_MAX.as_secs() / 60
             )),
@@ -120,7 +120,7 @@ impl Admission {
             return told(State::Refused, format!("this is cluster {own}, not {}", candidate.cluster));
         }
         if !is_id_of(candidate.id, candidate.member.incarnation) {
-            return told(State::Refused, format!("{} is not the id of a new data folder", candidate.id));
+            return told(State::Refused, format!("{} is not the ID of a new data directory", candidate.id));
         }
         let Some(now) = self.changes.settled() else { return told(State::NotLeading, String::new()) };
         let (membership, id) = (now.membership(), candidate.id);
@@ -138,8 +138,8 @@ impl Admission {
         let level = self.shared.level_in_force();
         if candidate.member.level_max < level {
             let why = format!(
-                "the cluster is at format level {level}, this node supports level {}: it cannot join. Install the build of \
-                 the other nodes",
+                "the cluster is at format level {level}, this node supports level {}: it cannot join. Install the \
+                 same build as on the other nodes",
                 candidate.member.level_max
             );
             return told(State::TooOld, why);
@@ -148,7 +148,7 @@ impl Admission {
             Some(known) if known.incarnation != candidate.member.incarnation => {
                 return told(
                     State::Refused,
-                    "another data folder has the same id: move this one away, and start the node again".to_owned(),
+                    "another data directory has the same ID: move this one aside and restart the node".to_owned(),
                 );
             }
             Some(_) => {
@@ -160,14 +160,14 @@ impl Admission {
                 if let Err(why) = self.check_place(candidate, membership).await {
                     return told(State::Refused, why);
                 }
-                tracing::info!(node = slot_of(id), member = id, "a node has caught up, and becomes a voter");
+                tracing::info!(node = slot_of(id), member = id, "promoting a node to voter: it has caught up");
                 self.changes.make(&now, exchange(membership, id)).await;
             }
             None => {
                 if let Err(why) = self.check_place(candidate, membership).await {
                     return told(State::Refused, why);
                 }
-                tracing::info!(node = slot_of(id), member = id, "a node with a new data folder joins");
+                tracing::info!(node = slot_of(id), member = id, "a node is joining with a new data directory");
                 let learner = BTreeMap::from([(id, candidate.member.clone())]);
                 self.changes.make(&now, ChangeMembers::AddNodes(learner)).await;
                 failpoint!("membership::learner::after", pass);
@@ -181,8 +181,8 @@ impl Admission {
         let (slot, address) = (slot_of(candidate.id), &candidate.member.peer_address);
         if !self.transport.is_at(address, candidate.id, &candidate.member).await {
             return Err(format!(
-                "the leader does not reach node {slot} at {address}, which is its address in --peers: correct the \
-                 address, or open the port"
+                "the leader cannot reach node {slot} at {address}, its address in --peers: correct the address, or \
+                 open the port"
             ));
         }
         let is_old = |voter: &NodeId| slot_of(*voter) == slot;
@@ -192,7 +192,7 @@ impl Admission {
             let is_awaited =
                 self.transport.book.listed().contains(&slot) && self.shared.state.read().quiet_left_ms().is_some();
             if !candidate.is_new_node && !is_awaited {
-                return Err(format!("the cluster has no node {slot}: start this one with --join to add it"));
+                return Err(format!("the cluster has no node {slot}: start this node with --join to add it"));
             }
             return self.check_growth(slot, address, membership).await;
         }
@@ -222,7 +222,7 @@ impl Admission {
             } else {
                 let answer = self.transport.identify(&self.transport.book.address(id, member)).await;
                 let answer =
-                    answer.map_err(|_| format!("node {voter} does not answer: start it before you add a node"))?;
+                    answer.map_err(|_| format!("node {voter} is unreachable: start it before you add a node"))?;
                 if answer.membership_at.is_none() {
                     return Err(format!("node {voter} runs an older build: upgrade it before you add a node"));
                 }
@@ -245,8 +245,8 @@ fn check_listed(voter: u64, listed: &[u64], nodes: &BTreeSet<u64>, new: &str) ->
         return Ok(());
     }
     Err(format!(
-        "node {voter} lists no other node in --peers, and would found a second cluster if it lost its data: add {new} to \
-         its --peers and restart it"
+        "node {voter} lists no other node in --peers, and would bootstrap a second cluster if it lost its data: add \
+         {new} to its --peers and restart it"
     ))
 }
 
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn a_folder_that_may_come_back_is_not_replaced() {
         let told = |old: Old| old.check_gone(3, "10.0.0.3:7401").err().unwrap_or_default();
-        assert!(told(Old::Answers).contains("node 3 runs at 10.0.0.3:7401"));
+        assert!(told(Old::Answers).contains("node 3 is already running at 10.0.0.3:7401"));
         assert!(told(Old::Silent(Duration::from_secs(40))).contains("40 s ago"));
         assert!(told(Old::Silent(SILENCE_MAX - Duration::from_secs(1))).contains("10 minutes"));
         // A new leader may not have heard yet that it has moved.

@@ -74,8 +74,8 @@ impl Changes {
         let changing = Box::pin(self.raft.change_membership_if(change, false, [unchanged]));
         match tokio::time::timeout(CHANGE_MAX, changing).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "the membership was not changed"),
-            Err(_) => tracing::warn!("a change of the membership has not been committed in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to change the membership"),
+            Err(_) => tracing::warn!("timed out committing a membership change"),
         }
     }
 
@@ -139,7 +139,7 @@ impl Changes {
         // The caller may only be slow.
         let _turn = self.turn.lock().await;
         if let Some(joint) = self.settled().filter(|now| is_joint(now.membership())) {
-            tracing::info!(membership = %joint.membership(), "finishes a change of the membership");
+            tracing::info!(membership = %joint.membership(), "completing a membership change");
             // It adds nobody, and openraft goes on to the new voters.
             self.propose(&joint, ChangeMembers::AddVoterIds(BTreeSet::new())).await;
         }
@@ -151,7 +151,7 @@ impl Changes {
             learners(now.membership()).filter(|learner| self.silence(*learner) >= SILENCE_MAX).collect();
         if !silent.is_empty() {
             let nodes: Vec<u64> = silent.iter().map(|id| slot_of(*id)).collect();
-            tracing::info!(?nodes, "these nodes fell silent while they joined: they are no longer waited for");
+            tracing::info!(?nodes, "these nodes became unreachable while joining: no longer waiting for them");
             self.make(now, ChangeMembers::RemoveNodes(silent)).await;
         }
     }

@@ -38,7 +38,7 @@ impl Departure {
         let is_its = |id: &NodeId| slot_of(*id) == slot;
         if !membership.nodes().any(|(id, _)| is_its(id)) {
             let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| slot_of(*id)).collect();
-            return Outcome::Unknown(format!("the cluster has no node {slot}, its nodes are {}", list(&nodes)));
+            return Outcome::Unknown(format!("the cluster has no node {slot}; its nodes are {}", list(&nodes)));
         }
         let looked = join_all(membership.nodes().map(|(id, member)| async move {
             let is_up = *id == self.changes.own()
@@ -53,14 +53,14 @@ impl Departure {
             return Outcome::Refused(why);
         }
         if !voters.iter().any(|(id, _)| is_its(id)) && learners.iter().any(|(id, is_up)| is_its(id) && *is_up) {
-            return Outcome::Refused(format!("node {slot} is joining, and would go on with that: stop it first"));
+            return Outcome::Refused(format!("node {slot} is joining and would keep trying: stop it first"));
         }
         if is_its(&self.changes.own()) {
             // Another leader removes this node.
             self.changes.hand_over().await;
             return Outcome::NotLeading;
         }
-        tracing::info!(node = slot, "a node is removed from the cluster");
+        tracing::info!(node = slot, "removing a node from the cluster");
         self.changes.make(&now, departure(membership, slot)).await;
         let gone = self.changes.settled().is_some_and(|now| !now.membership().nodes().any(|(id, _)| is_its(id)));
         if gone { Outcome::Removed } else { Outcome::NotLeading }
@@ -73,7 +73,7 @@ fn check_majorities(slot: u64, voters: &[(NodeId, bool)]) -> Result<(), String> 
     let rest: Vec<(NodeId, bool)> = voters.iter().copied().filter(|(id, _)| slot_of(*id) != slot).collect();
     let has_majority = |voters: &[(NodeId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
     if rest.is_empty() {
-        return Err(format!("node {slot} is the only one of the cluster"));
+        return Err(format!("node {slot} is the only node in the cluster"));
     }
     let when = match (has_majority(voters), has_majority(&rest)) {
         (true, true) => return Ok(()),
@@ -81,7 +81,7 @@ fn check_majorities(slot: u64, voters: &[(NodeId, bool)]) -> Result<(), String> 
         (true, false) => format!("without node {slot} the cluster would have no majority"),
     };
     let silent: BTreeSet<u64> = voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| slot_of(*id)).collect();
-    Err(format!("{when}, because these nodes are silent: {}. Start them first", list(&silent)))
+    Err(format!("{when}, because these nodes are unreachable: {}. Start them first", list(&silent)))
 }
 
 #[cfg(test)]
@@ -96,13 +96,13 @@ mod tests {
         };
         assert_eq!((told(3, &[true, true, false]), told(2, &[true, true])), (String::new(), String::new()));
         assert!(told(3, &[true, false, true]).contains("without node 3 the cluster would have no majority"));
-        assert!(told(1, &[true]).contains("the only one"));
+        assert!(told(1, &[true]).contains("the only node"));
     }
 
     /// The change would be begun, and hang until the lost node comes back and is removed.
     #[test]
     fn a_node_whose_loss_has_stopped_the_cluster_is_not_removed() {
         let refused = check_majorities(2, &[(1, true), (2, false)]).unwrap_err();
-        assert!(refused.starts_with("the cluster has no majority") && refused.contains("silent: 2"), "{refused}");
+        assert!(refused.starts_with("the cluster has no majority") && refused.contains("unreachable: 2"), "{refused}");
     }
 }

@@ -62,7 +62,7 @@ impl Opening {
         self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
         // The tables tell what came of it.
         if fate.await.is_ok() && self.shared.state.read().quiet_left_ms().is_none() {
-            tracing::info!("the quiet time is over: the cluster is open");
+            tracing::info!("the grace period has ended: the cluster is open");
         }
     }
 }
@@ -80,8 +80,8 @@ pub(crate) fn in_words(left_ms: u64, awaited: &[u64]) -> String {
     let nodes = list(awaited);
     match (left_ms, awaited) {
         (_, []) => opens(left_ms.max(1)),
-        (0, _) => format!("opens once these nodes of --peers have joined: {nodes}"),
-        _ => format!("{}, if these nodes of --peers have joined by then: {nodes}", opens(left_ms)),
+        (0, _) => format!("opens once these nodes in --peers have joined: {nodes}"),
+        _ => format!("{}, if these nodes in --peers have joined by then: {nodes}", opens(left_ms)),
     }
 }
 
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn it_is_told_what_is_missing() {
         assert_eq!(in_words(41 * 60_000 - 5, &[]), "opens in 41 min");
-        assert_eq!(in_words(90_000, &[2, 3]), "opens in 90 s, if these nodes of --peers have joined by then: 2, 3");
-        assert_eq!(in_words(0, &[3]), "opens once these nodes of --peers have joined: 3");
+        assert_eq!(in_words(90_000, &[2, 3]), "opens in 90 s, if these nodes in --peers have joined by then: 2, 3");
+        assert_eq!(in_words(0, &[3]), "opens once these nodes in --peers have joined: 3");
         assert_eq!(in_words(0, &[]), "opens in 1 s");
         assert_eq!(in_words(86_572_800, &[]), "opens in 25 h");
     }

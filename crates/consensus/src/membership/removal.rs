@@ -124,11 +124,11 @@ fn farewell(slot: u64, has_successor: bool, date: Option<String>) -> String {
     if has_successor {
         let on = date.map(|date| format!(" on {date}")).unwrap_or_default();
         format!(
-            "this data folder was replaced{on}: node {slot} has joined the cluster with another one. Leave this one off, or \
-             stop the other and move this folder away to let node {slot} join from here"
+            "this data directory was replaced{on}: node {slot} has joined the cluster with another one. Keep this \
+             node stopped, or stop the other one and move this directory aside so that node {slot} can join from here"
         )
     } else {
-        format!("node {slot} was removed from the cluster, and this data folder with it")
+        format!("node {slot} was removed from the cluster, along with this data directory")
     }
 }
 
@@ -167,7 +167,7 @@ mod tests {
             ..Default::default()
         };
         let told = given_up("lost", &[says("other", &[]), says("new", &["older", "lost"])]).unwrap();
-        assert!(told.contains("cluster lost") && told.contains("cluster new took its place"), "{told}");
+        assert!(told.contains("cluster lost") && told.contains("replaced by cluster new"), "{told}");
         assert_eq!(given_up("lost", &[says("lost", &["older"])]), None);
     }
 

@@ -69,7 +69,7 @@ pub(crate) fn heed(retired: &watch::Sender<Option<String>>, why: String) {
 /// What a node is told that belongs to the lost cluster.
 pub(crate) fn farewell(lost: &str, successor: &str) -> String {
     format!(
-        "cluster {lost}, to which this data folder belongs, was given up: cluster {successor} took its place. Move the \
-         folder away to let this node join that one, or leave the node off"
+        "this data directory belongs to cluster {lost}, which was replaced by cluster {successor}. Move the directory \
+         aside so that this node can join the new cluster, or keep the node stopped"
     )
 }

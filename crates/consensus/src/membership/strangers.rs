@@ -57,13 +57,13 @@ impl Strangers {
             return None;
         }
         if self.0.lock().is_none() {
-            return Some("asking the other nodes in --peers whether they belong to another cluster".to_owned());
+            return Some("checking whether the other nodes in --peers belong to another cluster".to_owned());
         }
         self.named().map(|named| {
             format!(
-                "{named}, so this node grants no new locks. Find the node whose locks count with `leasehold ls` at each of \
-                 them, and keep its data folder. Start the others with empty folders and --join: see \"Nodes of different \
-                 clusters\" in docs/runbook.md"
+                "{named}, so this node grants no new locks. Run `leasehold ls` against each node to find the one \
+                 whose locks are in use, and keep its data directory. Start the others with empty directories and \
+                 --join: see \"Nodes of different clusters\" in docs/runbook.md"
             )
         })
     }
@@ -141,8 +141,8 @@ impl Lookout {
         let (data_dir, before, now) = (self.data_dir.clone(), written.clone(), known.clone());
         match spawn_blocking(move || past_addresses::write(&data_dir, &before, &now)).await {
             Ok(Ok(())) => *written = known,
-            Ok(Err(error)) => tracing::warn!(%error, "the addresses of the nodes are not saved"),
-            Err(error) => tracing::warn!(%error, "the addresses of the nodes are not saved"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to save the node addresses"),
+            Err(error) => tracing::warn!(%error, "failed to save the node addresses"),
         }
     }
 }

@@ -32,11 +32,11 @@ pub enum SubmitError {
     },
     /// This node was cut off from the others for longer than the call may take. So it counted the call's deadline from
     /// a time that was long past. The command has had and will have no effect.
-    #[error("this node had lost touch with the others and took the call for over; nothing was done, try again")]
+    #[error("this node was partitioned and timed out the call; nothing was done, try again")]
     Behind,
     /// The command was sent, and no outcome came back in time. It may have taken effect, or may do so later. The same
     /// request may be sent again through any node.
-    #[error("no outcome within the deadline; it may have happened")]
+    #[error("timed out; it may have been applied")]
     FateUnknown,
     /// The client lacks permission for the command.
     #[error(transparent)]
@@ -110,7 +110,7 @@ pub enum StartError {
     #[error("{0}")]
     Diverged(String),
     /// openraft refused to start.
-    #[error("raft does not start: {0}")]
+    #[error("failed to start raft: {0}")]
     Raft(String),
 }
 

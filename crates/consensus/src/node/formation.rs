@@ -103,7 +103,7 @@ impl Formation {
                 }
                 Step::Hindered(why) => {
                     if is_due {
-                        tracing::warn!(node_id, "no cluster is formed: {why}");
+                        tracing::warn!(node_id, "cluster not formed: {why}");
                     }
                     Standing::Founding(why)
                 }
@@ -168,12 +168,12 @@ impl Formation {
                     let other = slot_of(answer.node_id);
                     if !is_name(address) {
                         return Step::Refused(StopReason::Identity(format!(
-                            "peers: {address} is listed as node {id}, but node {other} answers there"
+                            "peers: {address} is listed as node {id}, but node {other} is running there"
                         )));
                     }
                     // The name of a pod that has moved may lead to another one for a while.
                     self.transport.leave(address);
-                    silent.push(format!("node {id} at {address}: node {other} answers there"));
+                    silent.push(format!("node {id} at {address}: node {other} is running there"));
                 }
                 Ok(answer) => drop(answers.insert(*id, answer)),
                 Err(status) => silent.push(format!("node {id} at {address}: {}", status.message())),
@@ -193,16 +193,16 @@ impl Formation {
         let clusters: BTreeSet<&String> = answers.values().filter_map(|answer| answer.cluster_id.as_ref()).collect();
         match clusters.len() {
             0 if !founders.is_empty() => {
-                Step::Wait(format!("node {} founds the cluster anew, and this node joins it", list(&founders)))
+                Step::Wait(format!("node {} is restoring the cluster; this node will join it", list(&founders)))
             }
             0 if is_joined(own.node_id) => {
-                Step::Join(format!("no listed peer belongs to a cluster; silent: {}", silent.join("; ")))
+                Step::Join(format!("no listed peer belongs to a cluster; unreachable: {}", silent.join("; ")))
             }
             0 => self.found(answers, &silent).await,
             // A leader tells it that it is a member, or its peers that it was replaced (`membership::removal`). It must
             // not join again: the folder that has replaced it may only be off.
             1 if place == Place::Voted => {
-                Step::Join("waiting for the cluster to confirm that this data folder is a member".to_owned())
+                Step::Join("waiting for the cluster to confirm that this data directory is a member".to_owned())
             }
             1 => self.find_place(own, &answers, &silent).await,
             _ => Step::Refused(StopReason::Identity(two_clusters(&answers))),
@@ -216,23 +216,24 @@ impl Formation {
         }
         if !silent.is_empty() {
             return Step::Wait(format!(
-                "waiting for all peers to say that they are new; silent: {}",
+                "waiting for all peers to confirm that they are new; unreachable: {}",
                 silent.join("; ")
             ));
         }
         if self.options.peers.keys().next() != Some(&self.options.node_id) {
-            return Step::Wait("waiting for the lowest listed node to form the cluster".into());
+            return Step::Wait("waiting for the listed node with the lowest ID to form the cluster".into());
         }
         if self.options.peers.len() == 1 {
             if let Some(seeker) = self.transport.book.seeker() {
                 return Step::Hindered(format!(
-                    "another cluster knows this node, which has lost its data: add {seeker} to --peers, and it joins again"
+                    "this node has lost its data, but is a member of another cluster: add {seeker} to --peers so that \
+                     it can rejoin"
                 ));
             }
             let waited = self.options.clock.monotonic().saturating_sub(self.since);
             // No other machine knows this one by a loopback address.
             if waited < LISTEN && !is_loopback(&self.options.peer_address) {
-                return Step::Wait("listening for a cluster that knows this node".to_owned());
+                return Step::Wait("checking whether an existing cluster has this node as a member".to_owned());
             }
         }
         // The first leader founds the cluster by its wall clock, and that is most likely this node.
@@ -247,8 +248,8 @@ impl Formation {
         let theirs = answers.values().find_map(|answer| answer.cluster_id.clone()).unwrap_or_default();
         if let Some(cluster) = own.cluster.map(|cluster| cluster.to_string()).filter(|cluster| *cluster != theirs) {
             return Step::Join(format!(
-                "this data folder belongs to cluster {cluster}, and the peers belong to another cluster, {theirs}: correct \
-                 --peers, or move the folder away to join them"
+                "this data directory belongs to cluster {cluster}, but the peers belong to another cluster, {theirs}: \
+                 correct --peers, or move the directory aside to join them"
             ));
         }
         let members: Vec<&pb::Member> = answers.values().flat_map(|answer| &answer.members).collect();
@@ -270,19 +271,24 @@ impl Formation {
         if own.cluster.is_some() {
             // It may have voted, and has no log.
             return Step::Refused(StopReason::Identity(format!(
-                "the cluster has replaced this data folder of node {}: move it away to let the node join again",
+                "the cluster has replaced this data directory of node {}: move it aside so that the node can rejoin",
                 own.node_id
             )));
         }
         if own.node_id > SLOT_MAX {
-            return Step::Join(format!("only nodes up to number {SLOT_MAX} can join: give this one another --node-id"));
+            return Step::Join(format!(
+                "only nodes with an ID up to {SLOT_MAX} can join: give this node another --node-id"
+            ));
         }
         match self.identity.take_joined_id(self.options.clock.unix()) {
             Ok(()) => {
-                tracing::info!(node_id = own.node_id, "the cluster is formed, and this data folder is new: joining it");
+                tracing::info!(
+                    node_id = own.node_id,
+                    "the cluster already exists and this data directory is new: joining it"
+                );
                 Step::OtherId
             }
-            Err(error) => Step::Join(format!("the identity file cannot be written: {error}")),
+            Err(error) => Step::Join(format!("cannot write the identity file: {error}")),
         }
     }
 
@@ -293,7 +299,7 @@ impl Formation {
         let new = self.identity.intended().unwrap_or_else(identity::new_cluster);
         let cluster = match self.identity.join(new) {
             Ok(cluster) => cluster,
-            Err(error) => return Step::Wait(format!("the identity file cannot be written: {error}")),
+            Err(error) => return Step::Wait(format!("cannot write the identity file: {error}")),
         };
         let mut members = BTreeMap::new();
         let first = |slot: &u64| !is_anew || *slot == self.options.node_id;
@@ -308,8 +314,8 @@ impl Formation {
         tracing::info!(%cluster, members = members.len(), "forming the cluster");
         if !is_anew {
             tracing::info!(
-                "this cluster is new. If it takes the place of a lost one, holders may still believe in their locks: see \
-                 docs/runbook.md, \"Restore the cluster\""
+                "this cluster is new. If it replaces a lost one, clients may still act on locks from that cluster: \
+                 see \"Restore the cluster\" in docs/runbook.md"
             );
         }
         let listed = members.iter().map(|(id, member)| format!("{id}={}", member.peer_address));
@@ -340,8 +346,8 @@ fn two_clusters(answers: &Answers) -> String {
     };
     let all: Vec<String> = answers.iter().filter_map(belongs).collect();
     format!(
-        "the peers belong to different clusters: {}. See \"Nodes of different clusters\" in docs/runbook.md, or take those \
-         of the wrong one out of --peers",
+        "the peers belong to different clusters: {}. See \"Nodes of different clusters\" in docs/runbook.md, or \
+         remove the nodes of the wrong cluster from --peers",
         all.join(", ")
     )
 }

@@ -31,8 +31,8 @@ pub(super) fn check_folder(
         return Ok(());
     }
     Err(StartError::Identity(format!(
-        "restore: data folder {} belongs to cluster {own}, which was not founded from this backup. Restore into a new folder; or \
-         start this node without restore, to go on with the data that it has",
+        "restore: data directory {} belongs to cluster {own}, which was not restored from this backup. Restore into a \
+         new directory, or start this node without restore to keep its current data",
         data_dir.display()
     )))
 }
@@ -59,18 +59,18 @@ impl Formation {
         if let Some((node, theirs)) = answers.iter().find_map(|(node, answer)| Some((node, belongs(answer)?))) {
             let is_successor = |lost: &String| answers.values().any(|answer| answer.replaced.contains(lost));
             if lost.as_ref().is_none_or(is_successor) {
-                tracing::info!(cluster = theirs, "the cluster was founded anew already, and this node joins it");
+                tracing::info!(cluster = theirs, "the cluster has already been restored; this node will join it");
                 self.identity.intend_nothing();
                 return None;
             }
             return Some(Step::Hindered(format!(
-                "node {node} belongs to cluster {theirs}, which was not founded from this backup. Start this node without \
-                 restore to join that one. To restore all the same, and lose the locks of cluster {theirs}, stop its nodes \
-                 and move their data folders away first"
+                "node {node} belongs to cluster {theirs}, which was not restored from this backup. Start this node \
+                 without restore to join that cluster. To restore anyway and lose the locks of cluster {theirs}, \
+                 first stop its nodes and move their data directories aside"
             )));
         }
         if let Some(first) = founders.first().filter(|first| **first < self.options.node_id) {
-            return Some(Step::Wait(format!("node {first} founds the cluster anew, and this node joins it")));
+            return Some(Step::Wait(format!("node {first} is restoring the cluster; this node will join it")));
         }
         if let Some(backup) = &anew.backup
             && let Some(why) = self.find_lost(backup).await
@@ -101,7 +101,8 @@ impl Formation {
 
 fn still_there(node: u64, address: &str) -> String {
     format!(
-        "node {node} at {address} runs on the data of the cluster that the backup is of. If that cluster has a majority, there is \
-         nothing to restore. Otherwise stop that node, move its folder away, and start it again: it joins"
+        "node {node} at {address} is still running on the data of the cluster that was backed up. If that cluster has \
+         a quorum, there is nothing to restore. Otherwise stop that node, move its data directory aside, and restart \
+         it so that it joins"
     )
 }

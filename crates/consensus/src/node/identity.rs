@@ -73,8 +73,8 @@ impl IdentityFile {
                 let occupied = ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists());
                 if occupied {
                     return Err(data(format!(
-                        "{} is missing, but the data folder has a log: it was damaged or copied in part. Put the file back \
-                         if there is one. {REPLACE}",
+                        "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
+                         copied. Put the file back if you have it. {REPLACE}",
                         path.display()
                     )));
                 }
@@ -89,7 +89,8 @@ impl IdentityFile {
         let owner = slot_of(identity.node_id);
         if owner != node_id && identity.node_id != node_id {
             return Err(StartError::Identity(format!(
-                "data folder {} belongs to node {owner}, not to node {node_id}. Start node {owner} on it, or give node {node_id} its own",
+                "data directory {} belongs to node {owner}, not to node {node_id}. Start node {owner} on it, or give \
+                 node {node_id} its own directory",
                 data_dir.display(),
             )));
         }
@@ -112,7 +113,7 @@ impl IdentityFile {
             && let Err(error) = files::write_record(&self.path.with_file_name(VOTED), MAGIC, VERSION, &[])
         {
             // Its log tells the same, unless the node is removed before its next start.
-            tracing::warn!(%error, "it is not noted that this data folder has a vote");
+            tracing::warn!(%error, "failed to record that this data directory belongs to a voter");
         }
     }
 

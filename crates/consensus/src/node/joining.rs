@@ -28,7 +28,7 @@ impl Formation {
         answers: &BTreeMap<u64, pb::IdentifyResponse>,
     ) -> Step {
         let Some((leader, member)) = leader(answers) else {
-            return Step::Join("waiting for the cluster to have a leader".to_owned());
+            return Step::Join("waiting for the cluster to elect a leader".to_owned());
         };
         let request = pb::JoinRequest {
             member_id: own.node_id,
@@ -46,18 +46,18 @@ impl Formation {
         let mut progress = match tokio::time::timeout(PROGRESS_MAX, asked).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                let build = "the leader runs an older build, which takes in no nodes: upgrade it";
+                let build = "the leader runs an older build that cannot add nodes: upgrade it";
                 return Step::Join(build.to_owned());
             }
-            Ok(Err(status)) => return Step::Join(format!("the leader is not reached: {}", status.message())),
-            Err(_) => return Step::Join("the leader does not answer".to_owned()),
+            Ok(Err(status)) => return Step::Join(format!("cannot reach the leader: {}", status.message())),
+            Err(_) => return Step::Join("the leader is not responding".to_owned()),
         };
         let mut heard = 0_u32;
         while let Ok(Ok(Some(told))) = tokio::time::timeout(PROGRESS_MAX, progress.message()).await {
             match told.state() {
                 State::CatchingUp => {
                     let text = format!(
-                        "joining the cluster: {} % of the log is here (entry {} of {})",
+                        "joining the cluster: {} % of the log received (entry {} of {})",
                         percent(told.matched, told.last),
                         told.matched,
                         told.last
@@ -72,7 +72,7 @@ impl Formation {
                 State::TooOld => return Step::Refused(StopReason::Level(told.why)),
                 State::Voter => break,
                 State::NotLeading | State::Unspecified => {
-                    return Step::Join("waiting for the cluster to have a leader".to_owned());
+                    return Step::Join("waiting for the cluster to elect a leader".to_owned());
                 }
             }
         }
@@ -98,8 +98,8 @@ pub(super) fn doubt(
         (false, true) if leader(answers).is_some() => None,
         (false, true) => Some(format!("{found}, which has no leader, and the others are new. {ASK_OTHERS}")),
         (false, false) => Some(format!(
-            "{found}, and the others may belong to another one. Start those that are silent, or take those that are gone out of \
-             --peers. {ASK_OTHERS}; silent: {}",
+            "{found}, and the others may belong to another one. Start the unreachable nodes, or remove those that no \
+             longer exist from --peers. {ASK_OTHERS}; unreachable: {}",
             silent.join("; ")
         )),
     }

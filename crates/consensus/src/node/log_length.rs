@@ -70,7 +70,7 @@ impl Parts {
         if !is_long || !self.shared.transfers.are_hard() {
             return tokio::time::sleep(LOG_LOOK_EVERY).await;
         }
-        tracing::warn!("a node does not catch up with the log: new entries are slowed for it");
+        tracing::warn!("a follower is falling behind: throttling writes");
         for _ in 0..LOG_LOOK_EVERY.as_millis() / (2 * SLOW_TURN).as_millis() {
             let held = Held::new(&self.shared);
             tokio::time::sleep(SLOW_TURN).await;

@@ -256,7 +256,7 @@ impl Node {
             return Readiness::NotReady("no leader is known".into());
         }
         if !founded {
-            return Readiness::NotReady("the cluster is not founded yet".into());
+            return Readiness::NotReady("the cluster is not bootstrapped yet".into());
         }
         if let Some(why) = parts.quiet() {
             return Readiness::Closed(why);
@@ -383,7 +383,8 @@ impl Parts {
         let left_ms = self.shared.state.read().quiet_left_ms()?;
         let awaited = opening::awaited(&self.raft, &self.transport.book);
         let earlier = if left_ms > 0 {
-            ". If no program holds its locks any more, restart one node with --holders-stopped, or with a shorter --grace-period"
+            ". If no client holds its locks any more, restart one node with --holders-stopped, or with a shorter \
+             --grace-period"
         } else {
             ""
         };
@@ -391,12 +392,12 @@ impl Parts {
         // A flag that was left behind may have had an emptied node found a cluster beside its own.
         let strangers = self.strangers.named().map(|named| {
             format!(
-                ". But {named}. If those have the locks, stop this node, move its data folder away, and start it without \
-                 --restore, --grace-period and --holders-stopped"
+                ". However, {named}. If the locks in use are there, stop this node, move its data directory aside, \
+                 and start it without --restore, --grace-period and --holders-stopped"
             )
         });
         let advice = strangers.unwrap_or_else(|| earlier.to_owned());
-        Some(format!("the cluster took the place of a lost one, and {opens}{advice}"))
+        Some(format!("the cluster was restored, and {opens}{advice}"))
     }
 
     /// Why this node grants no new locks, if it may not be the one whose locks count.

@@ -124,7 +124,7 @@ impl NodeOptions {
         match self.peers.get(&self.node_id) {
             None => return refuse("peers", format!("does not list this node, {}", self.node_id)),
             Some(own) if *own != self.peer_address => {
-                return refuse("peers", format!("lists this node at {own}, peer-listen says {}", self.peer_address));
+                return refuse("peers", format!("lists this node at {own}, but peer-listen is {}", self.peer_address));
             }
             Some(_) => {}
         }
@@ -134,7 +134,7 @@ impl NodeOptions {
         if let Some(anew) = &self.anew {
             let field = if anew.backup.is_some() { "restore" } else { "grace-period" };
             if !self.bootstrap {
-                return refuse(field, "works only with bootstrap, on the node that founds the cluster anew".into());
+                return refuse(field, "requires bootstrap, on the node that restores the cluster".into());
             }
             let needed = anew.backup.as_ref().map_or(LEVEL_REFOUND, |backup| backup.level.max(LEVEL_REFOUND));
             if self.level_max < needed {
@@ -146,11 +146,11 @@ impl NodeOptions {
         }
         let tuning = &self.tuning;
         if tuning.heartbeat < Duration::from_millis(5) {
-            return refuse("heartbeat", format!("{:?} is below the lowest of 5 ms", tuning.heartbeat));
+            return refuse("heartbeat", format!("{:?} is below the minimum of 5 ms", tuning.heartbeat));
         }
         if tuning.election_min < tuning.heartbeat * 2 {
             let (min, heartbeat) = (tuning.election_min, tuning.heartbeat);
-            return refuse("election-min", format!("{min:?} is below {:?}, two heartbeats", heartbeat * 2));
+            return refuse("election-min", format!("{min:?} is below {:?} (two heartbeats)", heartbeat * 2));
         }
         if tuning.election_max <= tuning.election_min {
             return refuse("election-max", format!("{:?} is not above election-min", tuning.election_max));
@@ -160,7 +160,7 @@ impl NodeOptions {
         }
         if tuning.leader_wait_max < LEADER_WAIT_MIN {
             let problem = format!(
-                "{:?} is below the lowest of {LEADER_WAIT_MIN:?}: reads have no more time",
+                "{:?} is below the minimum of {LEADER_WAIT_MIN:?}: it is also the timeout for reads",
                 tuning.leader_wait_max
             );
             return refuse("leader-wait-max", problem);

@@ -48,13 +48,13 @@ impl DataDir {
     /// Makes the folder if needed and locks it.
     pub(crate) fn lock(root: &Path) -> Result<Self, StartError> {
         let refuse = |error: &dyn std::fmt::Display| {
-            StartError::Data(format!("data folder {} cannot be used: {error}", root.display()))
+            StartError::Data(format!("data directory {} cannot be used: {error}", root.display()))
         };
         std::fs::create_dir_all(root).map_err(|error| refuse(&error))?;
         let lock = File::options().create(true).truncate(false).write(true).open(root.join("lock"));
         let lock = lock.map_err(|error| refuse(&error))?;
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| refuse(&"another process uses it; stop that one first"))?;
+            .map_err(|_| refuse(&"it is in use by another process; stop that process first"))?;
         failpoint!("recovery::lock::after").map_err(|error| refuse(&error))?;
         Ok(Self { root: root.to_path_buf(), _lock: lock })
     }
@@ -227,7 +227,7 @@ fn open_all(
             // of no use.
             if checkpoint.is_replacing() {
                 checkpoint.replace(Vec::new()).map_err(|error| data(&error))?;
-                tracing::info!("rebuilding the tables from the log");
+                tracing::info!("rebuilding the state from the log");
             }
             StateMachine::new()
         }
@@ -240,7 +240,7 @@ fn open_all(
             failpoint!("recovery::install::before").map_err(|error| data(&error))?;
             checkpoint.install(file).map_err(|error| data(&error))?;
             failpoint!("recovery::install::after").map_err(|error| data(&error))?;
-            tracing::info!(log_index = index_of(&state), "rebuilt the tables from snapshot {}", file.path.display());
+            tracing::info!(log_index = index_of(&state), "rebuilt the state from snapshot {}", file.path.display());
             state
         }
     };
@@ -281,7 +281,8 @@ fn choose(
         (None, None) => match purged {
             None => Ok(Source::Nothing),
             Some(purged) => Err(StartError::Data(format!(
-                "the log begins after entry {purged}, and neither the checkpoint nor a snapshot holds what came before. {REPLACE}"
+                "the log begins after entry {purged}, and neither the checkpoint nor a snapshot covers the earlier \
+                 entries. {REPLACE}"
             ))),
         },
     }
@@ -309,7 +310,9 @@ fn open_checkpoint(
     let again = |error: &dyn std::fmt::Display| StartError::Data(format!("checkpoint {}: {error}", dir.display()));
     let mut opened = open();
     if !expendable && matches!(opened, Err(CheckpointError::Interrupted { .. })) {
-        tracing::warn!("a process ended while it read the checkpoint, which nothing can replace: it is read again");
+        tracing::warn!(
+            "a previous process exited while reading the checkpoint, which cannot be rebuilt: reading it again"
+        );
         Checkpoint::forget_attempt(dir).map_err(|error| again(&error))?;
         opened = open();
     }

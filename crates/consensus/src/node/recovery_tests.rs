@@ -168,7 +168,7 @@ async fn a_checkpoint_that_nothing_can_replace_is_read_again_and_never_thrown_aw
     std::fs::write(&rows, b"this is no database, this is garbage of a length that looks like something").unwrap();
     let error =
         recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("nothing is left to go on from").to_string();
-    assert!(error.contains(dir.checkpoint().to_str().unwrap()) && error.contains("left as it is"), "{error}");
+    assert!(error.contains(dir.checkpoint().to_str().unwrap()) && error.contains("left unchanged"), "{error}");
     assert!(std::fs::read(&rows).unwrap().starts_with(b"this is no database"));
 }
 

@@ -22,7 +22,7 @@ pub enum RemoveError {
     #[error("{0}")]
     Refused(String),
     /// No leader has answered in time. The node may have been removed.
-    #[error("no leader has answered in time; see `leasehold cluster status`")]
+    #[error("timed out waiting for a leader; see `leasehold cluster status`")]
     NoLeader {
         /// When to try again.
         retry_after: Duration,
@@ -83,7 +83,7 @@ impl Parts {
                 }
             }
             Err(status) if status.code() == tonic::Code::Unimplemented => {
-                Outcome::Refused("the leader runs an older build, which removes no nodes: upgrade it".to_owned())
+                Outcome::Refused("the leader runs an older build that cannot remove nodes: upgrade it".to_owned())
             }
             Err(_) => Outcome::NotLeading,
         }

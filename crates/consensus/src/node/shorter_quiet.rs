@@ -46,8 +46,8 @@ impl Node {
     async fn tell_shorter_quiet(&self, until: LogTime) -> bool {
         let shorten = Operation::ShortenQuiet(ShortenQuiet { until });
         match self.submit(shorten, deadline_after(PAUSE)).await {
-            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "the quiet time cannot be shortened"),
-            Ok(_) => tracing::info!("the quiet time of the cluster is now that in the settings of this node"),
+            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "failed to shorten the grace period"),
+            Ok(_) => tracing::info!("shortened the cluster's grace period to this node's setting"),
             Err(_) => return false,
         }
         true

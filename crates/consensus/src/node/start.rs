@@ -96,7 +96,7 @@ impl Node {
             log: found.log,
             disk: DiskLooks::default(),
             comparisons: Arc::default(),
-            standing: Arc::new(Mutex::new(Standing::Founding("this node has not asked its peers yet".to_owned()))),
+            standing: Arc::new(Mutex::new(Standing::Founding("this node has not contacted its peers yet".to_owned()))),
             strangers: Arc::default(),
             silence: Arc::default(),
             known_leader: KnownLeader::default(),

@@ -120,7 +120,7 @@ fn open_nodes(members: &[NodeState]) -> Option<String> {
     let open: Vec<String> = members.iter().filter(is_open).map(|node| node.id.to_string()).collect();
     (!open.is_empty()).then(|| {
         let nodes = open.join(", ");
-        format!("callers need a token, and nodes take plaintext ({nodes}): start these with --plaintext deny")
+        format!("tokens are required, but some nodes accept plaintext ({nodes}): start them with --plaintext deny")
     })
 }
 
@@ -128,19 +128,19 @@ fn number_of_nodes(members: &[NodeState]) -> Option<String> {
     let voters = members.iter().filter(|member| member.is_voter).count();
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
         let (fewer, survives) = (voters - 1, voters / 2 - 1);
-        format!("{voters} nodes survive the loss of {survives}, as {fewer} do: an odd number of nodes is better")
+        format!("{voters} nodes tolerate no more failures ({survives}) than {fewer}: use an odd number of nodes")
     })
 }
 
 /// Why a cluster of these members takes no commands, if it does not.
 pub(crate) fn trouble(leader: Option<u64>, standing: &Standing, members: &[NodeState]) -> Option<String> {
     match standing {
-        Standing::Founding(why) => return Some(format!("no cluster is formed yet: {why}")),
+        Standing::Founding(why) => return Some(format!("cluster not formed yet: {why}")),
         Standing::Joining(why) => return Some(format!("this node is not a member yet: {why}")),
         Standing::Member => {}
     }
     let cut_off = no_majority(members).map(|silence| format!("{silence}. {ASK_OTHERS}"));
-    cut_off.or_else(|| leader.is_none().then(|| "no leader is elected yet".to_owned()))
+    cut_off.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
 }
 
 /// Names the silent nodes, if they leave no majority.
@@ -151,8 +151,8 @@ pub(crate) fn no_majority(members: &[NodeState]) -> Option<String> {
     silent.sort_unstable();
     (!silent.is_empty() && 2 * silent.len() >= nodes.len()).then(|| {
         let up = nodes.len() - silent.len();
-        let answer = if up == 1 { "answers" } else { "answer" };
-        format!("no majority: {up} of {} nodes {answer} (silent: {})", nodes.len(), slot::list(&silent))
+        let answer = if up == 1 { "responds" } else { "respond" };
+        format!("no majority: {up} of {} nodes {answer} (unreachable: {})", nodes.len(), slot::list(&silent))
     })
 }
 
@@ -260,14 +260,17 @@ mod tests {
         assert_eq!(told(Some(1), &[true, false, true]), "");
         // Before anything else, the others are to be asked.
         let silence = |words: &str| format!("{words}. {ASK_OTHERS}");
-        assert_eq!(told(Some(1), &[true, false, false]), silence("no majority: 1 of 3 nodes answers (silent: 2, 3)"));
-        let half = silence("no majority: 2 of 4 nodes answer (silent: 3, 4)");
+        assert_eq!(
+            told(Some(1), &[true, false, false]),
+            silence("no majority: 1 of 3 nodes responds (unreachable: 2, 3)")
+        );
+        let half = silence("no majority: 2 of 4 nodes respond (unreachable: 3, 4)");
         assert_eq!(told(None, &[true, true, false, false]), half);
-        assert_eq!(told(None, &[true, true, false]), "no leader is elected yet");
+        assert_eq!(told(None, &[true, true, false]), "no leader has been elected yet");
         let joined_again = [node(1, true), node(3, false), NodeState { member_id: 70, ..node(2, false) }];
-        assert_eq!(no_majority(&joined_again).unwrap(), "no majority: 1 of 3 nodes answers (silent: 2, 3)");
-        let forming = trouble(None, &Standing::Founding("silent: node 3".to_owned()), &of(&[true])).unwrap();
-        assert_eq!(forming, "no cluster is formed yet: silent: node 3");
+        assert_eq!(no_majority(&joined_again).unwrap(), "no majority: 1 of 3 nodes responds (unreachable: 2, 3)");
+        let forming = trouble(None, &Standing::Founding("unreachable: node 3".to_owned()), &of(&[true])).unwrap();
+        assert_eq!(forming, "cluster not formed yet: unreachable: node 3");
     }
 
     #[test]
@@ -280,7 +283,7 @@ mod tests {
         assert_eq!(told, [Some(1), Some(0), Some(0)], "who lags has failed already");
         assert_eq!(advice(&of(&[true; 3]), false, None), None);
         let even = advice(&of(&[true; 4]), false, None).unwrap();
-        assert!(even.contains("4 nodes survive the loss of 1, as 3 do"), "{even}");
+        assert!(even.contains("4 nodes tolerate no more failures (1) than 3"), "{even}");
     }
 
     #[test]
@@ -289,7 +292,7 @@ mod tests {
         let nodes = [node(1, true, "required"), node(2, true, "optional"), node(3, false, "")];
         assert_eq!(advice(&nodes, false, None), None);
         let told = advice(&nodes, true, None).unwrap();
-        assert!(told.contains("take plaintext (2)") && told.contains("--plaintext deny"), "{told}");
+        assert!(told.contains("accept plaintext (2)") && told.contains("--plaintext deny"), "{told}");
         assert_eq!(advice(&nodes[..1], true, None), None);
     }
 

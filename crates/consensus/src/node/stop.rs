@@ -52,19 +52,19 @@ impl Node {
         failpoint!("stop::checkpoint::before", pass);
         match tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.checkpointer.finish()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "no last checkpoint; the log has it all"),
-            Err(_) => tracing::warn!("the last checkpoint took too long; the log has it all"),
+            Ok(Err(error)) => tracing::warn!(%error, "no final checkpoint was written; the log has all the data"),
+            Err(_) => tracing::warn!("the final checkpoint timed out; the log has all the data"),
         }
         failpoint!("stop::log::before", pass);
         if !matches!(tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.log.close()).await, Ok(Ok(()))) {
-            tracing::warn!("the log could not be synced at the end");
+            tracing::warn!("failed to sync the log during shutdown");
         }
         failpoint!("stop::log::after", pass);
         parts.stop_with(StopReason::Shutdown);
         let mut tasks = std::mem::take(&mut *self.parts.tasks.lock());
         tasks.append(&mut parts.tasks.lock());
         if tokio::time::timeout(SHUTDOWN_STEP_MAX, join_all(tasks)).await.is_err() {
-            tracing::warn!("some tasks did not end in time");
+            tracing::warn!("some tasks did not stop in time");
         }
     }
 }

@@ -32,7 +32,7 @@ impl Parts {
             if let Err(error) = serving.await
                 && let Some(parts) = parts.upgrade()
             {
-                parts.stop_with(StopReason::Fatal(format!("the peer server ended: {error}")));
+                parts.stop_with(StopReason::Fatal(format!("the peer server stopped: {error}")));
             }
         });
     }
@@ -275,8 +275,13 @@ impl Parts {
         let (data_dir, text) = (self.options.data_dir.clone(), why.to_owned());
         match spawn_blocking(move || marker::leave(&data_dir, mark, &text)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the data folder cannot be marked: do not start on it again"),
-            Err(error) => tracing::error!(%error, "the data folder was not marked: do not start on it again"),
+            Ok(Err(error)) => {
+                tracing::error!(%error, "cannot mark the data directory as unusable: do not start a node on it again")
+            }
+            Err(error) => {
+                tracing::error!(%error, "the data directory was not marked as unusable: do not start a node \
+                     on it again")
+            }
         }
     }
 }

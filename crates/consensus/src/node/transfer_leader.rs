@@ -36,24 +36,22 @@ pub enum TransferLeaderError {
         members: Vec<u64>,
     },
     /// There is no other member.
-    #[error("the cluster has no other node that could lead")]
+    #[error("the cluster has no other node that could become the leader")]
     Single,
     /// The node does not answer.
-    #[error("node {node} does not answer, so it cannot lead")]
+    #[error("node {node} is unreachable, so it cannot become the leader")]
     Silent {
         /// Its id.
         node: u64,
     },
     /// The node has no vote.
-    #[error("node {node} has no vote, so it cannot lead")]
+    #[error("node {node} is not a voter, so it cannot become the leader")]
     NoVote {
         /// Its id.
         node: u64,
     },
     /// The node has not caught up.
-    #[error(
-        "node {node} is {behind} entries behind the leader, and may be {LAG_MAX} behind: wait until it has caught up"
-    )]
+    #[error("node {node} is {behind} entries behind the leader (maximum: {LAG_MAX}): wait until it has caught up")]
     Behind {
         /// Its id.
         node: u64,
@@ -62,7 +60,8 @@ pub enum TransferLeaderError {
     },
     /// The build of the leader is too old.
     #[error(
-        "node {leader} leads, and its build cannot transfer the leadership on request: it does so when you stop it"
+        "node {leader} is the leader, and its build cannot transfer leadership on request: stop it to trigger a \
+         transfer"
     )]
     Unsupported {
         /// The leader.
@@ -82,7 +81,10 @@ pub enum TransferLeaderError {
 }
 
 fn leading(leader: Option<u64>) -> String {
-    leader.map_or_else(|| "no leader is known now".to_owned(), |leader| format!("node {leader} leads"))
+    leader.map_or_else(
+        || "there is currently no known leader".to_owned(),
+        |leader| format!("node {leader} is the leader"),
+    )
 }
 
 /// Chooses the next leader: `asked`, or the follower that has applied most.
@@ -135,7 +137,7 @@ impl Node {
         let asked = tokio::time::timeout_at(deadline, parts.ask_to_hand_over(leading, &member, successor)).await;
         let leader = asked.unwrap_or(Ok(None))?.or_else(|| *parts.leadership.known().borrow()).map(slot_of);
         if leader == Some(node) {
-            tracing::info!(leader, before, "the leadership was transferred on request");
+            tracing::info!(leader, before, "transferred leadership on request");
             return Ok(TransferredLeader { leader: node, before });
         }
         Err(TransferLeaderError::Failed { node, leader })
@@ -160,7 +162,7 @@ impl Parts {
             Ok(answer) => Ok(answer.into_inner().leader),
             Err(status) if status.code() == Code::Unimplemented => Err(TransferLeaderError::Unsupported { leader }),
             Err(status) => {
-                tracing::warn!(leader, %status, "the leader was asked to hand over, and did not answer");
+                tracing::warn!(leader, %status, "the leader did not respond to the leadership transfer request");
                 Ok(None)
             }
         }

@@ -170,7 +170,7 @@ impl AddressBook {
         let mut known = self.known.lock();
         let known = known.entry(id).or_default();
         if known.worked.as_ref().is_some_and(|before| *before != address) {
-            tracing::info!(node = slot_of(id), address, "a node has moved");
+            tracing::info!(node = slot_of(id), address, "peer address changed");
             self.moves.send_modify(|count| *count += 1);
         }
         (known.worked, known.client_address) = (Some(address), Some(client_address));
@@ -222,9 +222,9 @@ impl AddressBook {
         let known = known.entry(id).or_default();
         if known.silent != silent {
             match &silent {
-                Some(why) => tracing::warn!(node = slot_of(id), why, "a node does not answer"),
+                Some(why) => tracing::warn!(node = slot_of(id), why, "peer unreachable"),
                 None => {
-                    tracing::info!(node = slot_of(id), address = known.worked.as_deref(), "a node answers again");
+                    tracing::info!(node = slot_of(id), address = known.worked.as_deref(), "peer reachable again");
                     self.moves.send_modify(|count| *count += 1);
                 }
             }

@@ -100,7 +100,7 @@ impl AppendExchange {
                 Err(_) => {}
             }
             if silence >= self.patience || !silence.is_zero() && !self.peer.has_answered_within(APPEND_TIMEOUT) {
-                return Some(Err(broken("no answer to an append in time")));
+                return Some(Err(broken("append request timed out")));
             }
         };
         match answer {
@@ -111,7 +111,7 @@ impl AppendExchange {
                 Some(convert::append_result_from_pb(response).map_err(broken))
             }
             Ok(None) if self.is_complete() => None,
-            Ok(None) => Some(Err(unreachable(&Status::unavailable("the peer ended an append stream")))),
+            Ok(None) => Some(Err(unreachable(&Status::unavailable("the peer closed an append stream")))),
             Err(status) => Some(Err(unreachable(&status))),
         }
     }

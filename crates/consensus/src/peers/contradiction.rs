@@ -88,7 +88,7 @@ impl Contradictions {
         tracing::warn!(
             leader = slot_of(leader),
             log_index = other.index,
-            "the log of another node contradicts what this one has applied: was an older copy of a data folder put back?"
+            "another node's log contradicts what this node has applied: was a data directory reverted to an old copy?"
         );
         *self.outcast.lock() = Some(leader);
         true
@@ -119,9 +119,9 @@ impl Contradictions {
             let follows = |voter: &&NodeId| **voter != own && (**voter == leader || answer.followers.contains(*voter));
             if 2 * voters.iter().filter(follows).count() > voters.len() {
                 let why = format!(
-                    "{refusal}, and a majority follows it. An older copy of a data folder was put back, and the cluster has \
-                     gone on without the last entries of this node. Start this node again: it sets its data aside, and joins \
-                     anew"
+                    "{refusal}, and a majority follows that log. A data directory was reverted to an old copy, and \
+                     the cluster has continued without this node's latest entries. Restart this node: it will set its \
+                     data aside and rejoin"
                 );
                 self.outrun.send_if_modified(|told| told.replace(why).is_none());
             }

@@ -163,7 +163,7 @@ pub(crate) fn fate_from_pb(result: Option<Wire>) -> Fate {
         Some(Wire::Outcome(bytes)) => match codec::decode(&bytes) {
             Ok(outcome) => Fate::Outcome(outcome),
             Err(error) => {
-                tracing::error!(%error, "the leader sent an outcome that does not decode");
+                tracing::error!(%error, "cannot decode the outcome from the leader");
                 Fate::Unknown
             }
         },

@@ -109,5 +109,5 @@ async fn follows(raft: &Raft, vote: Vote) -> bool {
 }
 
 fn ended() -> RPCError<TypeConfig> {
-    unreachable(&Status::unavailable("the peer ended the stream of heartbeats"))
+    unreachable(&Status::unavailable("the peer closed the heartbeat stream"))
 }

@@ -149,7 +149,7 @@ impl PeerLink {
             _ => false,
         };
         if is_damaged {
-            tracing::error!(%error, "what peers are sent is damaged on the disk of this node: another snapshot is written");
+            tracing::error!(%error, "the snapshot for peers is corrupt on this node's disk: writing a new one");
             self.shared.snapshot_wanted.notify_one();
         }
     }
@@ -259,7 +259,7 @@ impl PeerLink {
             Ok(Err(status)) => Err(self.refused(&status)),
             Err(_) => {
                 self.forget();
-                Err(broken(format!("node {} did not answer a vote request in time", slot_of(self.target))))
+                Err(broken(format!("node {} did not respond to a vote request in time", slot_of(self.target))))
             }
         }
     }
@@ -303,7 +303,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                     transfers.note_matching(this.target, matching.index);
                     if answered >= ANSWERS_BEFORE_CUT && transfers.is_left_behind(this.target, matching.index) {
                         let text =
-                            format!("node {} is too slow for the log: it needs a snapshot", slot_of(this.target));
+                            format!("node {} cannot keep up with the log: it needs a snapshot", slot_of(this.target));
                         result = Err(broken(text));
                     }
                 }
@@ -349,7 +349,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         match tokio::time::timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(broken(format!("node {} did not take the leadership in time", slot_of(self.target)))),
+            Err(_) => Err(broken(format!("node {} did not take over leadership in time", slot_of(self.target)))),
         }
     }
 }

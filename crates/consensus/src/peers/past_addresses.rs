@@ -58,7 +58,7 @@ pub(crate) fn read(data_dir: &Path) -> Whereabouts {
     let lines = |file: &str| match files::read_record(&data_dir.join(file), MAGIC, VERSION) {
         Ok(text) => String::from_utf8_lossy(&text.unwrap_or_default()).lines().map(ToOwned::to_owned).collect(),
         Err(error) => {
-            tracing::warn!(%error, "earlier addresses of the nodes are unknown");
+            tracing::warn!(%error, "cannot read the previous node addresses");
             Vec::new()
         }
     };

@@ -85,8 +85,8 @@ impl PeerService {
         if to.node != own.node_id || to.incarnation != own.incarnation {
             self.note_seeker(own, from, to, metadata);
             return Err(Status::failed_precondition(format!(
-                "message for node {} with data folder {:016x}; this is node {} with data folder {:016x}: the folder was \
-                 wiped or swapped",
+                "message for node {} with data directory {:016x}; this is node {} with data directory {:016x}: the \
+                 directory was wiped or swapped",
                 slot_of(to.node),
                 to.incarnation,
                 slot_of(own.node_id),
@@ -97,13 +97,13 @@ impl PeerService {
             && known != from.incarnation
         {
             return Err(Status::failed_precondition(format!(
-                "node {} is known by data folder {known:016x}, the message comes from {:016x}",
+                "node {} is registered with data directory {known:016x}, but the message is from {:016x}",
                 slot_of(from.node),
                 from.incarnation
             )));
         }
         let Some(cluster) = cluster_of(metadata)? else {
-            return Err(Status::failed_precondition("the sender belongs to no cluster yet"));
+            return Err(Status::failed_precondition("the sender does not belong to a cluster yet"));
         };
         let joined = match own.cluster {
             Some(joined) => joined,
@@ -111,7 +111,7 @@ impl PeerService {
         };
         if joined != cluster {
             return Err(Status::failed_precondition(format!(
-                "message of cluster {cluster}; this node belongs to cluster {joined}"
+                "message from cluster {cluster}; this node belongs to cluster {joined}"
             )));
         }
         self.note_address(metadata);
@@ -163,7 +163,7 @@ impl PeerService {
         let _turn = self.receiving.lock().await;
         let head = match chunks.message().await?.and_then(|chunk| chunk.part) {
             Some(pb::snapshot_chunk::Part::Head(head)) => head,
-            _ => return Err(Status::invalid_argument("a snapshot begins with its head")),
+            _ => return Err(Status::invalid_argument("a snapshot must begin with its header")),
         };
         let vote = convert::vote_from_pb(head.vote).map_err(malformed)?;
         let dir = self.snapshots.dir.clone();
@@ -171,7 +171,7 @@ impl PeerService {
         let mut receiver = blocking(move || SnapshotReceiver::create(&dir, cluster)).await?;
         while let Some(chunk) = chunks.message().await? {
             let Some(pb::snapshot_chunk::Part::Data(data)) = chunk.part else {
-                return Err(Status::invalid_argument("the head of a snapshot comes once"));
+                return Err(Status::invalid_argument("duplicate snapshot header"));
             };
             self.shared.note_leader_contact();
             receiver = blocking(move || receiver.write_chunk(&data).map(|()| receiver)).await?;
@@ -290,7 +290,7 @@ impl Peer for PeerService {
             std::future::ready(match message {
                 Ok(message) if contradictions.sees(leader, &message) => None,
                 Ok(message) => convert::append_from_pb(message)
-                    .inspect_err(|error| tracing::error!(%error, "an append is refused"))
+                    .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {
                     tracing::debug!(%status, "an append stream broke");
@@ -342,7 +342,7 @@ impl Peer for PeerService {
         self.contradictions.check(leader).await?;
         let result = self.unless_stopped(self.receive_snapshot(leader, request.into_inner())).await;
         if let Err(status) = &result {
-            tracing::warn!(%status, "a snapshot was not installed");
+            tracing::warn!(%status, "failed to install a snapshot");
         }
         result.map(Response::new)
     }

@@ -133,13 +133,16 @@ impl Transfers {
             biased;
             _ = takers.wait_for(|takers| takers.are_beyond(snapshot)) => {}
             _ = applied.wait_for(is_long) => {
-                tracing::warn!(snapshot, "a peer that took a snapshot is still behind the next one after {KEPT_ENTRIES_MAX} entries: it will need another");
+                tracing::warn!(snapshot, "a peer that received a snapshot is still behind the next one after \
+                     {KEPT_ENTRIES_MAX} entries: it will need another");
             }
             _ = kept_from.changed() => {
-                tracing::warn!(snapshot, "a peer that took a snapshot is still behind the next one, and the log takes too much of the disk: it will need another");
+                tracing::warn!(snapshot, "a peer that received a snapshot is still behind the next one, and the log \
+                     uses too much disk space: it will need another");
             }
             () = self.all_are_stuck() => {
-                tracing::warn!(snapshot, "a peer that took a snapshot has not got on for {STUCK_MAX:?}: it will need another");
+                tracing::warn!(snapshot, "a peer that received a snapshot has made no progress for {STUCK_MAX:?}: it \
+                     will need another");
             }
         }
         self.takers.send_if_modified(|takers| !std::mem::take(&mut takers.catching_up).is_empty());

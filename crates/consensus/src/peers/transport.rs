@@ -136,7 +136,7 @@ impl Transport {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => {
                 self.forget(address, Purpose::Control);
-                Err(Status::deadline_exceeded("no answer in time"))
+                Err(Status::deadline_exceeded("no response in time"))
             }
         }
     }
@@ -156,7 +156,7 @@ impl Transport {
             return Ok(answer.address);
         }
         self.leave(address);
-        Err("another node, or another data folder, answers there".to_owned())
+        Err("a different node or data directory is at that address".to_owned())
     }
 
     /// A request that names the cluster and both ends.

@@ -58,7 +58,7 @@ async fn refuses_to_start(cluster: &mut Cluster, id: u64) {
     for _ in 0..2 {
         match cluster.try_restart(id).await {
             Err(StartError::Diverged(why)) => {
-                assert!(why.contains("diverged") && why.contains("it joins anew"), "{why}");
+                assert!(why.contains("diverged") && why.contains("it will rejoin"), "{why}");
             }
             other => panic!("node {id}: {other:?}"),
         }
@@ -77,7 +77,7 @@ async fn a_node_with_other_tables_stops_and_does_not_start_on_them_again() {
     alter_tables_of(&cluster, 3);
     cluster.restart(3).await;
     let why = diverged(&mut cluster, 3).await;
-    for part in ["after log entry", "(this node)", "on node 1", "on node 2", "majority of the voters agrees against"] {
+    for part in ["after log entry", "(this node)", "on node 1", "on node 2", "majority of the voters disagrees with"] {
         assert!(why.contains(part), "{part}: {why}");
     }
     refuses_to_start(&mut cluster, 3).await;

@@ -25,7 +25,7 @@ async fn two_processes_may_not_share_a_folder() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     match cluster.launch(1, listener).await {
-        Err(StartError::Data(text)) => assert!(text.contains("another process uses it"), "{text}"),
+        Err(StartError::Data(text)) => assert!(text.contains("in use by another process"), "{text}"),
         other => panic!("{other:?}"),
     }
 }

@@ -91,7 +91,7 @@ async fn a_folder_that_was_replaced_is_refused() {
         cluster.restart(3).await;
         match cluster.ended(3).await {
             StopReason::Identity(why) => {
-                assert!(why.contains("was replaced on 20") && why.contains("move this folder away"), "{why}")
+                assert!(why.contains("was replaced on 20") && why.contains("move this directory aside"), "{why}")
             }
             other => panic!("{other:?}"),
         }
@@ -112,10 +112,10 @@ async fn a_second_node_of_one_number_does_not_replace_the_first() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.peers.insert(3, listener.local_addr().unwrap().to_string());
     cluster.launch(3, listener).await.unwrap();
-    cluster.hindered(3, "two nodes have the number 3").await;
+    cluster.hindered(3, "two nodes have the ID 3").await;
     // Nor does it when the first is away for a moment.
     first.shutdown().await;
-    cluster.hindered(3, "takes the place of").await;
+    cluster.hindered(3, "will replace that node").await;
     assert_eq!(member_ids(&cluster, 1).await[2], (3, 3));
     drop((first, folder));
 }
@@ -130,7 +130,7 @@ async fn a_build_that_is_too_old_does_not_join() {
     cluster.level_max.insert(3, LEVEL_FIRST);
     cluster.restart(3).await;
     match cluster.ended(3).await {
-        StopReason::Level(why) => assert!(why.contains("Install the build of the other nodes"), "{why}"),
+        StopReason::Level(why) => assert!(why.contains("Install the same build as on the other nodes"), "{why}"),
         other => panic!("{other:?}"),
     }
     cluster.level_max.clear();
@@ -193,7 +193,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.grant(1, "held").await;
     cluster.add(2).await;
-    cluster.hindered(2, "start this one with --join").await;
+    cluster.hindered(2, "start this node with --join").await;
     cluster.stop(2).await;
     cluster.joins = true;
     cluster.restart(2).await;
@@ -248,7 +248,7 @@ async fn no_node_is_removed_without_which_there_is_no_majority() {
     cluster.stop(3).await;
     for node in [1, 2] {
         let refused = remove(&cluster, 1, node).await.unwrap_err().to_string();
-        assert!(refused.contains("no majority") && refused.contains("silent: 3"), "{refused}");
+        assert!(refused.contains("no majority") && refused.contains("unreachable: 3"), "{refused}");
     }
     remove(&cluster, 2, 3).await.unwrap();
     cluster.grant(1, "two are left").await;

@@ -55,6 +55,6 @@ async fn messages_from_another_folder_are_refused() {
     cluster.leader().await;
     let mut stranger = Stranger::dial(&cluster).await;
     let (own, id) = (stranger.node.incarnation, stranger.node.cluster_id.clone().unwrap());
-    refused(stranger.says(own ^ 1, own, &id).await, "is known by data folder");
+    refused(stranger.says(own ^ 1, own, &id).await, "is registered with data directory");
     refused(stranger.says(own, own, "0123456789abcdef").await, "belongs to cluster");
 }

@@ -63,7 +63,7 @@ async fn a_majority_goes_on_without_what_only_one_node_still_knows() {
     let second = cluster.grant(1, "payroll").await;
     assert!(second > lost, "{second} after {lost}");
     cluster.restart(2).await;
-    assert!(matches!(cluster.ended(2).await, StopReason::Outrun(why) if why.contains("joins anew")));
+    assert!(matches!(cluster.ended(2).await, StopReason::Outrun(why) if why.contains("rejoin")));
     cluster.restart(2).await;
     cluster.ready(2).await;
     assert!(cluster.grant(2, "next").await > second);

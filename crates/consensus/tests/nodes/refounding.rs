@@ -42,7 +42,7 @@ async fn one_node_restores_and_the_others_join_it() {
     }
     cluster.restart(1).await;
     cluster.restart(2).await;
-    cluster.hindered(2, "once these nodes of --peers have joined").await;
+    cluster.hindered(2, "once these nodes in --peers have joined").await;
     cluster.restart(3).await;
     for id in 1..=3 {
         cluster.ready(id).await;
@@ -125,12 +125,12 @@ async fn a_cluster_that_is_not_lost_is_not_replaced_and_a_lost_one_stops_when_it
     for id in [1, 2] {
         match old.ended(id).await {
             StopReason::Identity(why) => {
-                assert!(why.contains("took its place") && why.contains("Move the folder away"), "{why}")
+                assert!(why.contains("was replaced by cluster") && why.contains("Move the directory aside"), "{why}")
             }
             other => panic!("{other:?}"),
         }
         match old.try_restart(id).await {
-            Err(StartError::Identity(why)) => assert!(why.contains("took its place"), "{why}"),
+            Err(StartError::Identity(why)) => assert!(why.contains("was replaced by cluster"), "{why}"),
             other => panic!("{other:?}"),
         }
     }
@@ -165,7 +165,7 @@ async fn a_lost_cluster_is_told_wherever_its_nodes_went() {
         old.restart(id).await;
     }
     for id in [2, 3] {
-        assert!(matches!(old.ended(id).await, StopReason::Identity(why) if why.contains("took its place")));
+        assert!(matches!(old.ended(id).await, StopReason::Identity(why) if why.contains("was replaced by cluster")));
     }
 }
 
@@ -196,7 +196,7 @@ async fn a_lost_cluster_that_reaches_its_successor_stops() {
         old.launch(id, listener).await.unwrap();
     }
     for id in [2, 3] {
-        assert!(matches!(old.ended(id).await, StopReason::Identity(why) if why.contains("took its place")));
+        assert!(matches!(old.ended(id).await, StopReason::Identity(why) if why.contains("was replaced by cluster")));
     }
 }
 
@@ -211,7 +211,7 @@ async fn the_data_of_another_cluster_are_not_restored_into() {
     for backup in [own, foreign] {
         cluster.anew.insert(1, anew(&backup, None));
         match cluster.try_restart(1).await {
-            Err(StartError::Identity(why)) => assert!(why.contains("Restore into a new folder"), "{why}"),
+            Err(StartError::Identity(why)) => assert!(why.contains("Restore into a new directory"), "{why}"),
             other => panic!("{other:?}"),
         }
     }

@@ -58,8 +58,8 @@ fn present(shared: &Shared) -> Option<u64> {
     let present = shared.peer_clocks.present(&shared.clock, known);
     if present.is_none() {
         tracing::warn!(
-            "the clock of this node is wrong: it is far from the time that the fencing tokens show, so they are not \
-             raised. If an older copy of a data folder was put back, tokens can repeat: see `date`, and what sets it (NTP)"
+            "this node's clock is wrong: it is far from the time implied by the fencing tokens, so they were not \
+             raised. If a data directory was reverted to an old copy, tokens can repeat: check `date` and NTP"
         );
     }
     present.map(|present| numbers_in(present).min(COUNTERS_RAISED_MAX))

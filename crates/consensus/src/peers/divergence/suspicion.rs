@@ -74,7 +74,7 @@ fn after(index: u64, said: &BTreeMap<u64, Hashes>) -> BTreeMap<u64, u128> {
 }
 
 fn reason(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, judgement: &Judgement) -> String {
-    let mut text = format!("the tables of nodes differ: after log entry {index} the state hash is");
+    let mut text = format!("node states have diverged: after log entry {index} the state hash is");
     for (place, (node, hash)) in hashes.iter().enumerate() {
         let comma = if place == 0 { "" } else { "," };
         let here = if *node == own { " (this node)" } else { "" };
@@ -82,11 +82,12 @@ fn reason(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, judgement: &Judgem
         let _ = write!(text, "{comma} {hash:032x} on node {}{here}", slot_of(*node));
     }
     text.push_str(match judgement {
-        Judgement::OwnDiffers { .. } => ". A majority of the voters agrees against this node, so it stops",
-        _ => ". No majority of the voters is known to agree, so every node that differs stops",
+        Judgement::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so it is stopping",
+        _ => ". No majority of the voters is known to agree, so every node that differs is stopping",
     });
     text.push_str(
-        ". It does not serve with these tables again. Report what `leasehold debug log` prints for its folder. ",
+        ". It will not serve from this state again. Report a bug with the output of `leasehold debug log` for its \
+         data directory. ",
     );
     text.push_str(REPLACE);
     text
@@ -116,7 +117,7 @@ mod tests {
             panic!("{suspicion:?}")
         };
         for part in
-            ["entry 128", "6 on node 3 (this node)", "5 on node 1,", "5 on node 2,", "majority", "it joins anew"]
+            ["entry 128", "6 on node 3 (this node)", "5 on node 1,", "5 on node 2,", "majority", "it will rejoin"]
         {
             assert!(why.contains(part), "{part}: {why}");
         }
