@@ -72,30 +72,33 @@ impl fmt::Display for Flaw {
         let Self { text, problem } = self;
         let right: String = match problem {
             Problem::LoneQuote(quote) => {
-                write!(f, "{text:?} has a {quote} at one end that belongs to no pair")?;
+                write!(f, "{text:?} has an unmatched {quote} at one end")?;
                 text.trim_matches(['"', '\'']).into()
             }
             Problem::Comment => {
                 let before = before_comment(text).map_or("", bare);
                 return write!(
                     f,
-                    "{text:?} has a comment in it, which a shell leaves out and others do not: write {before}, or \"'{text}'\" with both kinds of quotes if # is meant"
+                    "{text:?} contains a comment, which a shell strips but other tools do not: write {before}, or \
+                     \"'{text}'\" with both kinds of quotes for a literal #"
                 );
             }
             Problem::Unreplaced => {
                 return write!(
                     f,
-                    "{text:?} has a variable in it, which a shell replaces and others do not: write what it stands for. If $ is meant, give it by the flag"
+                    "{text:?} contains a variable, which a shell expands but other tools do not: write its value \
+                     instead. For a literal $, use the flag"
                 );
             }
             Problem::Hidden(control) if control.is_control() => {
                 return write!(
                     f,
-                    "{text:?} has a line end or another control character in it: write it in one line, without"
+                    "{text:?} contains a line break or another control character: write it on one line, without \
+                     control characters"
                 );
             }
             Problem::Hidden(hidden) => {
-                write!(f, "{text:?} has a character in it that nobody sees (U+{:04X})", u32::from(*hidden))?;
+                write!(f, "{text:?} contains an invisible character (U+{:04X})", u32::from(*hidden))?;
                 text.chars().filter(|c| !is_hidden(*c) && !is_joiner(*c)).collect()
             }
         };
@@ -363,14 +366,14 @@ mod tests {
             ("\"prod", "write prod"),
             ("prod'", "write prod"),
             ("pr\u{200b}od", "(U+200B): write prod"),
-            ("prod\nEXTRA=1", "write it in one line, without"),
+            ("prod\nEXTRA=1", "write it on one line, without control characters"),
             ("pr\u{200d}od", "(U+200D): write prod"),
-            ("'", "belongs to no pair"),
-            ("prod # of the shop", "write prod, or \"'prod # of the shop'\" with both kinds of quotes if # is meant"),
-            ("\"prod\" # of the shop", "with both kinds of quotes if # is meant"),
-            ("prod\t#1", "if # is meant"),
-            ("$STAGE", "by the flag"),
-            ("\"${STAGE}-jobs\"", "by the flag"),
+            ("'", "has an unmatched ' at one end"),
+            ("prod # of the shop", "write prod, or \"'prod # of the shop'\" with both kinds of quotes for a literal #"),
+            ("\"prod\" # of the shop", "with both kinds of quotes for a literal #"),
+            ("prod\t#1", "for a literal #"),
+            ("$STAGE", "use the flag"),
+            ("\"${STAGE}-jobs\"", "use the flag"),
         ] {
             let refusal = clean(raw).unwrap_err().to_string();
             assert!(refusal.ends_with(right), "{raw:?}: {refusal}");

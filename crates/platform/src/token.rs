@@ -54,7 +54,7 @@ impl AccessToken {
         let mut found = None;
         for (number, line) in (1..).zip(text.lines()) {
             if line.contains(Credential::Secret.prefix()) {
-                return Err("has the secret of a cluster in it, which is no token: --secret-file takes it".to_owned());
+                return Err("contains a cluster secret, not a token: pass it with --secret-file".to_owned());
             }
             // Some copy the line with the name of a variable in front of it.
             let line = settings::clean_address(line.split_once('=').map_or(line, |(_, value)| value));
@@ -63,20 +63,21 @@ impl AccessToken {
             }
             let token = Self::of_line(line).map_err(|flaw| format!("line {number} {flaw}"))?;
             if found.replace(token).is_some() {
-                return Err("has more than one token: leave the one to use".to_owned());
+                return Err("has more than one token: keep only the one to use".to_owned());
             }
         }
-        found.ok_or_else(|| "is empty: write the token into it that `leasehold access grant` prints".to_owned())
+        found.ok_or_else(|| "is empty: write the token that `leasehold access grant` prints to it".to_owned())
     }
 
     fn of_line(line: &str) -> Result<Self, String> {
         let Some(rest) = line.strip_prefix(PREFIX) else {
-            return Err(format!("is no token: `leasehold access grant` prints one, which begins with {PREFIX}"));
+            return Err(format!("is not a token: `leasehold access grant` prints one, which begins with {PREFIX}"));
         };
         match URL_SAFE_NO_PAD.decode(rest) {
             Ok(bytes) if bytes.len() == RANDOM_BYTES => Ok(Self(line.to_owned())),
             _ => Err(format!(
-                "is damaged: a token has {} characters, this one has {}, or some were changed. Copy it again",
+                "is corrupt: it is incomplete or was modified (a token has {} characters, this one has {}). Copy it \
+                 again",
                 PREFIX.len() + CHARACTERS,
                 line.chars().count()
             )),
@@ -153,7 +154,7 @@ mod tests {
         for (text, why) in [
             ("", "is empty"),
             ("# soon\n", "is empty"),
-            ("\nsesame", "line 2 is no token"),
+            ("\nsesame", "line 2 is not a token"),
             (&one.text()[..40], "this one has 40"),
             (&both, "more than one"),
             ("leasehold_secret_sesame", "--secret-file"),
@@ -168,7 +169,7 @@ mod tests {
         let token = AccessToken::generate();
         for text in [token.text(), &token.text()[..40], &format!("\"{}", token.text())] {
             let refusal = TokenSource::of_file(Path::new(text)).unwrap_err();
-            assert!(refusal.contains("write it into a file") && !refusal.contains(&text[8..20]), "{refusal}");
+            assert!(refusal.contains("write it to a file") && !refusal.contains(&text[8..20]), "{refusal}");
         }
     }
 

@@ -232,8 +232,8 @@ pub enum ChangeAccess {
 pub enum Denied {
     /// The caller has named no token, and everybody needs one.
     #[error(
-        "this cluster serves nobody without a token: ask its operator for one (`leasehold access grant`), and send it as \
-             `authorization: Bearer TOKEN`, or as the password"
+        "this cluster requires a token: ask its operator for one (`leasehold access grant`), and send it as \
+         `authorization: Bearer TOKEN`, or as the password"
     )]
     Unnamed,
     /// Nobody has this token, or it was revoked.
@@ -253,10 +253,10 @@ pub enum Denied {
         name: String,
     },
     /// The lock, lease or session belongs to another caller.
-    #[error("this belongs to another caller: only that one and an admin of the namespace may do this")]
+    #[error("this belongs to another principal: only that principal or an admin of the namespace may do this")]
     NotOwner,
     /// Only who has the secret of the cluster may do this.
-    #[error("this needs the secret of the cluster: run it on a node, with --secret-file")]
+    #[error("this requires the cluster secret: run it on a node, with --secret-file")]
     SecretNeeded,
 }
 

@@ -35,10 +35,10 @@ pub enum DecodeError {
     #[error("malformed: {0}")]
     Malformed(String),
     /// Something follows the value.
-    #[error("{0} bytes follow the value")]
+    #[error("{0} trailing bytes after the value")]
     Trailing(usize),
     /// Larger than any valid value.
-    #[error("{found} bytes are more than the {max} allowed")]
+    #[error("{found} bytes exceed the limit of {max}")]
     TooLarge {
         /// Size of the input, or of what it announces.
         found: usize,

@@ -51,7 +51,7 @@ pub struct LimitRange {
 /// The time to live that clients get who name none. Each namespace must allow it.
 pub const TTL_MS_USUAL: u64 = 30_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-const SLOW: &str = "the entries of the log would grow, and hold up all callers";
+const SLOW: &str = "larger log entries would slow down all clients";
 
 impl Limit {
     /// All limits, in the order in which people see them.
@@ -117,33 +117,35 @@ impl Limit {
     pub fn range(self) -> LimitRange {
         let range = |lowest, below, highest, above| LimitRange { lowest, below, highest, above };
         match self {
-            Self::NameBytesMax => range(64, "many locks could not be named", 512, SLOW),
-            Self::OwnerBytesMax => range(128, "clients that name user, host and process would be refused", 256, SLOW),
+            Self::NameBytesMax => range(64, "many lock names would not fit", 512, SLOW),
+            Self::OwnerBytesMax => {
+                range(128, "clients that send user, host and process as the owner would be rejected", 256, SLOW)
+            }
             Self::MetadataBytesMax => range(0, "", 1024, SLOW),
             Self::TtlMsMin => {
-                let above = "clients that name no time to live ask for this one";
+                let above = "clients that specify no TTL request this one";
                 range(100, "no client could renew in time", TTL_MS_USUAL, above)
             }
             Self::TtlMsMax => {
-                let below = "clients that name no time to live ask for this one";
+                let below = "clients that specify no TTL request this one";
                 range(TTL_MS_USUAL, below, 30 * DAY_MS, "a lock would outlive a crashed holder for too long")
             }
             Self::WaitMsMax => {
-                let below = "clients ask for waits of this length, and would be refused";
-                range(30_000, below, 30_000, "a call would end before its wait; clients wait again instead")
+                let below = "clients request waits of this length, and would be rejected";
+                range(30_000, below, 30_000, "the call would end before its wait; clients repeat the wait instead")
             }
             Self::LeasesMax => {
-                range(1, "nobody could take a lock", LEASES_MAX as u64, "the cluster has no room for more")
+                range(1, "no lock could be acquired", LEASES_MAX as u64, "the cluster has no capacity for more")
             }
-            Self::LocksPerLeaseMax => range(1, "nobody could take a lock", SIDE_EFFECTS_PER_ENTRY_MAX as u64, SLOW),
-            Self::LocksPerAcquireMax => range(1, "nobody could take a lock", 64, SLOW),
-            Self::WaitersPerLockMax => range(1, "nobody could wait for a lock", 100_000, SLOW),
-            Self::ActorBytesMax => range(64, "the names that clients make for actors would be refused", 128, SLOW),
+            Self::LocksPerLeaseMax => range(1, "no lock could be acquired", SIDE_EFFECTS_PER_ENTRY_MAX as u64, SLOW),
+            Self::LocksPerAcquireMax => range(1, "no lock could be acquired", 64, SLOW),
+            Self::WaitersPerLockMax => range(1, "no client could wait for a lock", 100_000, SLOW),
+            Self::ActorBytesMax => range(64, "the actor names that clients generate would be rejected", 128, SLOW),
             Self::LockDelayMsMax => {
-                range(0, "", 60 * 60 * 1000, "a lock would be closed to all for too long after a crash")
+                range(0, "", 60 * 60 * 1000, "a lock would be unavailable for too long after a crash")
             }
             Self::ValueBytesMax => range(0, "", 4096, SLOW),
-            Self::ReasonBytesMax => range(64, "nobody could say why they end a grant by force", 512, SLOW),
+            Self::ReasonBytesMax => range(64, "no reason could be given for a force-release", 512, SLOW),
         }
     }
 

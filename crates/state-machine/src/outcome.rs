@@ -281,10 +281,10 @@ pub struct Closed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// A command came before `Found`.
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     /// `not_after` has passed, so the call of this command is over.
-    #[error("the command came too late: its call ended at {not_after} of log time, it is {now} now")]
+    #[error("the command arrived too late: its call expired at log time {not_after}, and it is now {now}")]
     TooLate {
         /// The bound in the command.
         not_after: LogTime,
@@ -317,7 +317,7 @@ pub enum Refusal {
         name: String,
     },
     /// The request id is known with another body.
-    #[error("request id was used before with another body")]
+    #[error("request id was already used with a different body")]
     BodyMismatch,
     /// The request id is below the mark of its client instance, so it was answered before.
     #[error("request id {counter} is below the lowest unanswered {mark}")]
@@ -344,7 +344,7 @@ pub enum Refusal {
         reason: Option<LossReason>,
     },
     /// The lock is in use with another limit of permits. For an acquire, this attempt and earlier ones are over.
-    #[error("lock {name} has a limit of {limit} permits, this request says {asked}")]
+    #[error("lock {name} has a limit of {limit} permits, but this request specifies {asked}")]
     LimitConflict {
         /// The lock.
         name: String,
@@ -376,7 +376,7 @@ pub enum Refusal {
     },
     /// The cluster took the place of a lost one, and has not opened yet. For an acquire, this attempt and earlier ones
     /// are over.
-    #[error("the cluster took the place of a lost one, and grants nothing yet: it {}", opens(*left_ms))]
+    #[error("the cluster was restored, and grants nothing yet: it {}", opens(*left_ms))]
     Quiet {
         /// Log time that is left, in ms. 0: only nodes that have not joined yet are missing.
         left_ms: u64,
@@ -404,7 +404,7 @@ fn told(reason: &Option<LossReason>) -> &'static str {
         Some(LossReason::Released) => ": it was released",
         Some(LossReason::Expired) => ": it expired",
         Some(LossReason::Cancelled) => ": it was cancelled",
-        Some(LossReason::Forced) => ": it was ended by force",
+        Some(LossReason::Forced) => ": it was force-released",
         Some(LossReason::LeaseClosed) => ": its lease was closed",
         Some(LossReason::Converted) => ": it was converted",
     }

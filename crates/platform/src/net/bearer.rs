@@ -45,8 +45,8 @@ impl Dialer {
             return Ok(());
         }
         Err(format!(
-            "is not sent to {address} in the clear: name the certificate of the cluster (--tls-ca, LEASEHOLD_TLS_CA), so \
-             that the connection is encrypted, or leave the token out"
+            "will not be sent to {address} in plaintext: specify the cluster's CA certificate (--tls-ca, \
+             LEASEHOLD_TLS_CA) to encrypt the connection, or omit the token"
         ))
     }
 
@@ -56,7 +56,8 @@ impl Dialer {
         let Some(source) = self.token.clone() else { return Ok(Bearer::default()) };
         let token = source.now();
         let header = AsciiMetadataValue::try_from(format!("Bearer {}", token.text()));
-        let mut header = header.map_err(|_| "the token has characters that no header takes".to_owned())?;
+        let mut header =
+            header.map_err(|_| "the token contains characters that are not valid in a header".to_owned())?;
         header.set_sensitive(true);
         Ok(Bearer(Some(Credential { source, token, header })))
     }

@@ -214,14 +214,13 @@ fn has_no_tls(error: &io::Error) -> bool {
 /// The error in words that say which side to change.
 fn explained(error: io::Error) -> io::Error {
     if has_no_tls(&error) {
-        let text = "what listens there speaks no TLS: start that node with the secret file, or leave it out here";
+        let text = "the server does not use TLS: start that node with the secret file, or omit the file here";
         return io::Error::new(error.kind(), text);
     }
     match cause(&error) {
         Some(rustls::Error::General(why)) => io::Error::new(error.kind(), why.clone()),
         Some(rustls::Error::AlertReceived(alert)) => {
-            let text =
-                format!("the node refuses the certificate of this one ({alert:?}): give both the same secret file");
+            let text = format!("the node rejected this side's certificate ({alert:?}): give both the same secret file");
             io::Error::new(error.kind(), text)
         }
         _ => error,

@@ -173,7 +173,7 @@ async fn a_node_without_tls_is_reached_only_while_plaintext_is_taken() {
     let client = Dialer::tcp().encrypted(&ClientTls::of_secrets(std::slice::from_ref(&ours)).unwrap());
     for dialer in [Dialer::between_peers(&node(&ours, Plaintext::Refused)), client] {
         let refusal = ask(&dialer, &old).await.unwrap_err();
-        assert!(refusal.contains("speaks no TLS"), "{refusal}");
+        assert!(refusal.contains("does not use TLS"), "{refusal}");
     }
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let dial = Dialer::between_peers(&node(&ours, Plaintext::Taken)).dial.dial(gone).await;
@@ -203,7 +203,7 @@ async fn peers_without_tls_can_be_shut_out_alone() {
         assert_eq!(word == *b"PRI ", is_taken, "{protocol:?}");
     }
     let refusal = ask(&Dialer::between_peers(&security), &old).await.unwrap_err();
-    assert!(refusal.contains("speaks no TLS"), "{refusal}");
+    assert!(refusal.contains("does not use TLS"), "{refusal}");
     assert!(security.shut_out_plain_peers(false));
     assert_eq!(ask(&Dialer::between_peers(&security), &old).await.as_ref(), Ok(b"PING"));
 }
@@ -247,10 +247,10 @@ fn a_certificate_that_others_refuse_is_found_before_they_do() {
     let told = |files: &CertificateFiles| NodeTls::of_files(files.clone()).unwrap().check().err().unwrap_or_default();
     assert_eq!(told(&company.write(folder.path(), "node-3", 2100)), "");
     assert!(told(&company.write(folder.path(), "node-3", 2000)).contains("has expired"));
-    assert!(told(&company.write(folder.path(), "printer-3", 2100)).contains("names no node"));
+    assert!(told(&company.write(folder.path(), "printer-3", 2100)).contains("does not identify a node"));
     let files = company.write(folder.path(), "node-3", 2100);
     std::fs::write(&files.authority, Company::new().pem).unwrap();
-    assert!(told(&files).contains("does not come from an authority in"));
+    assert!(told(&files).contains("was not issued by a CA in"));
 }
 
 #[tokio::test]
@@ -316,5 +316,5 @@ async fn own_certificates_name_a_node_and_are_read_again() {
     let printer = security(Company::new().write(other.path(), "printer-3.example.org", 2100));
     let peers = port(Some(printer.port(Protocol::Peers, "peers"))).await;
     let refusal = ask(&Dialer::between_peers(&printer), &peers).await.unwrap_err();
-    assert!(refusal.contains("names no node"), "{refusal}");
+    assert!(refusal.contains("does not identify a node"), "{refusal}");
 }

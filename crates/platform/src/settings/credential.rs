@@ -15,7 +15,7 @@ pub(crate) enum Credential {
 impl fmt::Display for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Secret => "the secret of a cluster",
+            Self::Secret => "a cluster secret",
             Self::Token => "a token",
         })
     }
@@ -58,7 +58,7 @@ impl Credential {
 #[must_use]
 pub fn shown_path(path: &Path) -> String {
     match Credential::in_path(path) {
-        Some(_) => "the text in place of a path".to_owned(),
+        Some(_) => "the value given as a path".to_owned(),
         None => path.display().to_string(),
     }
 }
@@ -83,7 +83,7 @@ mod tests {
             format!("leasehold_secret_{characters}"),
             format!("LEASEHOLD_SECRET=leasehold_secret_{}", &characters[..16]),
         ] {
-            assert_eq!(shown_path(Path::new(&text)), "the text in place of a path", "{text}");
+            assert_eq!(shown_path(Path::new(&text)), "the value given as a path", "{text}");
         }
         for path in ["/run/lht_billing", "/run/secrets/leasehold_secret", "leasehold_secret_prod", ""] {
             assert_eq!(shown_path(Path::new(path)), path);

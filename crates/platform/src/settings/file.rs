@@ -16,7 +16,7 @@ pub struct NotText {
 
 impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not text in UTF-8: save the file in that encoding", self.line)
+        write!(f, "line {} is not valid UTF-8: save the file in that encoding", self.line)
     }
 }
 
@@ -102,18 +102,18 @@ impl Secret {
         let lines = text.lines().count();
         if lines > 1 {
             return Some(format!(
-                "has {lines} lines, and all of them together are the secret: leave one, with nothing else"
+                "has {lines} lines, which together are used as the secret: keep one line and nothing else"
             ));
         }
         if let Some((name, _)) =
             text.split_once('=').filter(|(name, value)| !value.is_empty() && is_name_of_secret(name))
         {
             return Some(format!(
-                "begins with {name}=, which is a part of the secret: leave it out if it is not meant"
+                "begins with {name}=, which is treated as part of the secret: remove it if that is not intended"
             ));
         }
         let odd = u32::from(deceptive_in(text)?);
-        Some(format!("has the character U+{odd:04X} in the middle, so clients have to send it, too"))
+        Some(format!("has the character U+{odd:04X} in the middle, so clients must send it too"))
     }
 
     /// Reads the secret in a file. An error gives the reason in words, without the path.
@@ -124,7 +124,7 @@ impl Secret {
     fn of_bytes(bytes: &[u8]) -> Result<Self, String> {
         let text = decode(bytes).map_err(|error| error.to_string())?;
         if bare(&text).is_empty() {
-            return Err("is empty: write the secret into it, in one line".into());
+            return Err("is empty: write the secret to it, on one line".into());
         }
         // Other programs may have read the byte order mark as a part of the secret.
         let as_written = str::from_utf8(bytes).ok().filter(|raw| !raw.contains('\0')).unwrap_or(&text);

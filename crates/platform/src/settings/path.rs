@@ -28,24 +28,24 @@ impl fmt::Display for Misplaced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = &self.path;
         match &self.cause {
-            Cause::Credential(credential) => write!(f, "is {credential}, and no path"),
-            Cause::Empty => f.write_str("is empty: write the path of a folder, such as /var/lib/leasehold"),
+            Cause::Credential(credential) => write!(f, "is {credential}, not a path"),
+            Cause::Empty => f.write_str("is empty: specify a directory, such as /var/lib/leasehold"),
             Cause::Home => write!(
                 f,
-                "{path:?} begins with ~, which only a shell replaces, and only in front of a word: write the whole path, such as /home/me/leasehold"
+                "{path:?} begins with ~, which only a shell expands, and only at the start of a word: use the full \
+                 path, such as /home/me/leasehold"
             ),
             Cause::Variable => {
-                write!(f, "{path:?} has a $ in it, and no variable is replaced here: write the whole path")
+                write!(f, "{path:?} contains a $, but variables are not expanded here: use the full path")
             }
             Cause::Around(meant) => {
-                write!(f, "{path:?} has quotes or blanks around it, which would be a part of the name: write {meant}")
-            }
-            Cause::Hidden(hidden) => {
                 write!(
                     f,
-                    "{path:?} has a character in it that nobody sees (U+{:04X}): type it anew",
-                    u32::from(*hidden)
+                    "{path:?} is surrounded by quotes or spaces, which would become part of the name: write {meant}"
                 )
+            }
+            Cause::Hidden(hidden) => {
+                write!(f, "{path:?} contains an invisible character (U+{:04X}): retype it", u32::from(*hidden))
             }
         }
     }
@@ -83,7 +83,7 @@ pub(super) fn why_not_read(path: &Path, error: &io::Error) -> String {
     let is_there = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename);
     match check_path(path) {
         Err(Misplaced { cause: Cause::Credential(credential), .. }) if !is_there => {
-            format!("is {credential}: write it into a file, and name that")
+            format!("is {credential}: write it to a file, and pass the file's path")
         }
         Err(misplaced) if !is_there => format!("cannot be read: {error}. {misplaced}"),
         _ => format!("cannot be read: {error}"),
@@ -99,9 +99,9 @@ mod tests {
         for (path, way) in [
             ("~/lh", "/home/me/leasehold"),
             ("~", "/home/me/leasehold"),
-            ("$HOME/lh", "write the whole path"),
-            ("\"$HOME/lh\"", "write the whole path"),
-            ("/srv/${NODE}/lh", "write the whole path"),
+            ("$HOME/lh", "use the full path"),
+            ("\"$HOME/lh\"", "use the full path"),
+            ("/srv/${NODE}/lh", "use the full path"),
             ("\"/srv/lh\"", "write /srv/lh"),
             ("'lh", "write lh"),
             ("lh\"", "write lh"),

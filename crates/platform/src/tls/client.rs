@@ -27,7 +27,7 @@ impl fmt::Debug for ClientTls {
 impl ClientTls {
     /// Trusts the nodes that have one of these secrets, and proves to them that this client has the first.
     pub fn of_secrets(secrets: &[ClusterSecret]) -> Result<Self, String> {
-        let first = secrets.first().ok_or("there is no secret")?;
+        let first = secrets.first().ok_or("no secret is configured")?;
         let made = Certificates::new(provider(), first, Vec::new()).map_err(|error| error.to_string())?;
         Self::new(files::roots(authorities_pem(secrets)?.as_bytes())?, Some(Arc::new(made)))
     }

@@ -40,10 +40,10 @@ impl CertificateFiles {
     ) -> Result<(Arc<CertifiedKey>, RootCertStore), String> {
         let chain = certificates(certificate).map_err(|flaw| format!("{} {flaw}", shown_path(&self.certificate)))?;
         let key = PrivateKeyDer::from_pem_slice(&plain(key))
-            .map_err(|_| format!("{} has no private key in PEM without a password", shown_path(&self.key)))?;
+            .map_err(|_| format!("{} contains no unencrypted PEM private key", shown_path(&self.key)))?;
         let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| {
             let (key, certificate) = (shown_path(&self.key), shown_path(&self.certificate));
-            format!("{key} cannot be used as the key of {certificate}: {error}")
+            format!("{key} cannot be used as the key for {certificate}: {error}")
         })?;
         let roots = roots(authority).map_err(|flaw| format!("{} {flaw}", shown_path(&self.authority)))?;
         Ok((Arc::new(certified), roots))
@@ -60,7 +60,7 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&plain(pem)).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err("has no certificate in PEM: such a file begins with -----BEGIN CERTIFICATE-----".to_owned()),
+        _ => Err("contains no PEM certificate: expected -----BEGIN CERTIFICATE-----".to_owned()),
     }
 }
 

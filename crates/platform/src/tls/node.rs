@@ -146,7 +146,7 @@ impl NodeTls {
         let flaw = match found {
             Ok(None) => None,
             Ok(Some((configs, content))) => {
-                tracing::info!(trusted = content.names().join(" "), "the certificate of this node has changed");
+                tracing::info!(trusted = content.names().join(" "), "this node's certificate has changed");
                 (present.configs, present.content) = (Arc::new(configs), content);
                 self.0.round.fetch_add(1, Ordering::Release);
                 None
@@ -155,12 +155,9 @@ impl NodeTls {
         };
         if let Some(why) = flaw.as_ref().filter(|why| present.flaw.as_ref() == Some(why)) {
             // Not the first time, so nobody is in the middle of replacing them.
-            tracing::debug!(why, "the certificate of this node is not read again");
+            tracing::debug!(why, "cannot reload this node's certificate");
         } else if let Some(why) = &flaw {
-            tracing::warn!(
-                why,
-                "the certificate of this node is not read again, and the one that it has goes on to count"
-            );
+            tracing::warn!(why, "cannot reload this node's certificate: keeping the current one");
         }
         present.flaw = flaw;
         present
@@ -206,7 +203,7 @@ impl NodeTls {
 
 impl Configs {
     pub(super) fn of_secrets(secrets: &[ClusterSecret], tls_names: Vec<String>) -> Result<Self, String> {
-        let first = secrets.first().ok_or("there is no secret")?;
+        let first = secrets.first().ok_or("no secret is configured")?;
         let mut roots = RootCertStore::empty();
         for secret in secrets {
             let authority = authority(secret).map_err(|error| error.to_string())?;

@@ -28,7 +28,10 @@ impl CertificateFiles {
         as_client.verify_client_cert(own, between, now).map_err(explain)?;
         Check::names_a_node(&parsed).map_err(|_| {
             let path = shown_path(&self.certificate);
-            format!("{path} names no node, so the others refuse this one: get a certificate with the DNS name node-N, such as node-3")
+            format!(
+                "{path} does not identify a node, so the other nodes reject it: get a certificate with the DNS name \
+                 node-N, such as node-3"
+            )
         })
     }
 
@@ -37,15 +40,15 @@ impl CertificateFiles {
         let (path, authority) = (shown_path(&self.certificate), shown_path(&self.authority));
         match error {
             Error::InvalidCertificate(Flaw::Expired | Flaw::ExpiredContext { .. }) => format!(
-                "{path} has expired, or an authority that it depends on: get a new certificate. If it should still be valid, \
-                 check the clock of this machine (`date`)"
+                "{path} or a CA in its chain has expired: get a new certificate. If it should still be valid, check \
+                 this machine's clock (`date`)"
             ),
             Error::InvalidCertificate(Flaw::NotValidYet | Flaw::NotValidYetContext { .. }) => {
-                format!("{path} is not valid yet: check the clock of this machine (`date`)")
+                format!("{path} is not valid yet: check this machine's clock (`date`)")
             }
             Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature) => format!(
-                "{path} does not come from an authority in {authority}: get a certificate from there, or add its authority to that \
-                 file on all nodes. Intermediate certificates belong into {path}"
+                "{path} was not issued by a CA in {authority}: get a certificate from one, or add its CA to that file \
+                 on all nodes. Intermediate certificates belong in {path}"
             ),
             Error::InvalidCertificate(Flaw::InvalidPurpose | Flaw::InvalidPurposeContext { .. }) => {
                 format!("{path} is not valid for both servers and clients: get one with both extended key usages")

@@ -40,7 +40,7 @@ impl ClusterSecret {
     /// If the system gives no randomness.
     pub fn generate() -> Result<Self, String> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        Self::of_pkcs8(&pair.serialize_der()).ok_or_else(|| "the new key has an unknown form".to_owned())
+        Self::of_pkcs8(&pair.serialize_der()).ok_or_else(|| "the new key has an unknown format".to_owned())
     }
 
     /// Returns the line for the file.
@@ -69,13 +69,12 @@ impl ClusterSecret {
 
     fn of_line(line: &str) -> Result<Self, String> {
         let Some(text) = line.strip_prefix(PREFIX) else {
-            return Err(format!(
-                "is not a secret of a cluster: `leasehold secret` prints one, which begins with {PREFIX}"
-            ));
+            return Err(format!("is not a cluster secret: `leasehold secret` prints one, which begins with {PREFIX}"));
         };
         let damaged = || {
             format!(
-                "is damaged: a secret has {} characters, this one has {}, or some were changed. Copy it again",
+                "is corrupt: it is incomplete or was modified (a secret has {} characters, this one has {}). Copy it \
+                 again",
                 PREFIX.len() + KEY_BYTES / 3 * 4,
                 line.len()
             )
@@ -124,16 +123,16 @@ pub fn parse_secrets(text: &str) -> Result<Vec<ClusterSecret>, String> {
             continue;
         }
         if line.starts_with("-----BEGIN") {
-            return Err("has a certificate or key in it: those belong to --tls-ca, --tls-cert and --tls-key".to_owned());
+            return Err("contains a certificate or key: pass those with --tls-ca, --tls-cert and --tls-key".to_owned());
         }
         for part in parts(line).into_iter().map(settings::clean_address).filter(|part| !part.is_empty()) {
             secrets.push(ClusterSecret::of_line(part).map_err(|flaw| format!("line {number} {flaw}"))?);
         }
     }
     match secrets.len() {
-        0 => Err("is empty: write the line into it that `leasehold secret` prints".to_owned()),
+        0 => Err("is empty: write the output of `leasehold secret` to it".to_owned()),
         1..=SECRETS_MAX => Ok(secrets),
-        more => Err(format!("has {more} secrets: leave the one in use and the one that takes its place")),
+        more => Err(format!("has {more} secrets: keep only the current one and its replacement")),
     }
 }
 
@@ -167,9 +166,9 @@ mod tests {
         let three = [line.clone(), line.clone(), line.clone()].join("\n");
         for (text, why) in [
             ("", "is empty"),
-            ("sesame", "line 1 is not a secret"),
+            ("sesame", "line 1 is not a cluster secret"),
             (&line[..100], "this one has 100"),
-            (&changed, "line 1 is damaged"),
+            (&changed, "line 1 is corrupt"),
             (&three, "has 3 secrets"),
             ("-----BEGIN CERTIFICATE-----", "--tls-ca"),
         ] {
@@ -196,6 +195,6 @@ mod tests {
             assert_eq!(read_secrets(Path::new(&text)), Ok(vec![secret.clone()]));
         }
         let refusal = read_secrets(Path::new(&line[..60])).unwrap_err();
-        assert!(refusal.contains("is damaged") && !refusal.contains(&line[20..60]), "{refusal}");
+        assert!(refusal.contains("is corrupt") && !refusal.contains(&line[20..60]), "{refusal}");
     }
 }

@@ -46,7 +46,7 @@ impl Check {
         if (1..=NODES_MAX).any(is_named) {
             return Ok(());
         }
-        Err(Error::General("its certificate names no node: it needs a DNS name such as node-3".to_owned()))
+        Err(Error::General("its certificate does not identify a node: it needs a DNS name such as node-3".to_owned()))
     }
 
     /// Says which secrets differ, if that is why the certificate is refused.
@@ -55,9 +55,10 @@ impl Check {
         {
             return error;
         }
-        let theirs = authority_in(certificate).map_or("another authority".to_owned(), |name| format!("secret {name}"));
+        let theirs = authority_in(certificate).map_or("another CA".to_owned(), |name| format!("secret {name}"));
         Error::General(format!(
-            "its certificate comes from {theirs}, and this side trusts {}: give both the same secret file, or a client its ca.pem",
+            "its certificate was issued by {theirs}, but this side trusts {}: give both the same secret file, or give \
+             a client the matching ca.pem",
             self.trusts
         ))
     }
@@ -73,7 +74,7 @@ fn authority_in(certificate: &[u8]) -> Option<String> {
 /// The secrets that these authorities come from, in words.
 pub(super) fn names(roots: &RootCertStore) -> String {
     let names: Vec<String> = roots.roots.iter().filter_map(|root| authority_in(&root.subject)).collect();
-    if names.is_empty() { "another authority".to_owned() } else { format!("secret {}", names.join(" and ")) }
+    if names.is_empty() { "another CA".to_owned() } else { format!("secret {}", names.join(" and ")) }
 }
 
 impl ServerCertVerifier for Check {

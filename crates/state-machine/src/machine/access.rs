@@ -226,7 +226,7 @@ impl StateMachine {
                 if tokens.first() != Some(token) {
                     self.check_new_token(token)?;
                     if tokens.len() > 1 {
-                        let problem = format!("{name} has two tokens: end the older one first, with `--finish`");
+                        let problem = format!("{name} has two tokens: first revoke the older one with `--finish`");
                         return Err(invalid("name", problem));
                     }
                     self.tables.change_caller(number, |entry| entry.tokens.insert(0, *token));
@@ -282,9 +282,9 @@ impl StateMachine {
             let problem = if known.tokens.contains(&token) && known.role == role && known.namespaces == namespaces {
                 return Ok(());
             } else if known.tokens.is_empty() {
-                format!("{name} is a password that was revoked: choose another name")
+                format!("{name} is a revoked password: choose another name")
             } else {
-                format!("there is a caller {name}: revoke it first, or rotate its token")
+                format!("principal {name} already exists: revoke it first, or rotate its token")
             };
             return Err(invalid("name", problem));
         }
@@ -326,14 +326,14 @@ impl StateMachine {
 
     fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
         let found = self.tables.access.by_name.get(name).copied();
-        found.ok_or_else(|| invalid("name", format!("there is no caller {name:?}: `leasehold access ls` lists them")))
+        found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: `leasehold access ls` lists them")))
     }
 
     /// A caller that is not revoked, and its tokens.
     fn living_caller(&self, name: &str) -> Result<(CallerNumber, &[TokenHash]), Refusal> {
         let number = self.known_caller(name)?;
         match self.tables.access.entries[&number].entry.tokens.as_slice() {
-            [] => Err(invalid("name", format!("{name} is a password that was revoked"))),
+            [] => Err(invalid("name", format!("{name} is a revoked password"))),
             tokens => Ok((number, tokens)),
         }
     }
@@ -341,6 +341,6 @@ impl StateMachine {
     fn check_new_token(&self, token: &TokenHash) -> Result<(), Refusal> {
         let Some(number) = self.tables.access.with_token(token) else { return Ok(()) };
         let owner = &self.tables.access.entries[&number].entry.name;
-        Err(invalid("token", format!("is a token of {owner} already")))
+        Err(invalid("token", format!("is already a token of {owner}")))
     }
 }

@@ -104,7 +104,7 @@ impl Checkpoint {
     pub fn load(&self) -> Result<Option<StateMachine>, CheckpointError> {
         let _attempt = self.inner.store.attempt()?;
         if self.is_replacing() {
-            tracing::warn!(path = %self.inner.dir.display(), "the checkpoint was being replaced: it is not used");
+            tracing::warn!(path = %self.inner.dir.display(), "the checkpoint was being replaced: ignoring it");
             return Ok(None);
         }
         if self.is_empty()? {
@@ -192,7 +192,7 @@ impl Checkpoint {
     }
 
     fn no_page(&self, key: &[u8]) -> CheckpointError {
-        self.unusable(RestoreError::Inconsistent(format!("what lies under {key:02x?} is no page of rows")))
+        self.unusable(RestoreError::Inconsistent(format!("the value at {key:02x?} is not a page of rows")))
     }
 
     /// From here on, and until [`Self::end_replacing`], a crash leaves no checkpoint.

@@ -24,20 +24,22 @@ pub enum CheckpointError {
         message: String,
     },
     /// An earlier process ended while it read the folder, and the folder may be the cause.
-    #[error("checkpoint {path}: a process ended while it opened this")]
+    #[error("checkpoint {path}: a previous process exited while opening it")]
     Interrupted {
         /// Folder of the checkpoint.
         path: PathBuf,
     },
     /// Another process has it open. This is no damage, so nothing may be removed.
-    #[error("checkpoint {path} is in use by another process. Stop that one, or give this one a data folder of its own")]
+    #[error(
+        "checkpoint {path} is in use by another process. Stop that process, or give this node its own data directory"
+    )]
     InUse {
         /// Folder of the checkpoint.
         path: PathBuf,
     },
     /// A replacement was begun and not finished. Only [`Checkpoint::replace`](super::Checkpoint::replace) or
     /// [`Checkpoint::install`](super::Checkpoint::install) helps.
-    #[error("checkpoint {path} was being replaced: it takes changed rows again once that is done")]
+    #[error("checkpoint {path} was being replaced: it accepts changed rows again once that has finished")]
     Replacing {
         /// Folder of the checkpoint.
         path: PathBuf,

@@ -23,7 +23,8 @@ pub enum RecordError {
     },
     /// Another program's file, or another file of ours.
     #[error(
-        "file {path} does not begin as Leasehold's file of this name does. If the data folder is the right one, move the file away: the node then says what it misses"
+        "file {path} does not have the header that Leasehold expects. If this is the right data directory, move the \
+         file aside: the node will then report what is missing"
     )]
     NotOurs {
         /// The file.
@@ -40,7 +41,7 @@ pub enum RecordError {
         supported: u8,
     },
     /// Cut short, too long, or altered.
-    #[error("file {path} is damaged: {problem}")]
+    #[error("file {path} is corrupt: {problem}")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -132,20 +133,20 @@ pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Ve
         return Err(RecordError::NotOurs { path: path.to_owned() });
     };
     let Some((&found, rest)) = rest.split_first() else {
-        return Err(damaged("it ends after its magic".to_owned()));
+        return Err(damaged("it ends after its magic number".to_owned()));
     };
     if found != version {
         return Err(RecordError::Version { path: path.to_owned(), found, supported: version });
     }
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("it ends within its head".to_owned()));
+        return Err(damaged("it ends within its header".to_owned()));
     };
     let Some((crc, payload)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("it ends within its head".to_owned()));
+        return Err(damaged("it ends within its header".to_owned()));
     };
     let length = u32::from_le_bytes(*length) as usize;
     if length != payload.len() {
-        return Err(damaged(format!("it announces {length} bytes, {} are there", payload.len())));
+        return Err(damaged(format!("it declares {length} bytes, but has {}", payload.len())));
     }
     let computed = record_crc(&content[..RECORD_HEAD_BYTES - 4], payload);
     let recorded = u32::from_le_bytes(*crc);

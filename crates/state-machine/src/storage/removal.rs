@@ -35,7 +35,8 @@ pub fn remove(path: &Path) -> io::Result<()> {
     remove_if_there(path)?;
     // From here on it is gone, whatever else fails.
     if let Err(error) = give_back(&file) {
-        tracing::warn!(path = %path.display(), %error, "the blocks of a removed file go all at once");
+        tracing::warn!(path = %path.display(), %error, "cannot free a removed file's blocks gradually: freeing them \
+             all at once");
     }
     Ok(())
 }

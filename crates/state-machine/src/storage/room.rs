@@ -31,7 +31,7 @@ pub(super) fn check(file: &File, written: u64) -> io::Result<()> {
                 written,
             ) =>
         {
-            let problem = "what is left of the disk is kept for the Raft log";
+            let problem = "the remaining disk space is reserved for the Raft log";
             Err(io::Error::new(io::ErrorKind::StorageFull, problem))
         }
         // Some file systems do not tell.

@@ -28,7 +28,7 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// Not a snapshot, cut short, or damaged.
-    #[error("snapshot {path} is damaged: {problem}")]
+    #[error("snapshot {path} is corrupt: {problem}")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -47,7 +47,7 @@ pub enum SnapshotError {
     },
     /// It belongs to another cluster.
     #[error(
-        "snapshot {path} is of cluster {}, not of {expected}. Give the node the data folder that belongs to it",
+        "snapshot {path} belongs to cluster {}, not to {expected}. Start the node on its own data directory",
         found.map_or_else(|| "none".to_owned(), |found| found.to_string())
     )]
     Cluster {
@@ -144,7 +144,7 @@ impl SnapshotFile {
             match Self::open_at(position, &path) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(error @ SnapshotError::Damaged { .. }) => {
-                    tracing::warn!(path = %path.display(), %error, "a snapshot is not used");
+                    tracing::warn!(path = %path.display(), %error, "ignoring a snapshot");
                     damaged = damaged.or(Some(error));
                 }
                 Err(error) => return Err(error),
@@ -175,7 +175,7 @@ impl SnapshotFile {
         let damaged = |problem| SnapshotError::Damaged { path: self.path.clone(), problem };
         let state = state.map_err(|error| damaged(error.to_string()))?;
         if Head::of(&state) != head {
-            return Err(damaged("its head is not that of its rows".to_owned()));
+            return Err(damaged("its header does not match its rows".to_owned()));
         }
         Ok(state)
     }
@@ -236,7 +236,8 @@ impl SnapshotFile {
         let snapshot = Self::open(path)?;
         let found = position(snapshot.head.last);
         if found != expected {
-            let problem = format!("it ends at log index {} of term {}, its name says otherwise", found.0, found.1);
+            let problem =
+                format!("it ends at log index {} of term {}, which does not match its name", found.0, found.1);
             return Err(SnapshotError::Damaged { path: path.to_owned(), problem });
         }
         Ok(snapshot)

@@ -79,7 +79,7 @@ impl Writer {
         let (crc, last_key) = (crc32fast::Hasher::new(), Vec::new());
         let mut writer = Self { file, crc, rows: 0, last_key, bytes: 0, looked_at: 0, unsynced_bytes: 0 };
         let head = codec::encode(head);
-        assert!(head.len() <= HEAD_BYTES_MAX, "a snapshot head of {} bytes exceeds {HEAD_BYTES_MAX}", head.len());
+        assert!(head.len() <= HEAD_BYTES_MAX, "a snapshot header of {} bytes exceeds {HEAD_BYTES_MAX}", head.len());
         writer.put(&MAGIC)?;
         writer.put(&[VERSION])?;
         writer.put(&(head.len() as u32).to_le_bytes())?;
@@ -154,21 +154,21 @@ impl Reader {
             last_key: Vec::new(),
             bytes: 0,
         };
-        let magic = reader.take::<8>("its magic")?;
+        let magic = reader.take::<8>("its magic number")?;
         if magic != MAGIC {
-            return Err(reader.damaged("it does not begin as a snapshot does".to_owned()));
+            return Err(reader.damaged("it does not have a snapshot's magic number".to_owned()));
         }
         let [found] = reader.take::<1>("its version")?;
         if found != VERSION {
             return Err(SnapshotError::Version { path: path.to_owned(), found, supported: VERSION });
         }
-        let length = u32::from_le_bytes(reader.take("its head")?) as usize;
+        let length = u32::from_le_bytes(reader.take("its header")?) as usize;
         if length > HEAD_BYTES_MAX {
-            return Err(reader.damaged(format!("it announces a head of {length} bytes")));
+            return Err(reader.damaged(format!("it declares a header of {length} bytes")));
         }
         let mut head = Vec::new();
-        reader.fill(&mut head, length, "its head")?;
-        let head = codec::decode(&head).map_err(|error| reader.damaged(format!("its head: {error}")))?;
+        reader.fill(&mut head, length, "its header")?;
+        let head = codec::decode(&head).map_err(|error| reader.damaged(format!("its header: {error}")))?;
         Ok((reader, head))
     }
 
@@ -182,7 +182,8 @@ impl Reader {
         let (key_length, value_length) = (key_length as usize, u32::from_le_bytes(self.take("a row")?) as usize);
         if key_length > ROW_KEY_BYTES_MAX || value_length > ROW_VALUE_BYTES_MAX {
             return Err(self.damaged(format!(
-                "row {} announces {key_length} + {value_length} bytes, at most {ROW_KEY_BYTES_MAX} + {ROW_VALUE_BYTES_MAX} are written",
+                "row {} declares {key_length} + {value_length} bytes, the maximum is {ROW_KEY_BYTES_MAX} + \
+                 {ROW_VALUE_BYTES_MAX}",
                 self.rows
             )));
         }
@@ -222,7 +223,7 @@ impl Reader {
         }
         match self.file.read(&mut [0]) {
             Ok(0) => Ok(()),
-            Ok(_) => Err(self.damaged("something follows its end".to_owned())),
+            Ok(_) => Err(self.damaged("it has trailing data".to_owned())),
             Err(source) => Err(SnapshotError::Io { path: self.path.clone(), source }),
         }
     }

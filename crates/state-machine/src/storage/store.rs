@@ -137,7 +137,7 @@ impl Store {
             return Ok(());
         }
         if catch_unwind(AssertUnwindSafe(|| drop(db))).is_err() {
-            return Err(io::Error::other("sled panicked while it was closed"));
+            return Err(io::Error::other("sled panicked while closing"));
         }
         for _ in 0..LOCK_ATTEMPTS {
             match file.try_lock() {
@@ -146,13 +146,13 @@ impl Store {
                 Ok(()) => return Ok(()),
             }
         }
-        Err(io::Error::other("sled does not let go of its folder"))
+        Err(io::Error::other("sled has not released its directory"))
     }
 
     /// Works on the tree, unless sled has panicked or the disk has failed before.
     fn run<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, CheckpointError> {
         if self.broken.load(Ordering::Acquire) {
-            return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed before".to_owned() });
+            return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed earlier".to_owned() });
         }
         let opened = self.opened();
         let db = &opened.as_ref().expect("a folder that is not replaced is open").db;
@@ -266,7 +266,7 @@ impl RowStore for Store {
         // What cannot be removed here, the next attempt or the next start removes.
         let remove_rest = || drop(compaction::finish(&self.dir));
         if let Err(error) = self.copy_to(&new) {
-            tracing::warn!(%error, length, "the checkpoint cannot be written anew, and keeps its size for now");
+            tracing::warn!(%error, length, "cannot compact the checkpoint: it keeps its size for now");
             remove_rest();
             return Ok(());
         }
@@ -276,7 +276,7 @@ impl RowStore for Store {
         *opened = Some(replaced.inspect_err(|_| self.broken.store(true, Ordering::Release))?);
         drop(opened);
         remove_rest();
-        tracing::info!(length, bytes, "the checkpoint was written anew, because most of its file was free");
+        tracing::info!(length, bytes, "compacted the checkpoint, because most of its file was free space");
         Ok(())
     }
 }
@@ -293,11 +293,11 @@ impl Drop for Store {
         if !self.broken.load(Ordering::Acquire)
             && let Err(error) = self.settle()
         {
-            tracing::warn!(%error, "the last changes of the checkpoint are not in it; the log has them");
+            tracing::warn!(%error, "the checkpoint is missing the latest changes; they are in the log");
         }
         let opened = self.opened.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(Err(error)) = opened.map(|opened| self.close(opened)) {
-            tracing::warn!(path = %self.dir.display(), %error, "the checkpoint was not closed in order");
+            tracing::warn!(path = %self.dir.display(), %error, "the checkpoint was not closed cleanly");
         }
     }
 }
@@ -354,7 +354,8 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_file(&self.mark) {
-            tracing::warn!(path = %self.mark.display(), %error, "mark cannot be removed; the checkpoint will be rebuilt");
+            tracing::warn!(path = %self.mark.display(), %error, "cannot remove the marker; the checkpoint will be \
+                 rebuilt");
         }
     }
 }

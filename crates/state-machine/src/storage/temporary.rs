@@ -84,7 +84,7 @@ impl TemporaryFile {
             match file.try_lock() {
                 Ok(()) => {
                     failpoint!("snapshot::left_over::before")?;
-                    tracing::info!(path = %path.display(), "a snapshot that was not finished is removed");
+                    tracing::info!(path = %path.display(), "removing an unfinished snapshot");
                     remove_if_there(&path)?;
                 }
                 Err(TryLockError::WouldBlock) => {}
@@ -100,7 +100,7 @@ impl Drop for TemporaryFile {
         if !*self.renamed.get_mut()
             && let Err(error) = remove_if_there(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "a temporary file cannot be removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove a temporary file");
         }
     }
 }

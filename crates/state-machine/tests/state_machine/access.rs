@@ -287,7 +287,7 @@ fn a_malformed_or_superfluous_entry_is_refused_by_cause() {
         (grant_of("ann", Role::Use, "a*b"), "namespaces[0] may have a * at its end only"),
         (patterns(vec![]), "namespaces names 0, 1 to 64"),
         (patterns(many), "namespaces names 65, 1 to 64"),
-        (ChangeAccess::Revoke { name: "nan".into() }, "name there is no caller"),
+        (ChangeAccess::Revoke { name: "nan".into() }, "name unknown principal"),
     ] {
         let told = invalid(&mut log, wrong);
         assert!(told.starts_with(said), "{told}");
