@@ -44,29 +44,33 @@ pub enum CallError {
     },
     /// A wait ended because this node has known no leader for too long. Its place in the queue is kept until its
     /// deadline.
-    #[error("the wait lost contact to a leader; its place in the queue is kept until its deadline")]
+    #[error("lost contact with the leader while waiting; the request stays queued until its deadline")]
     WaitAdrift,
     /// The same for a call without a request id. Its client could not come back to its place in the queue.
-    #[error("the wait lost contact to a leader; its place in the queue is given up, as the call had no request id")]
+    #[error(
+        "lost contact with the leader while waiting; the request is removed from the queue because it has no request \
+         id"
+    )]
     WaitLost,
     /// A watch ended because this node has known no leader for too long. Other nodes may go on without this one.
-    #[error("the watch lost contact to a leader; go on after the last revision, at another node")]
+    #[error("the watch lost contact with the leader; resume after the last revision on another node")]
     WatchAdrift,
     /// A wait took longer than any call may. Its place in the queue is kept until its deadline.
-    #[error("the wait took longer than a call may; its place in the queue is kept until its deadline")]
+    #[error("the wait exceeded the maximum call duration; the request stays queued until its deadline")]
     WaitTooLong,
     /// The caller's deadline ended the call. Its wait is being cancelled.
-    #[error("the caller's deadline ended the wait; its place in the queue is given up")]
+    #[error("the call's deadline expired while waiting; the request is removed from the queue")]
     CallerDeadline,
     /// The caller's deadline ended the call. Its wait goes on with its session.
     #[error(
-        "the caller's deadline ended the call; its place in the queue is kept until the wait's deadline: send the request id \
-         again, or cancel it"
+        "the call's deadline expired; the request stays queued until the wait's deadline: retry with the same request \
+         id, or cancel it"
     )]
     CallerDeadlineKept,
     /// The session is open with another namespace, ttl, owner or metadata, or by another caller. Nothing was done.
     #[error(
-        "session {session} is open already, with another namespace, ttl, owner or metadata, or by another caller; nothing was done"
+        "session {session} is already open with a different namespace, ttl, owner or metadata, or by another \
+         principal; nothing was done"
     )]
     SessionMismatch {
         /// Its id.
@@ -74,8 +78,8 @@ pub enum CallError {
     },
     /// This node does not remember what followed a revision.
     #[error(
-        "what follows revision {} is not remembered here; the oldest revision after which a watch can begin is {}: read what \
-         matters and watch from there, or ask another node", shown(.revision), shown(.oldest)
+        "this node no longer has the events after revision {}; the oldest revision from which a watch can resume is \
+         {}: read the current state and watch from there, or try another node", shown(.revision), shown(.oldest)
     )]
     RevisionGone {
         /// The revision that was asked for, or that the watch had reached.
@@ -85,8 +89,8 @@ pub enum CallError {
     },
     /// The log does not reach as far as this revision.
     #[error(
-        "the log ends at index {applied}, before revision {}: is that of another cluster, or of one before this? Read what \
-         matters and watch from there", shown(.revision)
+        "the log ends at index {applied}, before revision {}: is the revision from another cluster, or from before a \
+         restore? Read the current state and watch from there", shown(.revision)
     )]
     RevisionAhead {
         /// The revision that was asked for.
@@ -96,8 +100,9 @@ pub enum CallError {
     },
     /// The client of a watch did not read fast enough.
     #[error(
-        "the watch did not keep up: it had everything up to revision {}, the oldest remembered here is {}; resume after the \
-         last revision that was seen, on another node, or read what matters and watch anew", shown(.revision), shown(.oldest)
+        "the watch fell behind: it received all events up to revision {}, but the oldest on this node is {}; resume \
+         after the last received revision on another node, or read the current state and start \
+         a new watch", shown(.revision), shown(.oldest)
     )]
     WatchTooSlow {
         /// All events up to this were sent, or did not concern the watch.
@@ -125,8 +130,8 @@ pub enum CallError {
     CallerConflict(String),
     /// Tokens cannot be required yet: whoever reaches the peer port of such a node can write into the log.
     #[error(
-        "the peer ports of all nodes must refuse plaintext before callers need a token: start these with --plaintext \
-         refused: {nodes}; nothing was done"
+        "the peer ports of all nodes must reject plaintext before tokens can be required: start these nodes with \
+         --plaintext deny: {nodes}; nothing was done"
     )]
     PeersInPlaintext {
         /// The nodes that still take it, or do not say.
@@ -134,9 +139,9 @@ pub enum CallError {
     },
     /// A lock was to be taken from its holder, by somebody who has not proved to be an operator.
     #[error(
-        "this takes locks from their holders. It needs the token of an admin (`leasehold access grant NAME --role admin`) or, \
-         while the cluster requires no tokens, the password in the setting console-password of this node: send it as \
-         `Authorization: Bearer ...`; nothing was done"
+        "this call force-releases locks. It requires an admin token (`leasehold access grant NAME --role admin`) or, \
+         if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \
+         ...`; nothing was done"
     )]
     OperatorNeeded,
     /// The node is stopping.
@@ -151,7 +156,7 @@ pub enum CallError {
         max: usize,
     },
     /// A bound of another node was reached, and all nodes hold the same locks. Nothing was done.
-    #[error("{limit} is at its limit on node {node}, which has to hold all locks, too; nothing was done")]
+    #[error("{limit} is at its limit on node {node}, which also has to store every lock; nothing was done")]
     NodeFull {
         /// The name of the limit.
         limit: &'static str,
@@ -160,8 +165,8 @@ pub enum CallError {
     },
     /// The connection has as many long calls as it may. Nothing was done.
     #[error(
-        "{max} {what} are open on this connection, as many as it takes, so that renewals and releases always get \
-         through; nothing was done. A `Connect` stream takes thousands of waits and watches; or open another connection"
+        "{max} {what} are open on this connection, the maximum that leaves room for renewals and releases; nothing \
+         was done. Use a `Connect` stream, which supports thousands of waits and watches, or open another connection"
     )]
     ConnectionFull {
         /// The name of the limit.
@@ -172,19 +177,19 @@ pub enum CallError {
         max: usize,
     },
     /// An operation of a stream has the id of another one that is unanswered. Nothing was done.
-    #[error("operation id {id} is already in use by an unanswered operation of this stream; nothing was done")]
+    #[error("operation id {id} is already in use by a pending operation on this stream; nothing was done")]
     DuplicateOperation {
         /// The id.
         id: u64,
     },
     /// The lock changed hands after each look at it, before the command that followed. Nothing was done.
-    #[error("the lock changed hands between {looks} looks at it and the commands that followed; nothing was done")]
+    #[error("the lock changed hands between the read and the write in each of {looks} attempts; nothing was done")]
     Moving {
         /// How many looks there were.
         looks: usize,
     },
     /// The outcome of another command came back. This is a defect.
-    #[error("internal error: {command} was answered with the outcome of another command")]
+    #[error("internal error: {command} returned the outcome of another command")]
     ForeignOutcome {
         /// The command that was submitted.
         command: &'static str,
@@ -193,7 +198,7 @@ pub enum CallError {
 
 fn shown(revision: &Revision) -> String {
     match revision.ordinal {
-        u32::MAX => format!("{} (all of it)", revision.index),
+        u32::MAX => format!("{} (entire revision)", revision.index),
         ordinal => format!("{}.{ordinal}", revision.index),
     }
 }
@@ -345,9 +350,9 @@ pub enum FrontendError {
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// The gRPC server ended.
-    #[error("the gRPC server ended: {0}")]
+    #[error("the gRPC server stopped: {0}")]
     Grpc(#[from] tonic::transport::Error),
     /// The HTTP server ended.
-    #[error("the HTTP server ended: {0}")]
+    #[error("the HTTP server stopped: {0}")]
     Http(#[from] std::io::Error),
 }

@@ -62,11 +62,11 @@ impl Observer {
         if self.security.as_ref().is_some_and(|security| security.shut_out_plain_peers(required)) {
             if required {
                 warn!(
-                    "callers need a token, so the port for peers takes only TLS now: start this node with --plaintext \
-                     refused when its clients need no plaintext"
+                    "tokens are required, so the peer port now accepts only TLS: start this node with --plaintext \
+                     deny once its clients no longer need plaintext"
                 );
             } else {
-                info!("callers need no token, so the port for peers takes plaintext, too");
+                info!("tokens are not required, so the peer port also accepts plaintext");
             }
         }
     }
@@ -207,7 +207,7 @@ impl Frontend {
         };
         let cut_off = async {
             stop.cancelled().await;
-            info!("frontend stops");
+            info!("frontend stopping");
             waits.close();
             followers.close();
             hub.close();
@@ -216,7 +216,7 @@ impl Frontend {
         let ended = tokio::select! {
             ended = serve => ended,
             () = cut_off => {
-                warn!(after = ?options.shutdown_max, "calls were still open, cut them");
+                warn!(after = ?options.shutdown_max, "aborted calls that were still open");
                 Ok(())
             }
         };

@@ -41,7 +41,7 @@ fn ratio(used: u64, max: u64) -> f64 {
 /// written here.
 pub(crate) async fn metric(node: &Node) -> String {
     let cluster = node.state().cluster_use();
-    let mut text = format!("# HELP {RATIO} How full a limit is, from 0 to 1\n# TYPE {RATIO} gauge\n");
+    let mut text = format!("# HELP {RATIO} Utilization of a limit, from 0 to 1\n# TYPE {RATIO} gauge\n");
     for limit in cluster {
         write_line(&mut text, "", limit.limit, ratio(limit.used, limit.max));
     }

@@ -132,19 +132,19 @@ pub(crate) fn install() {
         let handle = recorder.handle();
         // If the process has another recorder already, `/metrics` is empty.
         metrics::set_global_recorder(recorder).ok()?;
-        describe_counter!(CALLS, "Calls that ended, by door, call and result");
+        describe_counter!(CALLS, "Completed calls, by API (door), call and result");
         describe_histogram!(
             CALL_SECONDS,
             metrics::Unit::Seconds,
-            "Time from a call's arrival to its answer, by door and call"
+            "Time from a call's arrival to its response, by API (door) and call"
         );
-        describe_gauge!(CONNECTIONS, "Open connections, by door");
+        describe_gauge!(CONNECTIONS, "Open connections, by API (door)");
         describe_counter!(
             CONNECTIONS_REFUSED,
-            "Connections of clients that were closed at once, for want of a place or of open files"
+            "Client connections rejected because of the connection limit or the open file limit"
         );
-        describe_counter!(REDIS_REFUSED, "Redis commands and scripts that were refused without effect, by kind");
-        describe_counter!(REDIS_UNCHECKED, "Uses of what a policy of the Redis door allows, by what");
+        describe_counter!(REDIS_REFUSED, "Redis commands and scripts rejected without effect, by kind");
+        describe_counter!(REDIS_UNCHECKED, "Operations allowed by a Redis API policy, by operation (what)");
         // A counter that begins with its first event hides this event from `increase`.
         counter!(CONNECTIONS_REFUSED).increment(0);
         Some(handle)

@@ -14,7 +14,7 @@ use leasehold_state_machine::{Tally, WAIT_BOUNDS_MS};
 pub(crate) async fn page(node: &Node, ready: bool) -> String {
     let mut page = Page::default();
     page.tell_all(&node.readings().await, ready);
-    let help = "How long the oldest of the waiting requests has waited";
+    let help = "Age of the oldest waiting request";
     page.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
     page.0 + &crate::metrics::render()
 }
@@ -33,14 +33,14 @@ async fn longest_wait(node: &Node) -> Duration {
 pub(crate) fn encryption(security: Option<&Security>, is_open: bool) -> String {
     let mut page = Page::default();
     let plaintext = "leasehold_plaintext_connections_total";
-    page.head(plaintext, "counter", "Connections without TLS to a node that has it, by door");
+    page.head(plaintext, "counter", "Plaintext connections to a node that has TLS enabled, by API (door)");
     for (door, count) in security.iter().flat_map(|security| security.plaintext_connections()) {
         page.line(plaintext, &format!("{{door=\"{door}\"}}"), count);
     }
-    let help = "1 while other machines can connect without TLS, unless the settings allow it";
+    let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
     page.gauge("leasehold_open_in_plaintext", help, u8::from(is_open));
     let left = security.and_then(|security| security.tls.expires_in()).map(|left| left.as_secs());
-    page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate runs out", left);
+    page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", left);
     page.0
 }
 
@@ -48,12 +48,12 @@ pub(crate) fn encryption(security: Option<&Security>, is_open: bool) -> String {
 pub(crate) fn callers() -> String {
     let mut page = Page::default();
     let unnamed = "leasehold_unnamed_calls_total";
-    page.head(unnamed, "counter", "Calls without a token or a password, by door");
+    page.head(unnamed, "counter", "Calls without a token or password, by API (door)");
     for (door, count) in crate::metrics::unnamed_calls() {
         page.line(unnamed, &format!("{{door=\"{}\"}}", door.name()), count);
     }
     let denied = "leasehold_denied_total";
-    page.head(denied, "counter", "Calls that were refused for want of a right, by door");
+    page.head(denied, "counter", "Calls rejected with permission denied, by API (door)");
     for (door, count) in crate::metrics::denied_calls() {
         page.line(denied, &format!("{{door=\"{}\"}}", door.name()), count);
     }
@@ -66,15 +66,15 @@ struct Page(String);
 
 impl Page {
     fn tell_all(&mut self, node: &Readings, ready: bool) {
-        self.gauge("leasehold_ready", "1 while this node takes calls", u8::from(ready));
-        self.gauge("leasehold_leads", "1 while this node leads", u8::from(node.leads));
-        let help = "1 while this node is in contact with a leader, or leads";
+        self.gauge("leasehold_ready", "1 if this node is ready to serve calls", u8::from(ready));
+        self.gauge("leasehold_leads", "1 if this node is the leader", u8::from(node.leads));
+        let help = "1 if this node is the leader or in contact with one";
         self.gauge("leasehold_has_leader", help, u8::from(node.has_leader));
-        self.gauge("leasehold_term", "Raft term: each election begins a new one", node.term);
-        self.gauge("leasehold_voters", "Members that vote", node.voters);
-        let help = "How many more voters may fail before the service stops; only the leader tells it";
+        self.gauge("leasehold_term", "Current Raft term; each election starts a new one", node.term);
+        self.gauge("leasehold_voters", "Voting members", node.voters);
+        let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
         self.metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
-        let help = "1, with the version of this node and the format level of the cluster";
+        let help = "Always 1, labeled with this node's version and the cluster's format level";
         self.head("leasehold_build_info", "gauge", help);
         let labels = format!("{{version=\"{}\",level=\"{}\"}}", env!("CARGO_PKG_VERSION"), node.level);
         self.line("leasehold_build_info", &labels, 1);
@@ -86,52 +86,52 @@ impl Page {
     fn tell_log(&mut self, node: &Readings) {
         let help = "Log index of the last entry that this node has applied";
         self.gauge("leasehold_applied_index", help, node.applied);
-        let help = "Entries that are committed and that this node has not applied yet";
+        let help = "Committed entries that this node has not applied yet";
         self.gauge("leasehold_apply_lag_entries", help, node.apply_lag);
-        let help = "Time until a write of the log is safely on disk";
+        let help = "Time until a log write is durable on disk";
         self.histogram("leasehold_log_sync_seconds", help, [(String::new(), &node.log_syncs)]);
-        let help = "Time from the proposal of a log entry until this node, as the leader, has applied it";
+        let help = "Time from proposing a log entry to applying it, measured on the leader";
         self.histogram("leasehold_commit_seconds", help, [(String::new(), &node.commits)]);
-        let help = "Time until a peer answers a heartbeat of this node, as the leader";
+        let help = "Heartbeat round-trip time to a peer, measured on the leader";
         let peers = node.peers.iter().map(|(id, times)| (format!("peer=\"{id}\""), times));
         self.histogram("leasehold_peer_seconds", help, peers);
         let help = "State hashes of other members that this node has compared with its own";
         self.counter("leasehold_states_compared_total", help, node.comparisons.compared);
-        let help = "Those that differed: alert when this is not 0";
+        let help = "State hash comparisons that found a mismatch; alert if not 0";
         self.counter("leasehold_states_differ_total", help, node.comparisons.differing);
-        let help = "Log time that this node has not counted against holders while it led, since it started";
+        let help = "Log time not counted against lease TTLs while this node was the leader, since startup";
         self.gauge("leasehold_log_time_dropped_seconds", help, node.log_time_dropped.as_secs_f64());
     }
 
     fn tell_tables(&mut self, node: &Readings) {
         let sizes = &node.sizes;
-        self.gauge("leasehold_locks", "Locks that are held or awaited", sizes.locks);
-        self.gauge("leasehold_grants", "Locks that are held, each as often as it is", sizes.grants);
-        self.gauge("leasehold_leases", "Leases, with those of sessions", sizes.leases);
+        self.gauge("leasehold_locks", "Locks with a holder or a waiter", sizes.locks);
+        self.gauge("leasehold_grants", "Held locks, counted once per holder", sizes.grants);
+        self.gauge("leasehold_leases", "Leases, including those of sessions", sizes.leases);
         self.gauge("leasehold_sessions", "Open sessions", sizes.sessions);
-        self.gauge("leasehold_waiters", "Requests that wait for locks", sizes.waits);
-        self.gauge("leasehold_waits", "The same as leasehold_waiters, under its older name", sizes.waits);
+        self.gauge("leasehold_waiters", "Requests waiting for locks", sizes.waits);
+        self.gauge("leasehold_waits", "Older name for leasehold_waiters", sizes.waits);
         let ended = "leasehold_leases_ended_total";
-        self.head(ended, "counter", "Leases that ended while this node led, by reason");
+        self.head(ended, "counter", "Leases that ended while this node was the leader, by reason");
         for (reason, count) in node.tally.leases_ended() {
             self.line(ended, &format!("{{reason=\"{reason}\"}}"), count);
         }
-        let help = "Log time that a request has waited when it got its locks from this node, as the leader; those that got \
-                    them at once do not count";
+        let help =
+            "Log time that a request waited before it was granted, measured on the leader; excludes immediate grants";
         self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &waits(&node.tally))]);
     }
 
     fn tell_machine(&mut self, node: &Readings) {
-        let help = "Memory that this node's process uses";
+        let help = "Memory used by this node's process";
         self.metric("leasehold_memory_bytes", "gauge", help, memory::used());
         let disk = node.disk.unwrap_or_default();
-        let help = "Length of the files of the log, with those that are kept for later entries";
+        let help = "Size of the log files, including those reserved for future entries";
         self.metric("leasehold_log_bytes", "gauge", help, node.disk.map(|disk| disk.log_bytes));
-        let help = "Size of the file system that has the data folder";
+        let help = "Size of the file system that contains the data directory";
         self.metric("leasehold_disk_bytes", "gauge", help, disk.size_and_free.map(|(size, _)| size));
-        let help = "What is free of it for this node";
+        let help = "Space available to this node on the file system that contains the data directory";
         self.metric("leasehold_disk_free_bytes", "gauge", help, disk.size_and_free.map(|(_, free)| free));
-        let help = "Time since this node got its newest snapshot";
+        let help = "Age of this node's latest snapshot";
         self.metric("leasehold_snapshot_age_seconds", "gauge", help, disk.snapshot_age.map(|age| age.as_secs()));
     }
 

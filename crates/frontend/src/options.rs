@@ -120,7 +120,7 @@ impl FrontendOptions {
         if self.watch_progress < PROGRESS_MIN {
             return refuse(
                 "watch-progress",
-                format!("{:?} is below the lowest of {PROGRESS_MIN:?}", self.watch_progress),
+                format!("{:?} is below the minimum of {PROGRESS_MIN:?}", self.watch_progress),
             );
         }
         for (field, value) in [

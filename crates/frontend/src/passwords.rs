@@ -141,10 +141,11 @@ async fn enter_missing(node: &Node, passwords: &[Password]) -> Option<bool> {
         let (secret, operation) = (Some(Principal::Secret), Operation::ChangeAccess(change));
         match node.submit_for(secret, operation, deadline_after(SUBMIT_MAX)).await.ok()?.outcome {
             Outcome::Refused(refusal) => {
-                warn!(name, %refusal, "the cluster takes no name for a password of the configuration: its clients stay unnamed");
+                warn!(name, %refusal, "the cluster rejected the name of a configured password: its clients remain \
+                     unnamed");
                 return Some(false);
             }
-            _ => info!(name, "a password of the configuration has a name in the cluster now"),
+            _ => info!(name, "registered the name of a configured password in the cluster"),
         }
     }
     Some(true)

@@ -157,13 +157,15 @@ impl Decoder {
             let end = after + length + 2;
             if end > Self::REQUEST_BYTES_MAX {
                 let max = Self::REQUEST_BYTES_MAX;
-                return Err(ProtocolError::new(format!("invalid bulk length: at most {max} bytes a request")));
+                return Err(ProtocolError::new(format!("invalid bulk length: at most {max} bytes per request")));
             }
             if buffer.len() < end {
                 return unfinished;
             }
             if &buffer[end - 2..end] != b"\r\n" {
-                return Err(ProtocolError::new("invalid bulk length: no line break after so many bytes"));
+                return Err(ProtocolError::new(
+                    "invalid bulk length: no line break after the declared number of bytes",
+                ));
             }
             (words_left, at) = (words_left - 1, end);
         }
@@ -223,7 +225,7 @@ impl Decoder {
                     Err(error) => return (requests, Some(error.to_string())),
                 }
             }
-            assert!(buffer.len() <= Self::REQUEST_BYTES_MAX, "the decoder waits for more than it takes");
+            assert!(buffer.len() <= Self::REQUEST_BYTES_MAX, "the request exceeds the decoder's buffer");
         }
         (requests, None)
     }

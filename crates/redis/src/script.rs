@@ -111,7 +111,7 @@ impl Script {
 }
 
 fn not_understood(sha1: Sha1, line: u32, what: impl fmt::Display) -> Refused {
-    Refused { kind: "not_understood", message: format!("ERR script {sha1} is not understood: line {line}: {what}") }
+    Refused { kind: "not_understood", message: format!("ERR script {sha1} is not supported: line {line}: {what}") }
 }
 
 #[cfg(test)]

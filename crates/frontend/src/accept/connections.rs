@@ -121,7 +121,7 @@ impl Connections {
                         continue;
                     }
                     let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-                        self.rejections.add(&format_args!("{} are open, as many as this port takes", self.max));
+                        self.rejections.add(&format_args!("{} are open, the maximum for this port", self.max));
                         runtime::spawn(close(stream, Arc::clone(&self.closing)));
                         continue;
                     };

@@ -29,7 +29,7 @@ impl Rejections {
     pub(crate) fn add(&self, why: &dyn std::fmt::Display) {
         metrics::connection_refused();
         if let Some(count) = self.count(Clock::system().monotonic()) {
-            warn!(count, "connections of clients are turned away: {why}");
+            warn!(count, "rejecting client connections: {why}");
         }
     }
 
@@ -47,7 +47,7 @@ impl Rejections {
 
 /// Why a connection is rejected while the process has few file descriptors left.
 pub(crate) const FEW_DESCRIPTORS: &str =
-    "the last open files that this process may have are for its log and its peers (raise LimitNOFILE or ulimit -n)";
+    "the remaining file descriptors are reserved for the log and for peers (raise LimitNOFILE or ulimit -n)";
 
 #[cfg(test)]
 mod tests {

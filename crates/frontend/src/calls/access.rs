@@ -103,8 +103,11 @@ impl Calls {
             ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
                 if !is_known =>
             {
-                let done =
-                    if repeated { "an earlier send got no answer, and may have done it" } else { "nothing was done" };
+                let done = if repeated {
+                    "an earlier attempt got no response and may have been applied"
+                } else {
+                    "nothing was done"
+                };
                 CallError::NoCaller(format!("{problem}; {done}"))
             }
             ("token", _) => CallError::CallerConflict(problem),
@@ -129,9 +132,9 @@ impl Calls {
 
 fn in_words(encryption: &str) -> &'static str {
     match encryption {
-        "optional" => " (takes plaintext, too)",
+        "optional" => " (also accepts plaintext)",
         "none" => " (has no secret)",
-        _ => " (does not say)",
+        _ => " (unknown)",
     }
 }
 
@@ -159,7 +162,7 @@ fn read_change(change: Change) -> Result<ChangeAccess, CallError> {
                 Ok(v1::AccessRole::Use) => Role::Use,
                 Ok(v1::AccessRole::Admin) => Role::Admin,
                 Ok(v1::AccessRole::Unspecified) | Err(_) => {
-                    return Err(CallError::invalid("role", "is none of read, use, admin"));
+                    return Err(CallError::invalid("role", "must be one of read, use, admin"));
                 }
             };
             ChangeAccess::Grant { name, token: token_hash(&token_sha256)?, role, namespaces }
@@ -176,7 +179,7 @@ fn read_change(change: Change) -> Result<ChangeAccess, CallError> {
 fn token_hash(bytes: &[u8]) -> Result<TokenHash, CallError> {
     let hash = bytes.try_into().map(TokenHash);
     hash.map_err(|_| {
-        let problem = format!("is {} bytes long: the SHA-256 of a token has 32", bytes.len());
+        let problem = format!("is {} bytes long, but the SHA-256 of a token is 32 bytes", bytes.len());
         CallError::invalid("token_sha256", problem)
     })
 }

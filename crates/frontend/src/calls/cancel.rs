@@ -218,7 +218,7 @@ impl Drop for CancelGuard {
             // Closed: the node is stopping, and its clients ask another one.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
-                warn!(request = %job.request, limit = QUEUED_MAX, "too many cancels wait, dropped one");
+                warn!(request = %job.request, limit = QUEUED_MAX, "too many pending cancellations, dropped one");
             }
         }
     }
@@ -270,7 +270,7 @@ async fn cancel<S: Submit>(node: S, mut job: Job, round: Duration, total: Durati
         };
         let wait = pause.max(advised);
         if end.is_some_and(|end| time_until(end) <= wait) {
-            warn!(request = %job.request, attempt = job.attempt, "gave up cancelling a broken call");
+            warn!(request = %job.request, attempt = job.attempt, "gave up cancelling an interrupted call");
             return;
         }
         tokio::time::sleep(wait).await;

@@ -136,8 +136,8 @@ impl Calls {
             // A later send counts, and this one was on its way for long.
             Outcome::Refused(Refusal::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Refused(Refusal::BodyMismatch) => {
-                let problem = "belongs to a hold with other locks, another namespace, lock delay, actor or principal: use a \
-                               new id";
+                let problem =
+                    "belongs to a hold with different locks, namespace, lock delay, actor or principal: use a new id";
                 Err(CallError::invalid("id", problem))
             }
             Outcome::Refused(refusal) => Err(refusal.into()),

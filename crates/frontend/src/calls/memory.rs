@@ -84,10 +84,11 @@ impl MemoryLimit {
                             used,
                             max,
                             count,
-                            "no memory is left for new locks (MiB): they are refused until others are released. See tuning.memory-mib"
+                            "out of memory for new locks (MiB): rejecting them until others are released. See \
+                             tuning.memory-mib"
                         );
                     } else {
-                        info!(used, max, count, "there is room for new locks again");
+                        info!(used, max, count, "memory is available for new locks again");
                     }
                 }
                 watched.note_full_node(node.share_memory(is_full).filter(|full| *full != node.id()).unwrap_or(0));
@@ -103,9 +104,9 @@ impl MemoryLimit {
     fn note_full_node(&self, full: u64) {
         let before = self.full_node.swap(full, Ordering::Relaxed);
         if full != 0 && full != before {
-            warn!(node = full, "another node has no memory for new locks: they are refused until others are released");
+            warn!(node = full, "another node is out of memory for new locks: rejecting them until others are released");
         } else if full != before {
-            info!(node = before, "the other node has room for new locks again");
+            info!(node = before, "the other node has memory for new locks again");
         }
     }
 

@@ -82,7 +82,7 @@ impl Visitor<'_> for Int32Visitor {
     type Value = Int32;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a whole number of 32 bits")
+        f.write_str("a 32-bit integer")
     }
 
     fn visit_i64<E: de::Error>(self, value: i64) -> Result<Int32, E> {

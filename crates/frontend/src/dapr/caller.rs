@@ -43,7 +43,7 @@ impl Caller {
     pub(super) fn checked_header_app(&self) -> Result<Option<String>, Failure> {
         let bad = |problem: String| Failure::BadAppId { from: AppIdFrom::Header, problem };
         let Some(bytes) = self.header_app.as_ref().filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
-        let text = std::str::from_utf8(bytes).map_err(|error| bad(format!("is no UTF-8: {error}")))?;
+        let text = std::str::from_utf8(bytes).map_err(|error| bad(format!("is not valid UTF-8: {error}")))?;
         check_part(text).map_err(bad)?;
         Ok(Some(text.to_owned()))
     }

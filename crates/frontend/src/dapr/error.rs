@@ -13,17 +13,17 @@ const SHOWN_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DaprError {
     /// Only over HTTP.
-    #[error("the body of the request is malformed: {0}")]
+    #[error("malformed request body: {0}")]
     Malformed(String),
-    #[error("expiry_in_seconds must be at least 1, for store {store}")]
+    #[error("expiry_in_seconds must be at least 1 for store {store}")]
     ExpiryNotPositive { store: String },
-    #[error("no lock store is configured on this node (dapr.stores of its configuration)")]
+    #[error("no lock store is configured on this node (set dapr.stores)")]
     NotConfigured,
-    #[error("resource_id is empty, for store {store}")]
+    #[error("resource_id is empty for store {store}")]
     ResourceEmpty { store: String },
-    #[error("lock_owner is empty, for store {store}")]
+    #[error("lock_owner is empty for store {store}")]
     OwnerEmpty { store: String },
-    #[error("there is no lock store {store}")]
+    #[error("lock store {store} not found")]
     StoreNotFound { store: String },
     #[error("TryLock failed: {}", .0.message())]
     TryLock(Failure),
@@ -58,13 +58,13 @@ impl Failure {
     fn message(&self) -> String {
         match self {
             Self::Separator => {
-                format!("resource_id must not contain {SEPARATOR}, which stands between the parts of a lock's name")
+                format!("resource_id must not contain {SEPARATOR}, which separates the parts of a lock name")
             }
             Self::NoAppId { from } => format!(
-                "the store keeps applications apart, and this call has no app-id: it is to come from the {from}, and the store \
-                 has none for callers without (app-id)"
+                "the store isolates applications, but this call has no app-id: it must come from the {from}, and the \
+                 store has no default (app-id)"
             ),
-            Self::BadAppId { from, problem } => format!("the app-id of the {from} {problem}"),
+            Self::BadAppId { from, problem } => format!("the app-id from the {from} {problem}"),
             Self::Field { field, problem } => format!("{field} {problem}"),
             Self::Call(CallError::Invalid { field, problem }) => format!("{} {problem}", daprs_name(field)),
             Self::Call(error) => status::message(error),
@@ -75,7 +75,7 @@ impl Failure {
 /// What Dapr calls a field of an `AcquireRequest`.
 fn daprs_name(field: &str) -> &str {
     match field {
-        "locks[0].name" | "name" => "resource_id (with what the store puts before it)",
+        "locks[0].name" | "name" => "resource_id (including the store's prefix)",
         "owner" => "lock_owner",
         "ttl_ms" => "expiry_in_seconds (in milliseconds)",
         other => other,

@@ -137,7 +137,7 @@ impl FromStr for AppIdFrom {
             "listener" => Ok(Self::Listener),
             "header" => Ok(Self::Header),
             "fixed" => Ok(Self::Fixed),
-            _ => Err(format!("{text:?} is none of token, listener, header, fixed")),
+            _ => Err(format!("{text:?} is not one of token, listener, header, fixed")),
         }
     }
 }
@@ -187,7 +187,7 @@ pub(crate) fn check_part(text: &str) -> Result<(), String> {
         return Err("must not contain control characters".into());
     }
     if text.contains('|') {
-        return Err(format!("must not contain |: {SEPARATOR} stands between the parts of a lock's name"));
+        return Err(format!("must not contain |: {SEPARATOR} separates the parts of a lock name"));
     }
     Ok(())
 }
@@ -201,14 +201,14 @@ impl DaprOptions {
             ("dapr.listeners", self.listeners.len(), LISTENERS_MAX),
         ] {
             if count > max {
-                return Err(DaprOptionsError::new(field, format!("there are {count}, at most {max} are allowed")));
+                return Err(DaprOptionsError::new(field, format!("has {count} entries, at most {max} are allowed")));
             }
         }
         let mut names = HashSet::new();
         for (i, store) in self.stores.iter().enumerate() {
             self.check_store(&format!("dapr.stores[{i}]"), store)?;
             if !names.insert(store.name.as_str()) {
-                let problem = format!("{:?} is the name of an earlier store", store.name);
+                let problem = format!("{:?} is already the name of another store", store.name);
                 return Err(DaprOptionsError::new(format!("dapr.stores[{i}].name"), problem));
             }
         }
@@ -224,16 +224,16 @@ impl DaprOptions {
                 _ => {}
             }
             if !token.token.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return refuse("must be of visible ASCII characters, as it comes in a header".into());
+                return refuse("must contain only visible ASCII characters, because it is sent in a header".into());
             }
             if !tokens.insert(token.token.as_str()) {
-                return refuse("is an earlier token once more".into());
+                return refuse("duplicates an earlier token".into());
             }
         }
         for (i, listener) in self.listeners.iter().enumerate() {
             check_app_id(&format!("dapr.listeners[{i}]"), listener.app_id.as_ref())?;
             if listener.grpc.is_none() && listener.http.is_none() {
-                let problem = "has neither grpc nor http: give one of them, or both, as HOST:PORT";
+                let problem = "has neither grpc nor http: set one or both to HOST:PORT";
                 return Err(DaprOptionsError::new(format!("dapr.listeners[{i}]"), problem));
             }
         }
@@ -247,13 +247,13 @@ impl DaprOptions {
         }
         let namespace = &store.namespace;
         if namespace.is_empty() || namespace.len() > NAMESPACE_BYTES_MAX || namespace.chars().any(char::is_control) {
-            let problem = format!("must have 1 to {NAMESPACE_BYTES_MAX} bytes, and no control characters");
+            let problem = format!("must be 1 to {NAMESPACE_BYTES_MAX} bytes long, without control characters");
             return refuse("namespace", problem);
         }
         if let KeyPrefix::Text(text) = &store.key_prefix {
             if text.is_empty() {
                 // Sidecars differ here: old ones read "appid", new ones put an empty part into the name.
-                return refuse("key-prefix", "must not be empty: leave it out, or write \"appid\"".into());
+                return refuse("key-prefix", "must not be empty: omit it, or use \"appid\"".into());
             }
             if let Err(problem) = check_part(text) {
                 return refuse("key-prefix", problem);
@@ -273,10 +273,10 @@ impl DaprOptions {
         }
         match store.app_id_from {
             AppIdFrom::Fixed | AppIdFrom::Header => {
-                refuse("app-id", "is required where app-id-from is \"fixed\"".into())
+                refuse("app-id", "is required when app-id-from is \"fixed\"".into())
             }
             from => {
-                let problem = format!("is \"{from}\", and no {from} has an app-id: no call could take a lock");
+                let problem = format!("is \"{from}\", but no {from} has an app-id: no call could acquire a lock");
                 refuse("app-id-from", problem)
             }
         }

@@ -22,6 +22,6 @@ async fn check(request: Request, next: Next) -> Response {
     if request.extensions().get::<ConnectInfo<Peer>>().is_some_and(|ConnectInfo(peer)| peer.encrypted.get()) {
         return next.run(request).await;
     }
-    let why = "refused: this port takes only TLS: use https:// and the certificate of the cluster";
+    let why = "refused: this port accepts only TLS: use https:// and the cluster's CA certificate";
     refusal(request.uri().path(), "ONLY_TLS", why)
 }

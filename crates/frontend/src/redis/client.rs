@@ -222,8 +222,9 @@ impl Client {
             Some(number) if !command.keys().is_empty() => Err(Failure::refused(
                 "another_database",
                 format_args!(
-                    "this connection asked for database {number}, and there is only number 0: nothing was done. Configure the client \
-                     for database 0, and keep applications apart by passwords that lead to namespaces, or by prefixes of their keys"
+                    "this connection selected database {number}, but only database 0 exists: nothing was done. \
+                     Configure the client for database 0, and isolate applications with passwords that map to \
+                     namespaces, or with key prefixes"
                 ),
             )),
             _ => Ok(()),

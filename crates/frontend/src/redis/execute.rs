@@ -140,7 +140,8 @@ pub(super) async fn execute(
         if acts_on_holds && !caller.stream.is_awaited() {
             return Err(Failure::refused(
                 "client_gone",
-                "the connection was ended before this command had its turn, so it did nothing: keep it open until the answer comes",
+                "the connection was closed before this command ran, so it had no effect: keep the connection open \
+                 until the reply arrives",
             ));
         }
         match execution.carry_out(&locks, &evaluated.effect, fresh).await? {
@@ -220,7 +221,10 @@ impl LockStates {
         match self.occupants.get(key) {
             Some(Occupant::One(holding)) => Ok(holding),
             // A defect of the evaluation. Nothing was done, and the client is told.
-            _ => Err(Failure::refused("internal", format!("internal error: key {key} is acted on and not held"))),
+            _ => Err(Failure::refused(
+                "internal",
+                format!("internal error: key {key} is being modified but is not held"),
+            )),
         }
     }
 }
@@ -345,13 +349,13 @@ impl Execution<'_> {
             let name = &self.names[*key];
             if holding.session {
                 let problem =
-                    format!("'{name}' is held under a session: it is renewed where that was opened, not by key");
+                    format!("'{name}' is held under a session: renew the session where it was opened, not by key");
                 return Err(Failure::refused("session", problem));
             }
             let named = holdings.iter().filter(|other| other.lease == holding.lease).count();
             if named < holding.lease_grants {
                 let problem = format!(
-                    "'{name}' was taken together with others, {} locks in all, and locks that were taken together are extended \
+                    "'{name}' was acquired as one of {} locks, and locks that were acquired together must be extended \
                      together: name all of them",
                     holding.lease_grants
                 );

@@ -14,7 +14,7 @@ pub(super) fn lock_name(key: &[u8]) -> Result<&str, String> {
         _ => {
             let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
             let more = if key.len() > SHOWN_BYTES_MAX { "…" } else { "" };
-            Err(format!("'{shown}{more}' is not UTF-8 without control characters, as the name of a lock must be"))
+            Err(format!("'{shown}{more}' is not a valid lock name: it must be UTF-8 without control characters"))
         }
     }
 }

@@ -130,7 +130,7 @@ impl RedisOptions {
         }
         for (field, value) in [("redis.request-max", self.request_max), ("redis.unread-max", self.unread_max)] {
             if value.is_zero() {
-                return refuse(field, "must be longer than nothing".into());
+                return refuse(field, "must be greater than zero".into());
             }
         }
         Ok(())

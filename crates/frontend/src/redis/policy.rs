@@ -34,8 +34,8 @@ pub(super) fn ttl(
         (None, SetWithoutTtl::Refuse) => {
             return Err(Failure::refused(
                 SET_WITHOUT_TTL.0,
-                "a lock without a time to live is refused here: it would outlive a crashed holder for ever. Set one (PX or EX), \
-                 or see the setting set-without-ttl",
+                "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set one (PX \
+                 or EX), or see the setting set-without-ttl",
             ));
         }
     };
@@ -46,7 +46,7 @@ pub(super) fn ttl(
 pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Result<AllowedFor<'a>, Failure> {
     let (what, keys, verb) = match effect {
         Effect::Release { unchecked, .. } => (DEL_WITHOUT_OWNER_CHECK, unchecked, "deleting"),
-        Effect::Extend { unchecked, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked, "shortening the time to live of"),
+        Effect::Extend { unchecked, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked, "shortening the TTL of"),
         Effect::None | Effect::Acquire { .. } => return Ok(None),
     };
     match options.del_without_owner_check {
@@ -55,8 +55,8 @@ pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Resul
         DelWithoutOwnerCheck::Refuse => Err(Failure::refused(
             what.0,
             format!(
-                "{verb} a lock without comparing its owner is refused here: the lock may be another's by now. Use a script that \
-                 compares the value first, or see the setting del-without-owner-check"
+                "{verb} a lock without comparing its owner is not allowed: another client may hold the lock by now. \
+                 Use a script that compares the value first, or see the setting del-without-owner-check"
             ),
         )),
     }
@@ -76,6 +76,6 @@ pub(super) fn audit(allowed: Allowed, caller: &Caller<'_>, lock: &str, token: u6
         peer = %caller.peer,
         user = %caller.account.user,
         what = allowed.0,
-        "done as a policy allows"
+        "allowed by policy"
     );
 }

@@ -33,7 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// What a rejected client is told, as Redis words it.
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// What a client is told while this node has lost touch with its cluster.
-const NO_LEADER: &[u8] = b"-ERR this node knows no leader: connect to another one\r\n";
+const NO_LEADER: &[u8] = b"-ERR this node has no leader: connect to another node\r\n";
 /// The kernel probes a connection that was silent for so long. The node closes no idle connection, because lock
 /// libraries keep theirs in pools for hours and do not ping.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -202,9 +202,9 @@ pub(crate) async fn serve(
         let permit = Arc::clone(&permits).try_acquire_owned().ok().filter(|_| !few_are_left());
         let Some(permit) = permit else {
             server.rejected.fetch_add(1, Ordering::Relaxed);
-            debug!(%peer, max, "turned a connection away");
+            debug!(%peer, max, "rejected a connection");
             if permits.available_permits() == 0 {
-                rejections.add(&format_args!("{max} are open, as many as this port takes"));
+                rejections.add(&format_args!("{max} are open, the maximum for this port"));
             } else {
                 rejections.add(&FEW_DESCRIPTORS);
             }
@@ -214,7 +214,7 @@ pub(crate) async fn serve(
         };
         let Some(leave) = touch.leave() else {
             server.rejected.fetch_add(1, Ordering::Relaxed);
-            debug!(%peer, "turned a connection away: no leader is known");
+            debug!(%peer, "rejected a connection: no leader is known");
             let _sent = stream.try_write(NO_LEADER);
             continue;
         };
@@ -239,7 +239,7 @@ pub(crate) async fn serve(
                 Connection::new(stream, server, stop.clone(), leave).run(client).await
             };
             if let Some(Err(error)) = cut.run_until_cancelled(Box::pin(serving)).await {
-                debug!(%peer, id, %error, "a connection broke");
+                debug!(%peer, id, %error, "connection failed");
             }
             drop((counted, permit));
         });

@@ -52,10 +52,10 @@ impl Subscriptions {
         let problem = match () {
             () if !begins => return Ok(()),
             () if names.iter().any(|name| name.len() > CHANNEL_BYTES_MAX) => {
-                format!("a channel has {CHANNEL_BYTES_MAX} bytes at most")
+                format!("a channel name can be at most {CHANNEL_BYTES_MAX} bytes long")
             }
             () if self.subscribed.len() + names.len() > SUBSCRIBED_MAX => {
-                format!("a connection has {SUBSCRIBED_MAX} channels at most")
+                format!("a connection can subscribe to at most {SUBSCRIBED_MAX} channels")
             }
             () => return Ok(()),
         };

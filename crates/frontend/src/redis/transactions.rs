@@ -117,7 +117,7 @@ impl Transactions {
 
     /// Queues a command.
     pub(super) fn add(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, Failure> {
-        let Some(queue) = &mut self.queue else { return Ok(Reply::Error("ERR no transaction was begun".into())) };
+        let Some(queue) = &mut self.queue else { return Ok(Reply::Error("ERR no transaction in progress".into())) };
         let added = queue.add(server, request);
         queue.has_refused |= !matches!(added, Ok(Reply::Status(_)));
         added
@@ -160,7 +160,7 @@ impl Transactions {
         }
         if self.watched.len() + new.len() > WATCHED_MAX {
             self.invalidate_watches();
-            return Err(Reply::Error(format!("ERR a connection can watch {WATCHED_MAX} keys at most")));
+            return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_MAX} keys")));
         }
         Ok(new)
     }
@@ -204,7 +204,7 @@ impl Queue {
             self.transaction = Transaction::default();
             return Err(Failure::refused(
                 "transaction_length",
-                format_args!("a transaction can have {COMMANDS_MAX} commands and {BYTES_MAX} bytes at most"),
+                format_args!("a transaction can have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"),
             ));
         }
         let reply = match parse(&request.detached()) {

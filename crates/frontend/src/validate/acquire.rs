@@ -34,7 +34,10 @@ pub(crate) fn acquire(
     if let Some(actor) = &actor {
         text("actor", actor, limits.actor_bytes_max)?;
         if matches!(lease, LeaseRequest::Own { .. }) {
-            return Err(CallError::invalid("actor", "names a task of a session: only with `session` or `replaces`"));
+            return Err(CallError::invalid(
+                "actor",
+                "identifies a task within a session, so it requires `session` or `replaces`",
+            ));
         }
     }
     Ok(Acquire {
@@ -58,7 +61,7 @@ pub(super) fn delay(lock_delay_ms: u64, limits: &Limits) -> Result<(), CallError
     if lock_delay_ms <= limits.lock_delay_ms_max {
         return Ok(());
     }
-    let problem = format!("{lock_delay_ms} is above the highest of {}", limits.lock_delay_ms_max);
+    let problem = format!("{lock_delay_ms} is above the maximum of {}", limits.lock_delay_ms_max);
     Err(CallError::invalid("lock_delay_ms", problem))
 }
 
@@ -72,12 +75,12 @@ fn lease(message: &v1::AcquireRequest, limits: &Limits) -> Result<LeaseRequest, 
         ("", replaces) => LeaseRequest::Convert { token: token("replaces", replaces)? },
         (session, 0) => LeaseRequest::Session { session: session_id("session", session)? },
         (_, _) => {
-            let problem = "must be left out of a convert (`replaces`): the new grant keeps the lease of the old one";
+            let problem = "must be omitted in a conversion (`replaces`): the new grant keeps the lease of the old one";
             return Err(CallError::invalid("session", problem));
         }
     };
     if message.ttl_ms != 0 {
-        let problem = "must be 0 with `session` or `replaces`: the grant hangs on a lease that is there already";
+        let problem = "must be 0 with `session` or `replaces`: the grant is attached to an existing lease";
         return Err(CallError::invalid("ttl_ms", problem));
     }
     Ok(lease)
@@ -86,10 +89,13 @@ fn lease(message: &v1::AcquireRequest, limits: &Limits) -> Result<LeaseRequest, 
 /// Checks the fields that have other rules in a convert.
 fn convert(message: &v1::AcquireRequest, locks: &[LockRequest]) -> Result<(), CallError> {
     if locks.len() != 1 {
-        return Err(CallError::invalid("locks", format!("a convert names one lock, this names {}", locks.len())));
+        return Err(CallError::invalid(
+            "locks",
+            format!("a conversion must name exactly one lock, not {}", locks.len()),
+        ));
     }
     if matches!(locks[0].mode, Mode::Permits { .. }) {
-        let problem = "a convert is to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
+        let problem = "a conversion must be to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
         return Err(CallError::invalid("locks[0].mode", problem));
     }
     let given = [
@@ -100,9 +106,10 @@ fn convert(message: &v1::AcquireRequest, locks: &[LockRequest]) -> Result<(), Ca
     ];
     match given.iter().find(|(_, given)| *given) {
         None => Ok(()),
-        Some((field, _)) => {
-            Err(CallError::invalid(*field, "must be left out of a convert: the new grant keeps that of the old one"))
-        }
+        Some((field, _)) => Err(CallError::invalid(
+            *field,
+            "must be omitted in a conversion: the new grant inherits it from the old one",
+        )),
     }
 }
 
@@ -114,7 +121,7 @@ fn wait(wait_ms: Option<u64>, limits: &Limits) -> Result<Wait, CallError> {
         Some(wait_ms) if (1..=limits.wait_ms_max).contains(&wait_ms) => Ok(Wait::For { wait_ms }),
         Some(wait_ms) => {
             let problem =
-                format!("{wait_ms} is not between 1 and {}; leave it out to try without waiting", limits.wait_ms_max);
+                format!("{wait_ms} is not between 1 and {}; omit it to try without waiting", limits.wait_ms_max);
             Err(CallError::invalid("wait_ms", problem))
         }
     }
@@ -152,11 +159,11 @@ fn mode(i: usize, lock: &v1::LockRequest) -> Result<Mode, CallError> {
             return bad("permits", format!("{permits} is above the lock's limit of {limit}"));
         }
         Ok(v1::Mode::Permits) => return Ok(Mode::Permits { permits, limit }),
-        Err(_) => return bad("mode", format!("{} is no mode", lock.mode)),
+        Err(_) => return bad("mode", format!("{} is not a valid mode", lock.mode)),
     };
     for (field, value) in [("permits", permits), ("limit", limit)] {
         if value != 0 {
-            return bad(field, "belongs to MODE_PERMITS only".into());
+            return bad(field, "is valid only with MODE_PERMITS".into());
         }
     }
     Ok(plain)

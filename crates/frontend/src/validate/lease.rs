@@ -48,7 +48,7 @@ pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, Cal
             exact => Some(token("exact_for_token", exact)?),
         };
         if exact.is_some() && ttl_ms.is_none() {
-            let problem = "is required with `exact_for_token`: the lease is to end exactly so long from now";
+            let problem = "is required with `exact_for_token`: it sets the exact time from now until the lease expires";
             return Err(CallError::invalid(format!("leases[{i}].ttl_ms"), problem));
         }
         Ok(RenewLease { lease, ttl_ms, exact })

@@ -37,18 +37,18 @@ fn named(name: &str, fixed: &[ClusterUse]) -> Result<Limit, CallError> {
         return Err(CallError::invalid(fixed.limit, format!("is always {}, and cannot be changed", fixed.max)));
     }
     let known = Limit::ALL.map(Limit::name).join(", ");
-    Err(CallError::invalid("changes", format!("{name:?} is no limit; there are {known}")))
+    Err(CallError::invalid("changes", format!("{name:?} is not a known limit; the limits are {known}")))
 }
 
 fn in_range(limit: Limit, value: u64) -> Result<(), CallError> {
     let LimitRange { lowest, below, highest, above } = limit.range();
     let problem = if lowest == highest && value != lowest {
         let why = if value < lowest { below } else { above };
-        format!("{value} is not possible, only {lowest}: {why}")
+        format!("{value} is not allowed, only {lowest}: {why}")
     } else if value < lowest {
-        format!("{value} is below the lowest of {lowest}: {below}")
+        format!("{value} is below the minimum of {lowest}: {below}")
     } else if value > highest {
-        format!("{value} is above the highest of {highest}: {above}")
+        format!("{value} is above the maximum of {highest}: {above}")
     } else {
         return Ok(());
     };
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn errors_name_the_limit_the_value_the_bound_and_the_reason() {
         refused(&[], &["at least one"]);
-        refused(&[change("leases_max", Some(0))], &["leases_max: 0", "lowest of 1", "nobody could take a lock"]);
-        refused(&[change("ttl_ms_max", Some(u64::MAX))], &["ttl_ms_max", "highest of 2592000000", "crashed holder"]);
-        refused(&[change("wait_ms_max", Some(60_000))], &["wait_ms_max: 60000", "only 30000", "wait again"]);
-        refused(&[change("leases", Some(1))], &["\"leases\" is no limit", "leases_max"]);
+        refused(&[change("leases_max", Some(0))], &["leases_max: 0", "minimum of 1", "no lock could be acquired"]);
+        refused(&[change("ttl_ms_max", Some(u64::MAX))], &["ttl_ms_max", "maximum of 2592000000", "crashed holder"]);
+        refused(&[change("wait_ms_max", Some(60_000))], &["wait_ms_max: 60000", "only 30000", "repeat the wait"]);
+        refused(&[change("leases", Some(1))], &["\"leases\" is not a known limit", "leases_max"]);
         refused(&[change("instances_max", Some(1))], &["instances_max", "always 9", "cannot be changed"]);
         refused(&[change("leases_max", Some(1)), change("leases_max", None)], &["leases_max", "twice"]);
     }

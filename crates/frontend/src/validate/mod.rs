@@ -88,7 +88,7 @@ pub(crate) fn page_size(value: u32) -> Result<usize, CallError> {
     match value as usize {
         0 => Ok(PAGE_SIZE_DEFAULT),
         size if size <= PAGE_SIZE_MAX => Ok(size),
-        size => Err(CallError::invalid("page_size", format!("{size} is above the highest of {PAGE_SIZE_MAX}"))),
+        size => Err(CallError::invalid("page_size", format!("{size} is above the maximum of {PAGE_SIZE_MAX}"))),
     }
 }
 
@@ -102,11 +102,11 @@ pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError>
     match value.parse::<LeaseId>() {
         Ok(id) if id.is_session() => Ok(id),
         Ok(_) => {
-            let problem = "must be 128 bits chosen at random: 32 hexadecimal digits, the first 16 not all zero";
+            let problem = "must be 128 random bits: 32 hexadecimal digits, the first 16 not all zero";
             Err(CallError::invalid(field, problem))
         }
         Err(_) => {
-            let problem = format!("must be 32 hexadecimal digits, this has {} characters", value.chars().count());
+            let problem = format!("must be 32 hexadecimal digits, but has {} characters", value.chars().count());
             Err(CallError::invalid(field, problem))
         }
     }
@@ -115,7 +115,7 @@ pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError>
 /// A fencing token.
 pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> {
     if value == 0 {
-        return Err(CallError::invalid(field, "must not be 0: no lock is ever given token 0"));
+        return Err(CallError::invalid(field, "must not be 0: token 0 is never issued"));
     }
     Ok(FencingToken(value))
 }
@@ -151,7 +151,7 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
     }
     for (field, given) in [("name", !message.name.is_empty()), ("token", message.token != 0)] {
         if given {
-            return Err(CallError::invalid(field, "must be left out where there are `locks`"));
+            return Err(CallError::invalid(field, "cannot be combined with `locks`"));
         }
     }
     let count = message.locks.len();

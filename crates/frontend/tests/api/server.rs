@@ -122,7 +122,7 @@ impl Server {
     pub(crate) async fn start_without_quorum(options: FrontendOptions) -> Self {
         let server = Setup { options, others: &[(2, "127.0.0.1:1")], ..Setup::default() }.launch().await;
         let noticed = async {
-            while !server.node.status().await.trouble.is_some_and(|trouble| trouble.contains("silent: node 2")) {
+            while !server.node.status().await.trouble.is_some_and(|trouble| trouble.contains("unreachable: node 2")) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

@@ -3,7 +3,7 @@
 
 use crate::resp::{Resp, Value, line, ok, start_and_connect};
 
-const REFUSED: &str = "ERR this connection asked for database 3, and there is only number 0";
+const REFUSED: &str = "ERR this connection selected database 3, but only database 0 exists";
 
 #[tokio::test]
 async fn a_client_that_ignores_the_refusal_of_its_database_gets_no_locks_of_another() {

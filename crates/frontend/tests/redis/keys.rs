@@ -88,7 +88,7 @@ async fn what_no_lock_can_be_named_or_last_is_refused_with_the_limit() {
     let (_server, mut client) = start_and_connect().await;
     let long = "k".repeat(600);
     for (words, told) in [
-        (vec![b"GET".as_slice(), b"a\xff"], "'a\\xff' is not UTF-8"),
+        (vec![b"GET".as_slice(), b"a\xff"], "'a\\xff' is not a valid lock name: it must be UTF-8"),
         (vec![b"SET", b"a\nb", b"v", b"NX", b"PX", b"1000"], "'a\\nb'"),
         (vec![b"GET", b""], "key: must not be empty"),
         (vec![b"GET", long.as_bytes()], "key: is 600 bytes long, at most 512"),

@@ -21,7 +21,7 @@ async fn without_a_quorum_every_command_ends_with_an_error_that_no_client_takes_
         client.eval(release, &["k"], &["me"]).await,
     ] {
         assert!(refused.error().starts_with("ERR no leader"), "{refused:?}");
-        assert!(refused.error().contains("silent: node 2 at 127.0.0.1:1"), "{refused:?}");
+        assert!(refused.error().contains("unreachable: node 2 at 127.0.0.1:1"), "{refused:?}");
     }
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection lives on");
 }

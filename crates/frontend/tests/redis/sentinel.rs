@@ -71,7 +71,7 @@ async fn a_node_that_has_lost_touch_sends_its_clients_away() {
     assert_eq!(client.call("ROLE").await, master());
     assert!(client.is_closed().await);
     let refused = Resp::to(&server).await.reply().await;
-    assert_eq!(refused.error(), "ERR this node knows no leader: connect to another one");
+    assert_eq!(refused.error(), "ERR this node has no leader: connect to another node");
 }
 
 /// Otherwise each connection of a pool would wait in vain once more.

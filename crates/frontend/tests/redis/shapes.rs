@@ -84,7 +84,7 @@ async fn several_keys_are_taken_extended_and_released_together() {
     assert!(client.call("PTTL b").await.integer() > 300_000);
 
     let partly = client.eval(EXTEND_ALL, &["a", "b"], &["me", "600000"]).await;
-    assert!(partly.error().contains("taken together with others, 3 locks in all"), "{partly:?}");
+    assert!(partly.error().contains("acquired as one of 3 locks"), "{partly:?}");
     assert_eq!(client.eval(RELEASE_OWN, &["c", "b"], &["me"]).await, Value::Integer(2));
     assert_eq!(client.eval(EXTEND_ALL, &["a"], &["me", "700000"]).await, Value::Integer(1), "alone by now");
     client.call("SET b you NX PX 60000").await;

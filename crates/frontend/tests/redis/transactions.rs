@@ -106,7 +106,7 @@ async fn one_command_that_is_refused_takes_the_others_with_it() {
         (["SET k me NX PX 60000", "DEL held"], "mix"),
         (["SET k me NX PX 60000", "SET held you PX 60000"], "held by another owner"),
         (["PING", "DEL held"], "without comparing its owner"),
-        (["PING", "SETNX k me"], "without a time to live"),
+        (["PING", "SETNX k me"], "without a TTL"),
         (["PING", "SET k me NX PX 5"], "ttl_ms: 5"),
         (["SET k me NX PX 60000", "EXPIRE k 900000"], "ttl_ms: 900000000"),
     ] {

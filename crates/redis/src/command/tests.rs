@@ -100,7 +100,7 @@ fn what_is_not_supported_is_refused_in_the_words_that_libraries_look_for() {
     }
     for option in ["KEEPTTL", "EXAT 5", "pxat 5"] {
         let text = error(&format!("SET k v {option}"));
-        assert!(text.starts_with("ERR syntax error: the option ") && text.contains("EX or PX"), "{text}");
+        assert!(text.starts_with("ERR syntax error: the SET option ") && text.contains("EX or PX"), "{text}");
     }
     assert_eq!(error("DELEX k IFNE v"), "ERR unknown command 'DELEX', with args beginning with: 'k' 'IFNE' 'v' ");
     assert_eq!(error("DIGEST k"), "ERR unknown command 'DIGEST', with args beginning with: 'k' ");

@@ -3,8 +3,8 @@
 use super::{Change, Keyspace, Slot};
 use crate::{Effect, Evaluated, Refused, Reply};
 
-const MIXED: &str = "is changed in another way than the locks before it: one script or transaction may take, or extend, or \
-                     release, and not mix them";
+const MIXED: &str = "is changed differently from the preceding locks: a script or transaction can acquire, extend or \
+     release, but not mix these";
 
 impl Keyspace<'_> {
     /// Ends the command with its reply.
@@ -38,7 +38,7 @@ fn add(effect: &mut Effect, key: usize, slot: &Slot<'_>) -> Result<(), Refused> 
         (Effect::Acquire { value: first, ttl_ms: first_ms, .. }, Change::Taken { value, ttl_ms })
             if (value, ttl_ms) != (first, first_ms) =>
         {
-            Err(slot.refused("different_values", "is taken with another owner or time than the locks before it"))
+            Err(slot.refused("different_values", "is acquired with a different owner or TTL than the preceding locks"))
         }
         (Effect::Acquire { keys, .. }, Change::Taken { .. }) => {
             keys.push(key);
@@ -47,7 +47,7 @@ fn add(effect: &mut Effect, key: usize, slot: &Slot<'_>) -> Result<(), Refused> 
         (Effect::Extend { ttl_ms: first_ms, .. }, Change::Extended { ttl_ms, .. })
             if for_ever(*ttl_ms) != *first_ms =>
         {
-            Err(slot.refused("different_values", "is extended by another time than the locks before it"))
+            Err(slot.refused("different_values", "is extended by a different amount than the preceding locks"))
         }
         (Effect::Extend { keys, unchecked: all, .. }, Change::Extended { unchecked, .. })
         | (Effect::Release { keys, unchecked: all }, Change::Released { unchecked }) => {

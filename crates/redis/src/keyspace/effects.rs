@@ -59,14 +59,15 @@ impl Keyspace<'_> {
                 Ok(())
             }
             (Change::Released { .. }, _) => {
-                Err(slot.refused("mixed_effects", "is released and then taken again: only one of the two can be done"))
+                Err(slot
+                    .refused("mixed_effects", "is released and then acquired again: only one of the two is allowed"))
             }
             (_, Entry::Held(held)) if held.owner != value => {
-                Err(slot.refused("changes_owner", "is held by another owner: SET does not give it to somebody else"))
+                Err(slot.refused("changes_owner", "is held by another owner: SET cannot transfer it"))
             }
             (_, Entry::Held(_)) => {
                 let Some(ttl_ms) = ttl_ms else {
-                    return Err(slot.refused("removes_ttl", "is held: its time to live can be set, not removed"));
+                    return Err(slot.refused("removes_ttl", "is held: its TTL can be set, but not removed"));
                 };
                 slot.owner_checked |= from_client;
                 self.extend(key, Some(ttl_ms));
@@ -178,9 +179,11 @@ impl Keyspace<'_> {
     fn unchangeable(&self, key: usize) -> Refused {
         let slot = &self.slots[key];
         match slot.entry {
-            Entry::Delayed { .. } => slot.refused("lock_delay", "is in its lock-delay: nobody can change or delete it"),
+            Entry::Delayed { .. } => {
+                slot.refused("lock_delay", "is in its lock delay: it cannot be changed or deleted")
+            }
             _ => {
-                let text = "is held in another mode (shared, or permits): only the native API changes it";
+                let text = "is held in another mode (shared or permits): only the native API can change it";
                 slot.refused("other_mode", text)
             }
         }

@@ -49,7 +49,7 @@ fn lengths_beyond_their_bounds_are_refused_as_they_are_declared() {
     let mut bytes = b"*3\r\n$524288\r\n".to_vec();
     bytes.extend_from_slice(&word);
     bytes.extend_from_slice(b"\r\n$524288\r\n");
-    assert!(error_of(&bytes).contains("at most 1048576 bytes a request"));
+    assert!(error_of(&bytes).contains("at most 1048576 bytes per request"));
     assert!(error_of(&[b'x'; Decoder::INLINE_BYTES_MAX + 1]).contains("too big inline request"));
 }
 
@@ -59,7 +59,7 @@ fn garbage_is_named() {
     assert_eq!(error_of(b"*1\r\n\r\n"), "ERR Protocol error: expected '$', got '\\r'");
     assert_eq!(error_of(b"SET 'k\r\n"), "ERR Protocol error: unbalanced quotes in request");
     assert_eq!(error_of(b"SET \"k\"x\r\n"), "ERR Protocol error: unbalanced quotes in request");
-    assert!(error_of(b"*1\r\n$1\r\nabc\r\n").contains("no line break after so many bytes"));
+    assert!(error_of(b"*1\r\n$1\r\nabc\r\n").contains("no line break after the declared number of bytes"));
     assert!(error_of(&b"a ".repeat(1025).into_iter().chain(*b"\n").collect::<Vec<_>>()).contains("too many words"));
 }
 

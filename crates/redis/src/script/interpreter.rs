@@ -169,14 +169,14 @@ impl Interpreter<'_> {
                 self.budget.memory_bytes = left;
                 Ok(())
             }
-            None => Err(self.refused("memory", format_args!("it makes more than {MEMORY_BYTES_MAX} bytes"))),
+            None => Err(self.refused("memory", format_args!("it allocates more than {MEMORY_BYTES_MAX} bytes"))),
         }
     }
 
     /// Runs a part of the script one level deeper on the stack.
     fn deeper<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
         if self.depth == DEPTH_MAX {
-            return Err(self.refused("depth", format_args!("it goes deeper than {DEPTH_MAX} levels")));
+            return Err(self.refused("depth", format_args!("it nests deeper than {DEPTH_MAX} levels")));
         }
         self.depth += 1;
         let result = run(self);
@@ -197,7 +197,7 @@ impl Interpreter<'_> {
     }
 
     fn refused(&self, kind: &'static str, why: impl std::fmt::Display) -> Stop {
-        Stop::Refused(Refused { kind, message: format!("ERR script {} is not carried out: {why}", self.sha1) })
+        Stop::Refused(Refused { kind, message: format!("ERR script {} was not executed: {why}", self.sha1) })
     }
 
     /// A refusal, because this line does something outside the subset.

@@ -56,7 +56,7 @@ impl Parser {
     }
 
     fn expect(&mut self, fixed: &str) -> Result<(), ParseError> {
-        if self.takes(fixed) { Ok(()) } else { self.error(format!("{} where '{fixed}' belongs", self.shown())) }
+        if self.takes(fixed) { Ok(()) } else { self.error(format!("{} where '{fixed}' was expected", self.shown())) }
     }
 
     fn expect_end(&self) -> Result<(), ParseError> {
@@ -84,15 +84,15 @@ impl Parser {
                 Token::Name(name) => Ok(name),
                 _ => self.error("a name"),
             },
-            Token::Fixed("...") => self.error("'...': functions with any number of parameters"),
-            _ => self.error(format!("{} where a name belongs", self.shown())),
+            Token::Fixed("...") => self.error("'...': variadic functions"),
+            _ => self.error(format!("{} where a name was expected", self.shown())),
         }
     }
 
     /// Runs a part of the parser one level deeper.
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
         if self.nesting == NESTING_MAX {
-            return self.error(format!("more than {NESTING_MAX} levels inside each other"));
+            return self.error(format!("more than {NESTING_MAX} levels of nesting"));
         }
         self.nesting += 1;
         let parsed = parse(self);
@@ -121,7 +121,7 @@ impl Parser {
             if is_last {
                 self.takes(";");
                 if !self.at_block_end() {
-                    return self.error(format!("{} behind 'return'", self.shown()));
+                    return self.error(format!("{} after 'return'", self.shown()));
                 }
             }
         }
@@ -219,7 +219,7 @@ impl Parser {
         let iteration = match self.token() {
             Token::Name(name) if name == "ipairs" && self.names.find(name).is_none() => Iteration::Ipairs,
             Token::Name(name) if name == "pairs" && self.names.find(name).is_none() => Iteration::Pairs,
-            _ => return self.error(format!("{} where 'ipairs' or 'pairs' belongs", self.shown())),
+            _ => return self.error(format!("{} where 'ipairs' or 'pairs' was expected", self.shown())),
         };
         self.at += 1;
         self.expect("(")?;
@@ -243,7 +243,7 @@ impl Parser {
         if !self.is("=") && !self.is(",") {
             return match first.kind {
                 ExpressionKind::Call(..) => Ok(StatementKind::Call(first)),
-                _ => self.error(format!("{} behind an expression that is no statement", self.shown())),
+                _ => self.error(format!("{} after an expression that is not a statement", self.shown())),
             };
         }
         let mut targets = vec![self.target(first)?];
@@ -269,7 +269,7 @@ impl Parser {
         match expression.kind {
             ExpressionKind::Variable(place) => Ok(Target::Variable(place)),
             ExpressionKind::Index(table, key) => Ok(Target::Field(*table, *key)),
-            _ => self.error("an assignment to what is no variable and no field"),
+            _ => self.error("an assignment to something other than a variable or field"),
         }
     }
 

@@ -133,7 +133,7 @@ impl<'a> Lexer<'a> {
         let mut text = Vec::new();
         loop {
             let Some(byte) = self.rest.first().copied() else {
-                return self.error("a string without an end");
+                return self.error("an unterminated string");
             };
             if matches!(byte, b'\n' | b'\r') {
                 return self.error("a string that does not end on its line");
@@ -155,7 +155,7 @@ impl<'a> Lexer<'a> {
             return u8::try_from(code).or_else(|_| self.error("an escape above \\255"));
         }
         let Some(byte) = self.rest.first().copied() else {
-            return self.error("a string without an end");
+            return self.error("an unterminated string");
         };
         self.take(1);
         Ok(match byte {
@@ -180,7 +180,7 @@ impl<'a> Lexer<'a> {
         let closing: Vec<u8> = [&b"]"[..], &b"=".repeat(level), b"]"].concat();
         let inside = &rest[level + 1..];
         let Some(length) = inside.windows(closing.len()).position(|window| window == closing) else {
-            return self.error("long brackets without an end");
+            return self.error("unterminated long brackets");
         };
         self.take(level + 2 + length + closing.len());
         let text = &inside[..length];

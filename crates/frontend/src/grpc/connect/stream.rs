@@ -176,7 +176,7 @@ impl StreamTask {
     fn queue(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
         let count = request.operations.len();
         if count > MESSAGE_OPERATIONS_MAX {
-            let problem = format!("{count} in one message, at most {MESSAGE_OPERATIONS_MAX} are possible");
+            let problem = format!("{count} in one message, at most {MESSAGE_OPERATIONS_MAX} are allowed");
             return Err(CallError::invalid("operations", problem));
         }
         let bytes = request.encoded_len();
@@ -184,7 +184,7 @@ impl StreamTask {
             self.queued = request.operations.into();
         } else {
             // Only these operations fail. The stream has others, and waits, which need not end with them.
-            let problem = format!("the message is {bytes} bytes long, at most {REQUEST_BYTES_MAX} are possible");
+            let problem = format!("the message is {bytes} bytes long, at most {REQUEST_BYTES_MAX} are allowed");
             self.refuse_all(request.operations, &CallError::invalid("operations", problem));
         }
         Ok(())

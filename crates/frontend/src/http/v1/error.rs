@@ -17,24 +17,24 @@ use crate::{CallError, status};
 pub(super) enum HttpError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("there is no such call. There are {}", names())]
+    #[error("no such call. Available calls: {}", names())]
     UnknownCall,
-    #[error("this is a POST with a JSON object: curl -d '{{}}' sends an empty one. /v1/openapi.json has the fields")]
+    #[error("use POST with a JSON object: curl -d '{{}}' sends an empty one. See /v1/openapi.json for the fields")]
     NotPost,
     #[error(
-        "nothing in the URL behind a question mark is read: send fields as JSON in the body, and a token as `Authorization: \
-         Bearer TOKEN`. If a token was in this URL, replace it, because logs keep URLs"
+        "query parameters are not supported: send fields as JSON in the body, and a token as `Authorization: Bearer \
+         TOKEN`. If this URL contained a token, rotate it, because URLs end up in logs"
     )]
     InUrl,
     #[error("the body is not a JSON object: {0}")]
     NotJson(String),
-    #[error("the body is compressed: send it as it is")]
+    #[error("the body is compressed: send it uncompressed")]
     Encoded,
-    #[error("the body is longer than the {max} bytes that are allowed")]
+    #[error("the body exceeds the limit of {max} bytes")]
     TooLong { max: usize },
-    #[error("the body did not come in time")]
+    #[error("timed out reading the body")]
     Slow,
-    #[error("the body did not come whole: {0}")]
+    #[error("the body is incomplete: {0}")]
     Broken(String),
 }
 

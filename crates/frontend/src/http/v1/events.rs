@@ -58,7 +58,7 @@ fn target(fields: &mut Fields) -> Result<Option<Target>, CallError> {
     let has_prefix = fields.peek("prefix").is_some();
     let (name, prefix) = (fields.text("name")?, fields.text("prefix")?);
     match (name.is_empty(), has_prefix) {
-        (false, true) => Err(fields.bad("prefix", "must be left out where there is a name".to_owned())),
+        (false, true) => Err(fields.bad("prefix", "cannot be combined with name".to_owned())),
         (false, false) => Ok(Some(Target::Name(name))),
         (true, true) => Ok(Some(Target::Prefix(prefix))),
         (true, false) => Ok(None),
@@ -73,7 +73,7 @@ fn after(fields: &mut Fields) -> Result<Option<v1::Revision>, CallError> {
         Some(Value::String(text)) => text,
         // 12.10 and 12.1 would be the same number.
         Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
-        Some(_) => return Err(fields.bad("after", "must be the revision of an event, as text".to_owned())),
+        Some(_) => return Err(fields.bad("after", "must be an event's revision, as a string".to_owned())),
     };
     let revision: Result<RevisionText, _> = text.trim().parse();
     revision.map(|RevisionText(revision)| Some(revision)).map_err(|problem| fields.bad("after", problem))

@@ -125,7 +125,7 @@ fn hold_request(mut fields: Fields) -> Result<v1::HoldRequest, CallError> {
 /// The locks in `lock` or `locks`. Each of the two may have one or several.
 fn locks(fields: &mut Fields) -> Result<Vec<v1::LockRequest>, CallError> {
     let (field, value) = match (fields.take("lock")?, fields.take("locks")?) {
-        (Some(_), Some(_)) => return Err(fields.bad("lock", "must be left out where there are locks".to_owned())),
+        (Some(_), Some(_)) => return Err(fields.bad("lock", "cannot be combined with locks".to_owned())),
         (Some(one), None) => ("lock", one),
         (None, Some(several)) => ("locks", several),
         (None, None) => return Ok(Vec::new()),
@@ -148,7 +148,7 @@ fn lock(place: String, value: Value) -> Result<v1::LockRequest, CallError> {
         }
         Value::Object(object) => Fields::new(format!("{place}."), object),
         other => {
-            let problem = format!("is {}, and must be a name, or an object with a name", kind(&other));
+            let problem = format!("is {}, but must be a name or an object with a name", kind(&other));
             return Err(CallError::invalid(place, problem));
         }
     };
@@ -159,7 +159,7 @@ fn lock(place: String, value: Value) -> Result<v1::LockRequest, CallError> {
         "" | "exclusive" => v1::Mode::Exclusive,
         "shared" => v1::Mode::Shared,
         "permits" => v1::Mode::Permits,
-        _ => return Err(fields.bad("mode", "is none of exclusive, shared and permits".to_owned())),
+        _ => return Err(fields.bad("mode", "must be one of exclusive, shared, permits".to_owned())),
     };
     fields.end()?;
     Ok(v1::LockRequest { name, mode: mode.into(), permits, limit })
@@ -192,11 +192,14 @@ mod tests {
     #[test]
     fn errors_name_the_place_in_the_list() {
         for (json, told) in [
-            (r#"{"locks": ["a", true]}"#, "locks[1]: is true, and must be a name"),
-            (r#"{"locks": [{"name": "a", "mod": "shared"}]}"#, "locks[0].mod: is not known here: did you mean mode?"),
-            (r#"{"locks": [{"name": "a", "mode": "read"}]}"#, "locks[0].mode: is none of"),
-            (r#"{"lock": "a", "locks": ["b"]}"#, "lock: must be left out"),
-            (r#"{"lock": "a", "ttl": 5}"#, "ttl: is not known here: did you mean ttl_ms?"),
+            (r#"{"locks": ["a", true]}"#, "locks[1]: is true, but must be a name"),
+            (
+                r#"{"locks": [{"name": "a", "mod": "shared"}]}"#,
+                "locks[0].mod: is not a known field: did you mean mode?",
+            ),
+            (r#"{"locks": [{"name": "a", "mode": "read"}]}"#, "locks[0].mode: must be one of"),
+            (r#"{"lock": "a", "locks": ["b"]}"#, "lock: cannot be combined with"),
+            (r#"{"lock": "a", "ttl": 5}"#, "ttl: is not a known field: did you mean ttl_ms?"),
         ] {
             let refused = read(json).unwrap_err();
             assert!(refused.starts_with(told), "{json}: {refused}");

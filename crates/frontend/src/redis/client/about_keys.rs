@@ -72,7 +72,7 @@ impl Client {
             },
             // A defect. Nothing was done, and the client is told.
             other => {
-                let problem = format!("internal error: {} is not about keys", other.name());
+                let problem = format!("internal error: {} is not a key command", other.name());
                 return Err(Failure::refused("internal", problem));
             }
         };

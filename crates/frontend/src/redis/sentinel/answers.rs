@@ -19,7 +19,7 @@ impl Nodes {
             | SentinelCommand::CheckQuorum(name) => Some(name),
         };
         if named.is_some_and(|name| name != MASTER) {
-            let problem = format!("No such master with that name: the only one here is '{MASTER}'");
+            let problem = format!("No such master with that name: the only master is '{MASTER}'");
             return Err(Failure::refused("master_name", problem));
         }
         Ok(match command {
@@ -40,7 +40,7 @@ impl Nodes {
             SentinelCommand::CheckQuorum(_) => {
                 let (open, quorum) = (self.open().await.len(), self.quorum());
                 if open < quorum {
-                    Reply::Error(format!("NOQUORUM {open} usable Sentinels, and {quorum} are needed"))
+                    Reply::Error(format!("NOQUORUM {open} usable Sentinels, but {quorum} are needed"))
                 } else {
                     Reply::Status(format!(
                         "OK {open} usable Sentinels. Quorum and failover authorization can be reached"

@@ -89,7 +89,7 @@ async fn row_0_is_a_body_that_is_no_request() {
     let server = Server::start_with(options()).await;
     let long = format!(r#"{{"resourceId":"{}"}}"#, "x".repeat(70_000));
     let wrong_type = r#"{"resourceId":"r","lockOwner":"o","expiryInSeconds":"soon"}"#;
-    for (body, told) in [("{", "EOF"), ("[]", "object"), (wrong_type, "32 bits"), (&long, "65536 bytes")] {
+    for (body, told) in [("{", "EOF"), ("[]", "object"), (wrong_type, "32-bit"), (&long, "65536 bytes")] {
         for call in ["lock", "unlock"] {
             if call == "unlock" && body == wrong_type {
                 continue;
@@ -137,7 +137,7 @@ async fn row_6_is_a_caller_whose_app_is_not_known() {
         tried(&app, &nobody, Code::Internal, 500, "ERR_TRY_LOCK").await;
         unlocked(&app, &nobody, Code::Internal, 500, "ERR_UNLOCK").await;
         for app_id in ["a|b".to_owned(), "x".repeat(200)] {
-            let odd = bad(|it| it.told = &["app-id of the header"]);
+            let odd = bad(|it| it.told = &["app-id from the header"]);
             tried(&app.saying("dapr-app-id", &app_id), &odd, Code::Internal, 500, "ERR_TRY_LOCK").await;
         }
         assert_eq!(app.saying("dapr-app-id", "orders").unlock("r", "o").await, 1);
@@ -150,7 +150,7 @@ async fn row_6_is_a_node_without_quorum_within_a_bound() {
     let options = FrontendOptions { call_default: Duration::from_millis(300), ..options() };
     let server = Server::start_without_quorum(options).await;
     for app in both(&server) {
-        let bad = bad(|it| it.told = &["no leader", "silent: node 2 at 127.0.0.1:1"]);
+        let bad = bad(|it| it.told = &["no leader", "unreachable: node 2 at 127.0.0.1:1"]);
         tried(&app, &bad, Code::Internal, 500, "ERR_TRY_LOCK").await;
         unlocked(&app, &bad, Code::Internal, 500, "ERR_UNLOCK").await;
     }

@@ -26,7 +26,7 @@ async fn a_slip_is_named() {
     let server = Server::start().await;
     let long = format!(r#"{{"name": "{}"}}"#, "a".repeat(300_000));
     for (line, headers, body, status, reason, told) in [
-        ("GET /v1/locks", "", "", 405, "NOT_POST", "this is a POST"),
+        ("GET /v1/locks", "", "", 405, "NOT_POST", "use POST"),
         ("PUT /v1/hold", "", "{}", 405, "NOT_POST", "curl -d"),
         ("POST /v1/lokcs", "", "{}", 404, "UNKNOWN_CALL", "/v1/locks"),
         ("POST /v1/locks?prefix=a", "", "{}", 400, "IN_URL", "as JSON in the body"),
@@ -38,14 +38,21 @@ async fn a_slip_is_named() {
             r#"{"prefx": "a"}"#,
             400,
             "INVALID_FIELD",
-            "prefx: is not known here: did you mean prefix?",
+            "prefx: is not a known field: did you mean prefix?",
         ),
         ("POST /v1/locks", "", r#"{"page_size": "many"}"#, 400, "INVALID_FIELD", r#"page_size: is "many""#),
         ("POST /v1/lock", "", "{}", 400, "INVALID_FIELD", "name: must not be empty"),
         ("POST /v1/lock", "", long.as_str(), 413, "BODY_TOO_LONG", "262144 bytes"),
         ("POST /v1/lock", "content-encoding: gzip\r\n", "x", 415, "BODY_ENCODED", "compressed"),
         ("POST /v1/events", "", r#"{"after": 1.5}"#, 400, "INVALID_FIELD", "after: must be"),
-        ("POST /v1/events", "", r#"{"name": "a", "prefix": "b"}"#, 400, "INVALID_FIELD", "prefix: must be left out"),
+        (
+            "POST /v1/events",
+            "",
+            r#"{"name": "a", "prefix": "b"}"#,
+            400,
+            "INVALID_FIELD",
+            "prefix: cannot be combined with",
+        ),
         ("POST /v1/locks", "origin: https://evil.example\r\n", "{}", 403, "FOREIGN_PAGE", "http-origins"),
     ] {
         let answer = exchange(server.http, &request(line, headers, body.as_bytes())).await;

@@ -68,7 +68,7 @@ impl Interpreter<'_> {
             Binary::Divide => left / right,
             Binary::Modulo => left - (left / right).floor() * right,
             Binary::Power => left.powf(right),
-            _ => return Err(self.not_understood(line, "an operator that is none of numbers")),
+            _ => return Err(self.not_understood(line, "a non-arithmetic operator")),
         }))
     }
 

@@ -94,7 +94,7 @@ impl Interpreter<'_> {
         match arguments.get(1) {
             None | Some(Value::Nil) => {}
             Some(Value::Number(10.0)) => {}
-            Some(_) => return Err(self.not_understood(line, "'tonumber' with another base than 10")),
+            Some(_) => return Err(self.not_understood(line, "'tonumber' with a base other than 10")),
         }
         Ok(value.number().map_or(Value::Nil, Value::Number))
     }
@@ -184,7 +184,7 @@ impl Interpreter<'_> {
                     self.take_memory(digits.len())?;
                     out.extend_from_slice(digits.as_bytes());
                 }
-                _ => return Err(self.not_understood(line, "'string.format' with more than %s, %d and %%")),
+                _ => return Err(self.not_understood(line, "'string.format' with specifiers other than %s, %d and %%")),
             }
             next += 1;
         }
@@ -204,7 +204,7 @@ impl Interpreter<'_> {
         if self.tables[table].insert(index, value.clone()) {
             return Ok(());
         }
-        Err(self.not_understood(line, "'table.insert' at a place outside of the list"))
+        Err(self.not_understood(line, "'table.insert' at a position outside the list"))
     }
 
     fn extreme(

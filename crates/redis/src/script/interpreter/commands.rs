@@ -77,7 +77,8 @@ impl Interpreter<'_> {
         };
         let (sha1, name) = (self.sha1, shown(name));
         let message = format!(
-            "ERR {redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and nothing of this one was done"
+            "ERR {redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and this script \
+             had no effect"
         );
         Stop::Refused(Refused { kind: "not_understood", message })
     }

@@ -89,7 +89,7 @@ impl Interpreter<'_> {
                 self.binary(line, *operator, &left, &right)
             }
             ExpressionKind::Parenthesized(one) => self.value(one, frame),
-            _ => Err(self.not_understood(line, "an expression without parts where one with parts belongs")),
+            _ => Err(self.not_understood(line, "a simple expression where a compound one was expected")),
         }
     }
 

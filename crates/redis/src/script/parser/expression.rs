@@ -148,7 +148,7 @@ impl Parser {
                     let key = self.node(line, ExpressionKind::Text(name.into()))?;
                     ExpressionKind::Index(Box::new(expression), Box::new(key))
                 }
-                Token::Fixed(":") => return self.error("':': calls of methods"),
+                Token::Fixed(":") => return self.error("':': method calls"),
                 _ => return Ok(expression),
             };
             expression = self.node(line, kind)?;
@@ -180,7 +180,7 @@ impl Parser {
             "ARGV" => ExpressionKind::Argv,
             "redis" | "string" | "table" | "math" => {
                 if !matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("."), _))) {
-                    return self.error(format!("'{name}' without one of its functions behind a '.'"));
+                    return self.error(format!("'{name}' not followed by '.' and one of its functions"));
                 }
                 self.at += 2;
                 let function = self.name()?;

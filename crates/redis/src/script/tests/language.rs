@@ -145,22 +145,22 @@ fn what_is_not_understood_is_named_with_line_and_script() {
         ("\n\nfunction f() end", 3, "a function that is not local"),
         ("return redis.sha1hex('x')", 1, "'redis.sha1hex'"),
         ("repeat local x until true", 1, "'repeat'"),
-        ("local s = 'x'\nreturn s:len()", 2, "calls of methods"),
+        ("local s = 'x'\nreturn s:len()", 2, "method calls"),
         ("local function f(...) end", 1, "'...'"),
-        ("for k in next, {} do end", 1, "'next' where 'ipairs' or 'pairs' belongs"),
+        ("for k in next, {} do end", 1, "'next' where 'ipairs' or 'pairs' was expected"),
         ("goto done", 1, "'goto'"),
-        ("return 1 return 2", 1, "'return' behind 'return'"),
-        ("KEYS[1]", 1, "the end behind an expression that is no statement"),
+        ("return 1 return 2", 1, "'return' after 'return'"),
+        ("KEYS[1]", 1, "the end after an expression that is not a statement"),
         ("return 'x\ny'", 1, "a string that does not end on its line"),
         ("return 3x", 1, "the number '3x'"),
         ("return @", 1, "'@'"),
         ("#!lua name=x\nreturn 1", 1, "'!'"),
-        ("if true then", 1, "the end where 'end' belongs"),
-        ("(KEYS) = 2", 1, "an assignment to what is no variable and no field"),
+        ("if true then", 1, "the end where 'end' was expected"),
+        ("(KEYS) = 2", 1, "an assignment to something other than a variable or field"),
     ] {
         let refused = refused(body, &[], &[]);
         assert_eq!(refused.kind, "not_understood");
-        let expected = format!("ERR script {} is not understood: line {line}: ", sha1(body.as_bytes()));
+        let expected = format!("ERR script {} is not supported: line {line}: ", sha1(body.as_bytes()));
         assert!(refused.message.starts_with(&expected), "{body}: {}", refused.message);
         assert!(refused.message.contains(word), "{body}: {}", refused.message);
     }
@@ -191,7 +191,7 @@ fn options_of_newer_servers_are_errors_that_a_script_can_catch_and_others_end_it
     let body = "local r = redis.pcall('SET', KEYS[1], 'x', 'PX', 5, 'IFNE', 'x') return r.err";
     assert_eq!(outcome(body, &[], &[held("x")]), (Reply::text("ERR syntax error"), Effect::None));
     let option = refused("return redis.pcall('SET', KEYS[1], 'x', 'KEEPTTL')", &[], &[Entry::Absent]);
-    assert!(option.message.contains("the option KEEPTTL of SET"), "{}", option.message);
+    assert!(option.message.contains("the SET option KEEPTTL"), "{}", option.message);
     let condition = refused("return redis.pcall('DELEX', KEYS[1], 'IFNE', 'x')", &[], &[held("x")]);
     assert!(condition.message.contains("DELEX with IFNE"), "{}", condition.message);
 }
