@@ -148,10 +148,10 @@ async fn a_cluster_that_needs_tokens_stays_closed_to_others_whatever_its_nodes_g
     ensure!(told.contains("takes only TLS"), "{told:?}");
     let told = told_in_plaintext(&node.client_address()).await?;
     ensure!(!told.contains("takes only TLS"), "clients may still come so: {told:?}");
-    ensure!(node.log_text().contains("the port for peers takes only TLS"), "{}", node.log_tail());
+    ensure!(node.log_text().contains("the peer port now accepts only TLS"), "{}", node.log_tail());
     let named_in_status = || async {
         let advice = cluster_status(&operator).await.ok()?.advice;
-        advice.contains(&format!("take plaintext ({leader})")).then_some(())
+        advice.contains(&format!("accept plaintext ({leader})")).then_some(())
     };
     eventually(PATIENCE, "the status names the open node", named_in_status).await?;
     ensure_closed(&cluster, &unnamed, &named, "beside an open node").await

@@ -67,12 +67,12 @@ async fn a_node_without_a_free_file_descriptor_goes_on_and_writes_its_snapshot_l
     let fault = run.fault_begins("no file descriptors for a follower", Some(victim));
     let process = run.cluster.node(victim).pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     let before = limit_files(process, Some(3))?;
-    let waits = || async { run.cluster.node(victim).log_text().contains("waits for a free file").then_some(()) };
+    let waits = || async { run.cluster.node(victim).log_text().contains("is waiting for a free file").then_some(()) };
     eventually(PATIENCE, "a snapshot waits for a file descriptor", waits).await?;
     limit_files(process, before)?;
     let wrote = || async {
         let text = run.cluster.node(victim).log_text();
-        text.rsplit("waits for a free file")
+        text.rsplit("is waiting for a free file")
             .next()
             .is_some_and(|after| after.contains("wrote a snapshot"))
             .then_some(())

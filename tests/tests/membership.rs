@@ -122,7 +122,7 @@ async fn what_must_not_join_is_refused_by_name() -> Result<()> {
     std::fs::rename(&data, &aside)?;
     cluster.node_mut(3).start_with(&["--level-max", "1"]);
     cluster.node_mut(3).start()?;
-    refused(&mut cluster, 3, "Install the build of the other nodes").await?;
+    refused(&mut cluster, 3, "Install the same build as on the other nodes").await?;
     cluster.node_mut(3).start_with(&[]);
     cluster.node_mut(3).start()?;
     cluster.wait_joined(3, 3).await?;
@@ -131,5 +131,5 @@ async fn what_must_not_join_is_refused_by_name() -> Result<()> {
     std::fs::remove_dir_all(&data)?;
     std::fs::rename(&aside, &data)?;
     cluster.node_mut(3).start()?;
-    refused(&mut cluster, 3, "this data folder was replaced").await
+    refused(&mut cluster, 3, "this data directory was replaced").await
 }

@@ -74,12 +74,12 @@ async fn a_lost_majority_is_replaced_and_does_not_come_back() -> Result<()> {
     }
     // Node 3 has not joined, so this lasts.
     let waits =
-        || async { readyz(&new, 1).filter(|answer| answer.contains("once these nodes of --peers have joined: 3")) };
+        || async { readyz(&new, 1).filter(|answer| answer.contains("once these nodes in --peers have joined: 3")) };
     let told =
         eventually(PATIENCE, "the nodes say when the cluster opens", waits).await.context(new.node(2).log_tail())?;
     ensure!(told.starts_with("HTTP/1.1 503"), "{told}");
     let status = new.status(1).await.context("it answers")?;
-    ensure!(status.trouble.contains("took the place of a lost one"), "{status:?}");
+    ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
     // Only a node that runs: the last trouble is told.
     let closed = leasehold(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
     let said = String::from_utf8_lossy(&closed.stderr).into_owned();
@@ -103,7 +103,10 @@ async fn a_lost_majority_is_replaced_and_does_not_come_back() -> Result<()> {
             unreachable!("nothing else was asked for")
         };
         let said = lost.node(id).log_tail();
-        ensure!(status.code() == Some(REFUSED) && said.contains("took its place"), "node {id}: {status}:\n{said}");
+        ensure!(
+            status.code() == Some(REFUSED) && said.contains("was replaced by cluster"),
+            "node {id}: {status}:\n{said}"
+        );
     }
     // The same command line once more.
     new.node_mut(2).kill()?;

@@ -317,7 +317,7 @@ fn what_will_not_do_as_meant_is_remarked_on() {
         ("[[redis.passwords]]\npassword = \"a\\tb\"".to_owned(), "write the password between single ones"),
         ("[[redis.passwords]]\npassword = 'a'\nuser = ' ann '".to_owned(), "redis.passwords[0].user: "),
         ("[redis]\nset-without-ttl = 'cap'\nset-without-ttl-cap = '48h'".to_owned(), "it will be 1day"),
-        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "write \"appid\""),
+        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "use \"appid\""),
     ] {
         let remarks = loaded(format!("{LEAST}{table}").as_bytes()).unwrap().remarks;
         assert!(remarks.iter().any(|remark| remark.contains(told)), "{table}: {remarks:?}");
@@ -419,9 +419,11 @@ fn a_restore_is_checked_before_anything_starts() {
         std::fs::write(&path, text).unwrap();
         refused(&line)
     };
-    for (text, why) in
-        [("", "is empty"), ("[limits]", "no backup"), ("# Backup of a Leasehold cluster\n", "end of this backup")]
-    {
+    for (text, why) in [
+        ("", "is empty"),
+        ("[limits]", "not a Leasehold backup"),
+        ("# Backup of a Leasehold cluster\n", "this backup is truncated"),
+    ] {
         let refusal = told(text);
         assert!(refusal.starts_with("restore: ") && refusal.contains(why), "{refusal}");
     }

@@ -21,7 +21,9 @@ pub(crate) async fn insist(options: &ClientOptions, change: AccessChange) -> Res
         match change_access(options, change.clone()).await {
             Ok(_) => return Ok(()),
             // Who was revoked by the call before is unknown to this one.
-            Err(Error::Refused { message, .. }) if in_doubt || message.contains("may have done it") => return Ok(()),
+            Err(Error::Refused { message, .. }) if in_doubt || message.contains("may have been applied") => {
+                return Ok(());
+            }
             Err(Error::Refused { message, .. }) => return Err(message),
             Err(_) => in_doubt = true,
         }

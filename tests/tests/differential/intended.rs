@@ -31,15 +31,15 @@ use Difference::{ChangesOwner, Database, Mixed, NoTtl, RemovesTtl, ScriptError, 
 
 /// Words in a node's error reply by which a refusal is known.
 const REFUSALS: [(&str, Difference); 9] = [
-    ("there is only number 0: nothing was done", Database),
+    ("only database 0 exists: nothing was done", Database),
     ("is not between 100 and 86400000", TtlRange),
-    ("locks that were taken together are extended together", TakenTogether),
-    ("SET does not give it to somebody else", ChangesOwner),
-    ("its time to live can be set, not removed", RemovesTtl),
-    ("is released and then taken again", Mixed),
-    ("may take, or extend, or release, and not mix them", Mixed),
-    ("with another owner or time than the locks before it", Mixed),
-    ("is extended by another time than the locks before it", Mixed),
+    ("locks that were acquired together must be extended together", TakenTogether),
+    ("SET cannot transfer it", ChangesOwner),
+    ("its TTL can be set, but not removed", RemovesTtl),
+    ("is released and then acquired again", Mixed),
+    ("can acquire, extend or release, but not mix these", Mixed),
+    ("with a different owner or TTL than the preceding locks", Mixed),
+    ("is extended by a different amount than the preceding locks", Mixed),
 ];
 
 impl Difference {

@@ -137,7 +137,7 @@ pub(crate) async fn damaged_folder(site: &mut Site, runbook: &mut Runbook) -> Re
     let ended = || std::future::ready(site.machine(1).ended().ok().flatten());
     let ended = eventually(PATIENCE, "the node refuses its log", ended).await?;
     let words = site.machine(1).last_words();
-    ensure!(ended.code() == Some(FAILED) && words.contains("move this data folder away"), "{ended}:\n{words}");
+    ensure!(ended.code() == Some(FAILED) && words.contains("move this data directory aside"), "{ended}:\n{words}");
     let told = site.run(1, &runbook.next("leasehold cluster status")?).await?;
     ensure!(told.contains("leader") && !told.contains("trouble"), "{told}");
     site.run(1, &runbook.next("mv /var/lib/leasehold")?).await?;
@@ -198,7 +198,7 @@ pub(crate) async fn lost_majority(site: &mut Site, runbook: &mut Runbook) -> Res
     let (site_now, ask) = (&*site, "curl -sS http://10.0.0.1:7402/readyz");
     let named = || async {
         let told = site_now.run_in_shell(1, ask).await.ok()?;
-        told.contains("silent: 2, 3").then_some(())
+        told.contains("unreachable: 2, 3").then_some(())
     };
     if let Err(error) = eventually(PATIENCE, "/readyz names the silent nodes", named).await {
         return Err(error.context(format!("it says: {}", site.run_in_shell(1, ask).await?)));

@@ -84,11 +84,11 @@ fn what_is_no_token_is_named_and_not_shown() {
     let damaged = &token.text()[..40];
     for (refused, why) in [
         (options().with_token_file("/no/such/file"), "token-file: /no/such/file cannot be read"),
-        (options().with_token_file(token.text()), "write it into a file"),
-        (options().with_secret_file(token.text()), "secret-file: the text in place of a path is a token"),
-        (options().with_authority_file(token.text()), "tls-ca: the text in place of a path is a token"),
-        (options().with_certificate_files(token.text(), "", ""), "tls-cert: the text in place of a path is a token"),
-        (options().with_token(damaged), "token: line 1 is damaged"),
+        (options().with_token_file(token.text()), "write it to a file"),
+        (options().with_secret_file(token.text()), "secret-file: the value given as a path is a token"),
+        (options().with_authority_file(token.text()), "tls-ca: the value given as a path is a token"),
+        (options().with_certificate_files(token.text(), "", ""), "tls-cert: the value given as a path is a token"),
+        (options().with_token(damaged), "token: line 1 is corrupt"),
         (options().with_token(""), "token: is empty"),
     ] {
         let refused = refusal(refused);

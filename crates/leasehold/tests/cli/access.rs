@@ -152,7 +152,7 @@ fn what_is_wrong_is_named_and_no_token_is_shown() {
         (ask(&["access", "require", "maybe"]), "on, off"),
         (ask(&["access", "require", "off", "--dry-run"]), "--dry-run"),
         (ask(&["get", "a", "--token-file", "/no/such/file"]), "/no/such/file cannot be read"),
-        (ask(&["get", "a", "--token-file", token]), "write it into a file"),
+        (ask(&["get", "a", "--token-file", token]), "write it to a file"),
         (run(leasehold().args(["get", "a"]).env("LEASEHOLD_TOKEN_FILE", token)), "LEASEHOLD_TOKEN_FILE"),
     ] {
         assert!(refused.code == 64 && refused.stderr.contains(why), "{why}: {refused:?}");

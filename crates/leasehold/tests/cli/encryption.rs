@@ -129,7 +129,7 @@ fn each_side_is_told_what_to_change() {
     let open = Server::start();
     let needless = ask("LEASEHOLD_SECRET_FILE", &ours, &open.endpoint);
     assert_eq!(needless.code, 69, "{needless:?}");
-    assert!(needless.stderr.contains("speaks no TLS"), "{needless:?}");
+    assert!(needless.stderr.contains("does not use TLS"), "{needless:?}");
 
     let missing = ask("LEASEHOLD_SECRET_FILE", "/no/such/file", &secured.endpoint);
     assert_eq!(missing.code, 64, "{missing:?}");
@@ -180,11 +180,11 @@ fn a_wrong_file_is_named_and_nothing_is_started() {
     other.write_all(b"sesame\n").unwrap();
     let other = other.path().to_str().unwrap();
     for (flags, why) in [
-        (&["--secret-file", other][..], "is not a secret of a cluster"),
+        (&["--secret-file", other][..], "is not a cluster secret"),
         (&["--secret-file", "/no/such"], "cannot be read"),
         (&["--plaintext", "refused"], "give it a --secret-file"),
         (&["--tls-cert", other], "tls-key and tls-ca is missing"),
-        (&["--tls-cert", other, "--tls-key", other, "--tls-ca", other], "has no certificate"),
+        (&["--tls-cert", other, "--tls-key", other, "--tls-ca", other], "contains no PEM certificate"),
     ] {
         let refused = check(flags);
         assert!(refused.code == 64 && refused.stderr.contains(why), "{flags:?}: {refused:?}");

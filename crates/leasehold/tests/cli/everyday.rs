@@ -137,7 +137,7 @@ fn without_a_majority_the_silent_are_named() {
     for verb in [&["cluster", "status"][..], &["acquire", "a", "--timeout", "300ms"]] {
         eventually("the node that is waited for", || {
             let run = run(server.command([]).args(verb));
-            run.stderr.contains("no cluster is formed yet: waiting for all peers") && run.stderr.contains("node 3 at")
+            run.stderr.contains("cluster not formed yet: waiting for all peers") && run.stderr.contains("node 3 at")
         });
     }
 }
@@ -150,7 +150,7 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
     server.signal_node(usize::try_from(first).unwrap(), Signal::TERM);
     let log = server.folder.path().join(format!("log-{first}"));
     eventually("the successor", || {
-        std::fs::read_to_string(&log).unwrap().contains("another node leads, this one can stop")
+        std::fs::read_to_string(&log).unwrap().contains("another node is now the leader; this node can stop")
     });
     eventually("another leader", || leader().is_some_and(|leader| leader != first));
     assert_eq!(server.run(["acquire", "a", "--try"]).code, 0);

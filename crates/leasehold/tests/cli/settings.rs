@@ -58,8 +58,8 @@ fn a_data_folder_is_the_one_that_is_meant_or_none() {
         assert_eq!(folders(place.path()), ["data"], "{kept:?}");
     }
     for (unreplaced, way) in [
-        ("~/data", "write the whole path"),
-        ("\"$HOME/data\"", "write the whole path"),
+        ("~/data", "use the full path"),
+        ("\"$HOME/data\"", "use the full path"),
         ("data\"", "write data"),
         ("data # here", "write data"),
     ] {

@@ -83,7 +83,7 @@ fn the_first_node_of_a_cold_start_counts_as_started() {
     let unit = Unit::start(socket, path.to_str().unwrap(), &folder.path().join("node"), peers);
     let mut told = unit.next();
     assert!(told.starts_with("READY=1\nSTATUS=not ready: "), "{told}");
-    while !told.contains("silent: node 2 at 127.0.0.1:2") {
+    while !told.contains("unreachable: node 2 at 127.0.0.1:2") {
         told = unit.next();
     }
 }

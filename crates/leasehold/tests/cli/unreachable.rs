@@ -42,7 +42,7 @@ fn a_name_without_an_address_is_told_soon() {
 fn a_cluster_that_was_not_formed_has_done_nothing() {
     let server = Server::start_some_of(1, 3, &[]);
     let client = &server.endpoint;
-    let words = ["no cluster is formed yet", "nothing was done"];
+    let words = ["cluster not formed yet", "nothing was done"];
     for verb in [&["acquire", "a", "--timeout", "2s"][..], &["get", "a", "--timeout", "2s"]] {
         unavailable(&at(client, verb), &words);
     }

@@ -42,7 +42,7 @@ fn of_acquire_and_lock() {
     refused(&server, &["acquire", "a", "--owner", &owner], &["--owner", "257", "256"]);
     refused(&server, &["acquire", "a", "--metadata", &metadata], &["--metadata", "1025", "1024"]);
     refused(&server, &["acquire", "a", "--value", &value], &["--value", "4097", "4096"]);
-    refused(&server, &["acquire", "a", "--lock-delay", "61s"], &["--lock-delay", "1m 1s", "highest of 1m"]);
+    refused(&server, &["acquire", "a", "--lock-delay", "61s"], &["--lock-delay", "1m 1s", "maximum of 1m"]);
     refused(&server, &["acquire", "a", "--shared", "--permits", "1", "--limit", "2"], &["--shared", "--permits"]);
     refused(&server, &["acquire", "a", "--permits", "1"], &["--limit"]);
     refused(&server, &["acquire", "a", "--limit", "1"], &["--permits"]);

@@ -12,14 +12,9 @@ use anyhow::Result;
 const CONTAINED: [(&str, &[&str]); 2] = [
     (
         "/sled-0.34",
-        &[
-            "the checkpoint cannot be used",
-            "the checkpoint could not be written",
-            "sled panicked while",
-            "failed before",
-        ],
+        &["the checkpoint cannot be used", "failed to write the checkpoint", "sled panicked while", "failed earlier"],
     ),
-    ("/src/raft/raft_inner.rs", &["this node stops", "stopped", "does not take entries any more"]),
+    ("/src/raft/raft_inner.rs", &["stopping this node", "stopped", "no longer accepts entries"]),
 ];
 /// What a process may say first that a log goes on with.
 const STARTED: [&str; 2] = ["nothing is encrypted", "node started"];
@@ -90,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_node_that_goes_on_as_if_nothing_had_happened_has_a_bug() {
-        let on = format!("{SLED}\n INFO leadership: leader known to this node changed leader=3");
+        let on = format!("{SLED}\n INFO leadership: leader changed leader=3");
         let late =
             format!("{SLED}\n INFO leadership: x\n INFO serve: node started\n WARN the checkpoint cannot be used");
         for text in [on, late] {

@@ -9,9 +9,9 @@ use crate::numbers::Numbers;
 
 /// A follower's word that it campaigns: it saw the leader's process gone, or waited in vain (openraft's own, when its
 /// level is shown).
-const NOTICED: [&str; 2] = ["the leader's process is gone", "trigger pre-vote"];
+const NOTICED: [&str; 2] = ["the leader's process has exited", "trigger pre-vote"];
 /// A node's word of the leader that it knows.
-const KNOWN: &str = "leader known to this node changed";
+const KNOWN: &str = "leader changed";
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// What lies further back belongs to an earlier end.
 const LATEST: Duration = Duration::from_secs(60);

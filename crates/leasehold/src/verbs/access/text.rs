@@ -99,7 +99,7 @@ mod tests {
             assert_eq!(patterns(text), Ok(Patterns(vec!["billing*".into(), "orders".into()])), "{text:?}");
         }
         for (text, why) in
-            [("", "is empty"), ("''", "is empty"), ("$TEAM", "has a variable"), ("bil\u{200b}ling", "U+200B")]
+            [("", "is empty"), ("''", "is empty"), ("$TEAM", "contains a variable"), ("bil\u{200b}ling", "U+200B")]
         {
             assert!(patterns(text).unwrap_err().contains(why), "{text:?}");
         }
