@@ -419,9 +419,11 @@ fn a_restore_is_checked_before_anything_starts() {
         std::fs::write(&path, text).unwrap();
         refused(&line)
     };
-    for (text, why) in
-        [("", "is empty"), ("[limits]", "no backup"), ("# Backup of a Leasehold cluster\n", "end of this backup")]
-    {
+    for (text, why) in [
+        ("", "is empty"),
+        ("[limits]", "not a Leasehold backup"),
+        ("# Backup of a Leasehold cluster\n", "this backup is truncated"),
+    ] {
         let refusal = told(text);
         assert!(refusal.starts_with("restore: ") && refusal.contains(why), "{refusal}");
     }
