@@ -25,7 +25,7 @@ async fn fencing_holds_off_a_holder_that_was_paused() -> Result<()> {
     let _turn = turn().await;
     let cluster = Cluster::start(ClusterOptions::default()).await?;
     let told = run("fenced_storage", &cluster).await?;
-    ensure!(told.contains("refused, the token is too old"), "{told}");
+    ensure!(told.contains("rejected, the token is too old"), "{told}");
     ensure!(told.contains("updates lost: 0 with fencing, 1 without"), "{told}");
     Ok(())
 }

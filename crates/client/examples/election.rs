@@ -1,4 +1,4 @@
-//! Three candidates lead one after the other. Each proclaims something and resigns, while an observer watches.
+//! Three candidates take turns as leader. Each publishes a value and resigns, while an observer watches.
 //!
 //! Run it against `leasehold dev` or any cluster:
 //! `LEASEHOLD_ENDPOINTS=a:7400,b:7400 cargo run -p leasehold-client --example election`
@@ -19,7 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut leaders = observer.election("example/office").observe();
     let (seen, seeing) = watch::channel(Seen::None);
 
-    // Each candidate has a client of its own, and so a session of its own, as if it were another process.
+    // Each candidate has its own client, and therefore its own session, as if it were a separate process.
     let run = |name: &'static str| tokio::spawn(run_for_office(name, options.clone(), seeing.clone()));
     let candidates = ["anna", "ben", "carla"].map(run);
 
@@ -31,13 +31,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         farewells += usize::from(value == "goodbye");
         let before = seen.send_replace(Some((leader.token, leader.version)));
         if before > Some((leader.token, leader.version)) {
-            return Err("an older leader was told of after a newer one".into());
+            return Err("an older leader was reported after a newer one".into());
         }
     }
     for candidate in candidates {
         candidate.await??;
     }
-    println!("nobody leads any more: {:?}", observer.election("example/office").leader().await?);
+    println!("leader after all have resigned: {:?}", observer.election("example/office").leader().await?);
     Ok(())
 }
 

@@ -1,9 +1,9 @@
-//! Shows why a lock needs fencing tokens: a paused holder writes to a storage too late.
+//! Shows why a lock needs fencing tokens: a paused holder writes to storage too late.
 //!
-//! Two processes add to a counter in a storage, under a lock. One of them is stopped (SIGSTOP) after it has checked its
-//! lock and before it writes. Meanwhile its lease runs out, and the other process gets the lock. Then the first one
-//! goes on, and writes. A storage that refuses tokens lower than the greatest it has seen loses nothing. A storage that
-//! takes every write loses an update.
+//! Two processes increment a stored counter under a lock. One is stopped (SIGSTOP) after it checks its lock and before
+//! it writes. Its lease expires, and the other process acquires the lock. The first process then resumes and writes.
+//! Storage that rejects tokens lower than the highest it has seen loses nothing. Storage that accepts every write loses
+//! an update.
 //!
 //! Run it against `leasehold dev` or any cluster:
 //! `LEASEHOLD_ENDPOINTS=a:7400,b:7400 cargo run -p leasehold-client --example fenced_storage`
@@ -23,7 +23,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// It is short, so that you need not wait long for it to run out.
+/// Short, so that the lease expires quickly.
 const TTL: Duration = Duration::from_secs(2);
 /// Longer than any step takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,36 +42,35 @@ async fn tell_both_stories() -> Result<()> {
     let lost_with = attack(Storage::start(true).await?).await?;
     let lost_without = attack(Storage::start(false).await?).await?;
     println!("updates lost: {lost_with} with fencing, {lost_without} without");
-    if lost_with == 0 && lost_without > 0 { Ok(()) } else { Err("that is not what fencing promises".into()) }
+    if lost_with == 0 && lost_without > 0 { Ok(()) } else { Err("expected lost updates only without fencing".into()) }
 }
 
-/// Makes a paused holder write late. Returns how many of the additions that the storage took are missing in its
-/// counter.
+/// Makes a paused holder write late. Returns how many accepted increments are missing from the counter.
 async fn attack(storage: Storage) -> Result<u64> {
-    println!("A storage {} fencing:", if storage.fenced { "with" } else { "without" });
-    let client = connect("the other one").await?;
+    println!("Storage {} fencing:", if storage.fenced { "with" } else { "without" });
+    let client = connect("the other process").await?;
     // No earlier run can still hold a lock with this name.
     let lock = format!("example/storage-{}-{}", std::process::id(), storage.address);
 
     let mut holder = Holder::start(&storage.address, &lock)?;
     println!("  the holder: {}", holder.hear("holding").await?);
     holder.pause()?;
-    println!("  the holder is stopped, between its look at the lock and its write");
+    println!("  the holder is stopped, between checking the lock and writing");
 
-    // This is granted when the session of the paused holder has run out, because that process cannot renew it.
+    // Granted once the paused holder's session expires, because that process cannot renew it.
     let guard = client.lock(&lock).acquire().await?;
     let value = storage.ask("read").await?.parse::<u64>()?;
     let answer = storage.ask(&format!("write {} {}", value + 1, guard.token())).await?;
-    println!("  the other one: holding under token {}, read {value}, wrote {}: {answer}", guard.token(), value + 1);
+    println!("  the other process: holding under token {}, read {value}, wrote {}: {answer}", guard.token(), value + 1);
     guard.release().await?;
 
     holder.wake().await?;
-    println!("  the holder goes on: {}", holder.hear("wrote").await?);
+    println!("  the holder resumes: {}", holder.hear("wrote").await?);
     println!("  its guard, too late: {}", holder.hear("guard").await?);
     holder.end().await?;
     client.shutdown(Duration::from_secs(5)).await;
     let lost = storage.lost();
-    println!("  additions taken and not in the counter: {lost}");
+    println!("  accepted increments missing from the counter: {lost}");
     Ok(lost)
 }
 
@@ -80,27 +79,27 @@ async fn connect(owner: &str) -> Result<Client> {
     Ok(Client::connect(options).await?)
 }
 
-// ---- The holder: a process of its own, which the other one stops ----
+// ---- The holder: a child process, which the parent stops ----
 
 async fn be_the_paused_holder(storage: &str, lock: &str) -> Result<()> {
     let client = connect("the holder").await?;
     let guard: Guard = client.lock(lock).acquire().await?;
     let value = ask(storage, "read").await?.parse::<u64>()?;
-    // The holder checks its lock. A moment later, that means nothing.
+    // The holder checks its lock, but the result can be out of date a moment later.
     if !guard.is_held() {
-        return Err("lost before the story began".into());
+        return Err("the lock was lost before the pause".into());
     }
     println!("holding under token {}, read {value}", guard.token());
-    // Here the process is stopped. The one that wakes it up writes the line that it waits for.
+    // The process is stopped here. The parent writes the line that it waits for, and resumes it.
     let mut woken = String::new();
     BufReader::new(tokio::io::stdin()).read_line(&mut woken).await?;
     let answer = ask(storage, &format!("write {} {}", value + 1, guard.token())).await?;
     println!("wrote {} under token {}: {answer}", value + 1, guard.token());
-    println!("guard says: lost, {}", guard.lost().await);
+    println!("guard reports a loss: {}", guard.lost().await);
     Ok(())
 }
 
-/// The holder, as the process that stops it sees it.
+/// The parent's handle to the holder process.
 struct Holder {
     child: Child,
     pid: Pid,
@@ -122,10 +121,14 @@ impl Holder {
         Ok(Self { child, pid, stdin, lines: BufReader::new(stdout).lines() })
     }
 
-    /// Returns the next line of the holder, which begins with this text.
+    /// Returns the holder's next line, which must begin with this text.
     async fn hear(&mut self, beginning: &str) -> Result<String> {
-        let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await??.ok_or("the holder has ended")?;
-        if line.starts_with(beginning) { Ok(line) } else { Err(format!("the holder says: {line}").into()) }
+        let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await??.ok_or("the holder has exited")?;
+        if line.starts_with(beginning) {
+            Ok(line)
+        } else {
+            Err(format!("unexpected output from the holder: {line}").into())
+        }
     }
 
     fn pause(&self) -> Result<()> {
@@ -139,13 +142,13 @@ impl Holder {
 
     async fn end(mut self) -> Result<()> {
         let status = self.child.wait().await?;
-        if status.success() { Ok(()) } else { Err(format!("the holder ended with {status}").into()) }
+        if status.success() { Ok(()) } else { Err(format!("the holder exited with {status}").into()) }
     }
 }
 
-// ---- The storage: it does not know locks, but can compare tokens ----
+// ---- The storage: it is unaware of locks, but compares tokens ----
 
-/// A counter behind a socket. It answers `read` with the counter, and `write VALUE TOKEN` with `taken` or `refused`.
+/// A counter behind a socket. It answers `read` with the counter, and `write VALUE TOKEN` with `accepted` or `rejected`.
 struct Storage {
     address: String,
     fenced: bool,
@@ -156,7 +159,7 @@ struct Storage {
 struct Counter {
     fenced: bool,
     value: u64,
-    /// How many writes were taken. Each adds one to what its writer had read.
+    /// The number of accepted writes. Each adds one to the value that its writer had read.
     taken: u64,
     greatest_token: u64,
 }
@@ -187,21 +190,21 @@ impl Counter {
             ["read"] => self.value.to_string(),
             ["write", value, token] => match (value.parse(), token.parse()) {
                 (Ok(value), Ok(token)) => self.write(value, token).to_owned(),
-                _ => "not understood".to_owned(),
+                _ => "invalid request".to_owned(),
             },
-            _ => "not understood".to_owned(),
+            _ => "invalid request".to_owned(),
         }
     }
 
     fn write(&mut self, value: u64, token: u64) -> &'static str {
-        // This is all of fencing: every later holder has a greater token.
+        // This check is all that fencing needs: every later holder has a higher token.
         if self.fenced && token < self.greatest_token {
-            return "refused, the token is too old";
+            return "rejected, the token is too old";
         }
         self.greatest_token = self.greatest_token.max(token);
         self.value = value;
         self.taken += 1;
-        "taken"
+        "accepted"
     }
 }
 

@@ -6,20 +6,19 @@ use std::sync::Arc;
 use leasehold_platform::random;
 use rand::Rng;
 
-/// A task of this process, under a name that you choose. It stands for the task in the cluster's search for deadlocks,
-/// and it holds a [`ReentrantLock`](crate::ReentrantLock). The client never looks at the thread or task that runs:
-/// tasks that use the same actor are the same holder. It is cheap to clone.
+/// A name that you choose for a task in this process. It identifies the task in deadlock detection, and as the holder
+/// of a [`ReentrantLock`](crate::ReentrantLock). The client ignores the current thread or task: tasks that use the same
+/// actor are the same holder. It is cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Actor(Arc<str>);
 
 impl Actor {
-    /// Returns the actor with this name, of 1 to 128 bytes (a limit of the namespace). The name counts within one
-    /// session.
+    /// Returns the actor with this name, of 1 to 128 bytes (a namespace limit). Names are scoped to a session.
     pub fn new(name: impl Into<String>) -> Self {
         Self(name.into().into())
     }
 
-    /// Returns an actor with a random name that no other task has.
+    /// Returns an actor with a unique random name.
     #[must_use]
     pub fn unique() -> Self {
         Self(format!("task-{:016x}", random::rng().random::<u64>()).into())

@@ -8,14 +8,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The source of a [`Clock`]. Tests and simulations have their own.
+/// The time source of a [`Clock`]. Tests and simulations provide their own.
 pub trait TimeSource: Send + Sync + 'static {
-    /// Returns the time since a fixed origin. It never goes back, and it counts the time in which the machine is
-    /// suspended.
+    /// Returns the time since a fixed origin. It is monotonic, and keeps running while the machine is suspended.
     fn boottime(&self) -> Duration;
 }
 
-/// Reads real time. It is cheap to clone.
+/// A clock that measures real time. It is cheap to clone.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn TimeSource>);
 
@@ -26,13 +25,13 @@ impl Clock {
         Self(Arc::new(SystemTime))
     }
 
-    /// Returns a clock with another source of time.
+    /// Returns a clock with a custom time source.
     #[must_use]
     pub fn new(source: Arc<dyn TimeSource>) -> Self {
         Self(source)
     }
 
-    /// Returns the present moment.
+    /// Returns the current time.
     #[must_use]
     pub fn now(&self) -> Moment {
         Moment(self.0.boottime())
@@ -51,12 +50,12 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// A point in time. You can compare it only with others of the same [`Clock`].
+/// A point in time, comparable only with others from the same [`Clock`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(Duration);
 
 impl Moment {
-    /// Returns the moment that is this much later. It stops at the last possible moment.
+    /// Returns the moment that is this much later, saturating at the maximum.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(span))

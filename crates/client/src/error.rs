@@ -8,75 +8,76 @@ use tonic::Code;
 
 use crate::loss::{Loss, in_words};
 
-/// The errors of the client. A lock that another client holds is no error, but an ordinary answer.
+/// The errors of the client. A lock that is held by another client is a normal result, not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// An option has a value that is not possible.
+    /// An option has an invalid value.
     #[error("{field}: {problem}")]
     Options {
         /// The name of the option.
         field: &'static str,
-        /// What is wrong, with the limit.
+        /// What is wrong, including any limit.
         problem: String,
     },
-    /// The request is invalid. Nothing happened.
+    /// The request is invalid, and had no effect.
     #[error("{message}")]
     InvalidArgument {
-        /// The field that is invalid.
+        /// The invalid field.
         field: String,
-        /// What is wrong, with the limit.
+        /// What is wrong, including any limit.
         message: String,
     },
-    /// The cluster refused the request, such as for a stale token, an unknown lease or a limit. Nothing happened.
+    /// The cluster rejected the request, for example because of a stale token, an unknown lease or a limit. It had no
+    /// effect.
     #[error("{message}")]
     Refused {
-        /// The reason for programs, such as `STALE_TOKEN`.
+        /// The machine-readable reason, such as `STALE_TOKEN`.
         reason: String,
-        /// The reason in words.
+        /// The human-readable reason.
         message: String,
-        /// Whether a limit was reached that leaves room again when others finish.
+        /// Whether the request hit a limit that frees up as other requests finish.
         over_limit: bool,
     },
-    /// No node could take the request in time. Nothing happened.
+    /// No node could accept the request in time. It had no effect.
     #[error("unavailable: {message}")]
     Unavailable {
         /// The last problem that the client saw.
         message: String,
     },
-    /// The request was sent and got no answer. It may have happened, or may still happen.
-    #[error("fate unknown, it may have happened: {message}")]
+    /// The request was sent but got no response. It may have been applied, or may still be.
+    #[error("outcome unknown, it may have been applied: {message}")]
     FateUnknown {
         /// The last problem that the client saw.
         message: String,
     },
-    /// To wait would close a cycle of waits, so one of its members must let go first. The request no longer waits.
+    /// Waiting would deadlock: a member of the cycle must release its lock first. The request has left the queue.
     #[error("deadlock: {0}")]
     Deadlock(Deadlock),
-    /// The session ended before the locks were granted. What was asked for under it is cancelled.
+    /// The session ended before the locks were granted. Its pending requests are cancelled.
     #[error("the session was lost: {loss}")]
     SessionLost {
         /// Why the session was lost.
         loss: Loss,
     },
-    /// The grant has ended that the call was about.
+    /// The grant that the call refers to has ended.
     #[error("no longer held{}", reason.map(|reason| format!(": {}", in_words(reason))).unwrap_or_default())]
     NotHeld {
-        /// Why it ended, if the cluster remembers.
+        /// Why it ended, if known.
         reason: Option<v1::LossReason>,
     },
-    /// The client has as many requests under way as it allows itself.
-    #[error("{limit} requests of this client are under way already")]
+    /// The client has reached its limit of requests in flight.
+    #[error("this client already has {limit} requests in flight")]
     TooMany {
-        /// The most requests that may be under way.
+        /// The maximum number of requests in flight.
         limit: usize,
     },
     /// The client was closed.
     #[error("the client is closed")]
     Closed,
-    /// The node failed, or its answer is not one that this client understands.
-    #[error("the node failed: {message}")]
+    /// The node failed, or sent a response that this client does not understand.
+    #[error("server error: {message}")]
     Server {
-        /// What the node said.
+        /// The node's error message.
         message: String,
     },
 }
@@ -84,8 +85,8 @@ pub enum Error {
 impl Error {
     /// Returns whether the same request may succeed later.
     ///
-    /// After [`Error::FateUnknown`], an acquire may find the lock held by the earlier request. The client cancels that
-    /// one in the background, or its lease runs out.
+    /// After [`Error::FateUnknown`], an acquire may find the lock held by the earlier request, until the client cancels
+    /// that request in the background or its lease expires.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -106,7 +107,7 @@ impl Error {
         if may_have_happened {
             // This is only true of the last send. An earlier one may have had its effect.
             let message = message.trim_end_matches("; nothing was done");
-            Self::FateUnknown { message: format!("a send got no answer; then: {message}") }
+            Self::FateUnknown { message: format!("an attempt got no response; last error: {message}") }
         } else {
             Self::Unavailable { message }
         }
@@ -118,17 +119,17 @@ impl Error {
     }
 
     pub(crate) fn unexpected(answer: &v1::answer::Answer) -> Self {
-        Self::Server { message: format!("unexpected answer {answer:?}") }
+        Self::Server { message: format!("unexpected response {answer:?}") }
     }
 }
 
 /// A cycle of requests that wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deadlock {
-    /// Each request waits for the lock that it names, because the next request holds it or waits for it ahead. The last
-    /// one waits for the first, which is the request that was refused.
+    /// Each request waits for its lock, which the next request holds or is queued for ahead of it. The last request
+    /// waits for the first, which is the one that was rejected.
     pub cycle: Vec<v1::DeadlockStep>,
-    /// How many more requests the cycle has. An answer that is repeated names only the first two.
+    /// The number of further requests in the cycle. A repeated response lists only the first two.
     pub more: u32,
 }
 
@@ -145,7 +146,7 @@ impl fmt::Display for Deadlock {
             write!(f, "{}{who} waits for {}", if at == 0 { "" } else { ", " }, step.name)?;
         }
         if self.more > 0 {
-            write!(f, ", and {} more wait", self.more)?;
+            write!(f, ", and {} more", self.more)?;
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use rand::Rng;
 
 use crate::error::Error;
 
-/// A fencing token. It grows with every grant of a lock, for ever. Pass it to the resource that the lock protects, and
-/// let the resource refuse tokens lower than the highest it has seen.
+/// A fencing token. It increases with every grant of a lock, and is never reset. Pass it to the resource that the lock
+/// protects, and have the resource reject tokens lower than the highest it has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -49,8 +49,8 @@ impl From<SessionId> for LeaseId {
     }
 }
 
-/// The id of a session: 128 bits, which the client that opens it chooses at random. Whoever knows the id has the right
-/// to use the session.
+/// A session id: 128 random bits, chosen by the client that opens the session. Anyone who knows the id can use the
+/// session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u128);
 
@@ -80,7 +80,7 @@ impl fmt::Debug for SessionId {
 impl FromStr for SessionId {
     type Err = Error;
 
-    /// Reads 32 hexadecimal digits. The first 16 must not all be zero.
+    /// Parses 32 hexadecimal digits. The first 16 must not all be zero.
     fn from_str(text: &str) -> Result<Self, Error> {
         let refuse = |problem: String| Err(Error::Options { field: "session", problem });
         if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -88,7 +88,7 @@ impl FromStr for SessionId {
         }
         match u128::from_str_radix(text, 16) {
             Ok(id) if id >= SESSION_FIRST => Ok(Self(id)),
-            Ok(_) => refuse(format!("{text} is not the id of a session: its first 16 digits are zero")),
+            Ok(_) => refuse(format!("{text} is not a valid session id: its first 16 digits are zero")),
             Err(error) => refuse(format!("{text:?}: {error}")),
         }
     }

@@ -1,4 +1,4 @@
-//! A client of Leasehold, the lock service that replicates its locks with Raft.
+//! The Rust client for Leasehold, a Raft-replicated lock service.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold_client::Error> {
@@ -12,46 +12,46 @@
 //! # }
 //! ```
 //!
-//! A [`Client`] keeps a stream to each node that you name, and goes on with another node when one fails. The cluster
-//! tells it the other nodes, so one reachable address is enough. It sends a request without an answer again, under the
-//! same id, so the request has one effect.
+//! A [`Client`] keeps a stream open to each configured node, and fails over when a node goes down. It discovers the
+//! other nodes from the cluster, so one reachable address is enough. Unanswered requests are retried with the same id,
+//! so each takes effect only once.
 //!
-//! The locks of a client hang on one [`Session`]. The client opens it with the first lock, and renews it for all of
-//! them. Each guard has a deadline, which counts from the send of the last answered renewal. So it knows when its lock
-//! is lost, and it says why.
+//! A client's locks are attached to one [`Session`], which the client opens with the first lock and renews for all of
+//! them. Each guard has a deadline, measured from when the last acknowledged renewal was sent, so it can detect the
+//! loss of its lock and report the reason.
 //!
 //! # What to use
 //!
 //! - **One lock:** [`Client::lock`]. Add [`shared`](LockBuilder::shared) or [`permits`](LockBuilder::permits) if others
-//!   may hold it, too. Then call [`acquire`](LockBuilder::acquire), [`acquire_timeout`](LockBuilder::acquire_timeout)
-//!   or [`try_acquire`](LockBuilder::try_acquire). You get a [`Guard`], whose type says how the lock is held.
-//! - **Several locks, all or none:** [`Client::locks`]. Their modes may differ. You get a [`MultiGuard`].
-//! - **Another mode without letting go:** [`Guard::upgrade`] and [`Guard::downgrade`].
-//! - **Protection of a resource:** send [`Guard::token`] with each write, and let the resource refuse older tokens. See
+//!   may also hold it. Then call [`acquire`](LockBuilder::acquire), [`acquire_timeout`](LockBuilder::acquire_timeout)
+//!   or [`try_acquire`](LockBuilder::try_acquire). You get a [`Guard`], whose type reflects the lock mode.
+//! - **Several locks, all or nothing:** [`Client::locks`]. Their modes may differ. You get a [`MultiGuard`].
+//! - **Changing mode without releasing:** [`Guard::upgrade`] and [`Guard::downgrade`].
+//! - **Fencing:** send [`Guard::token`] with each write, and have the resource reject older tokens. See
 //!   `examples/fenced_storage.rs`.
-//! - **The loss of a lock:** [`Guard::lost`], [`Guard::left_at_most`] and [`Guard::cancellation_token`].
+//! - **Detecting a lost lock:** [`Guard::lost`], [`Guard::left_at_most`] and [`Guard::cancellation_token`].
 //! - **More sessions:** [`Client::session`], or [`Client::attach_session`] for one that another client opened. With
-//!   [`LockBuilder::own_lease`], a lock needs no session, and is kept or lost by itself.
-//! - **Deadlocks between tasks:** name an [`Actor`] with each acquire. The request that would close a cycle of waits
-//!   gets [`Error::Deadlock`].
-//! - **A lock that one task takes again:** [`Client::reentrant`].
+//!   [`LockBuilder::own_lease`], a lock needs no session, and is renewed and lost independently.
+//! - **Deadlock detection between tasks:** pass an [`Actor`] with each acquire. The request that would complete a cycle
+//!   fails with [`Error::Deadlock`].
+//! - **Reentrant locks:** [`Client::reentrant`].
 //! - **Leader election:** [`Client::election`]. See `examples/election.rs`.
 //! - **Events:** [`Client::watch`].
 //! - **Encryption:** [`ClientOptions::with_secret_file`] or [`ClientOptions::with_authority_file`].
-//! - **A cluster that knows its callers:** [`ClientOptions::with_token_file`].
-//! - **A clean end:** [`Client::shutdown`] gives all locks back at once.
-//! - **Tools that pass tokens and ids on:** [`Client::raw`], [`Client::release`], [`Client::renew`] and the like.
+//! - **Authentication:** [`ClientOptions::with_token_file`].
+//! - **Graceful shutdown:** [`Client::shutdown`] releases all locks immediately.
+//! - **Low-level calls by token or id:** [`Client::raw`], [`Client::release`], [`Client::renew`] and the like.
 //!
 //! # What to know
 //!
-//! - You can drop every future. The client then cancels what the future asked for, and repeats the cancel in the
-//!   background until it is answered. If a dropped future means more than that, its documentation says so.
-//! - Sessions, shared locks, permits, values and the like need a cluster at format level 2. Below it, you can take only
-//!   exclusive locks with leases of their own. Everything else is [`Error::Refused`].
-//! - The crate is tested on Linux, and also compiles for macOS and Windows. Its deadlines count on a clock that goes on
-//!   while the machine is suspended ([`clock`]). It never trusts the wall clock.
-//! - The client does not poll for a lock: the cluster answers when the lock is granted.
-//! - The client does not guess from the thread or task that runs which holder asks. You name the [`Actor`].
+//! - Every future is safe to drop. The client then cancels the request, and retries the cancellation in the background
+//!   until it is acknowledged. Any further effect of dropping a future is documented on its method.
+//! - Sessions, shared locks, permits, values and similar features need format level 2. Below that level, only exclusive
+//!   locks with their own leases are available, and everything else fails with [`Error::Refused`].
+//! - The crate is tested on Linux, and also compiles for macOS and Windows. Deadlines use a clock that keeps running
+//!   during suspend ([`clock`]), never the wall clock.
+//! - The client does not poll for a lock: the cluster responds when the lock is granted.
+//! - The client does not infer the holder from the current thread or task. You specify the [`Actor`].
 
 // The folders use each other in one direction: api, acquire, lease, wire. Of the modules next to them, only `fuzzing`
 // uses a folder.
@@ -93,11 +93,11 @@ pub use api::set_builder::LockSetBuilder;
 pub use api::watch::{Watch, WatchTarget};
 pub use error::{Deadlock, Error};
 pub use ids::{LeaseId, SessionId, Token};
-/// How a grant was lost, as the cluster remembers it.
+/// How a grant was lost, as recorded by the cluster.
 pub use leasehold_proto::v1::Loss as LossInfo;
-/// A change of who may use the cluster.
+/// A change to the cluster's access rights.
 pub use leasehold_proto::v1::change_access_request::Change as AccessChange;
-/// Messages of the cluster about locks, sessions and itself. The client returns them as they are.
+/// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
     GetSessionResponse, GrantAccess, Holder, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,

@@ -4,23 +4,23 @@ use std::fmt;
 
 use leasehold_proto::v1::LossReason;
 
-/// Why a lock was lost, or the session that it hung on.
+/// Why a lock or its session was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
-    /// By this client's own clock, the lease or session was not renewed in time. The cluster gives the locks to others
-    /// later than that, never earlier.
+    /// The lease or session was not renewed in time, according to this client's clock. The cluster grants the locks to
+    /// other clients only after this point.
     Expired,
-    /// The grant has ended, as the cluster says.
+    /// The cluster reported that the grant has ended.
     Ended {
-        /// Why it ended, if the cluster remembers.
+        /// Why it ended, if known.
         reason: Option<LossReason>,
-        /// The reason that came with a forced release. It is empty for other losses, and for a lease of its own, which
-        /// has no watch.
+        /// The reason given for a force-release. Empty for other losses, and for a lock with its own lease, which is
+        /// not watched.
         note: String,
     },
-    /// The session has ended with every grant under it, as the cluster says.
+    /// The cluster reported that the session has ended, and all its grants with it.
     SessionEnded {
-        /// Why it ended, if the cluster remembers.
+        /// Why it ended, if known.
         reason: Option<LossReason>,
     },
     /// This process closed the session or the client.
@@ -54,12 +54,13 @@ impl fmt::Display for Loss {
         let (what, reason, note) = match self {
             Self::Expired => return f.write_str("its lease was not renewed in time"),
             Self::Closed => return f.write_str("the client was closed"),
-            Self::Ended { reason, note } => ("it", reason, note.as_str()),
-            Self::SessionEnded { reason } => ("its session", reason, ""),
+            Self::Ended { reason: Some(LossReason::Forced), note } => ("force-released", None, note.as_str()),
+            Self::Ended { reason, note } => ("the grant has ended", *reason, note.as_str()),
+            Self::SessionEnded { reason } => ("its session has ended", *reason, ""),
         };
-        write!(f, "the cluster says that {what} has ended")?;
+        f.write_str(what)?;
         if let Some(reason) = reason {
-            write!(f, ": {}", in_words(*reason))?;
+            write!(f, ": {}", in_words(reason))?;
         }
         if note.is_empty() { Ok(()) } else { write!(f, " ({note})") }
     }
@@ -72,9 +73,9 @@ mod tests {
     #[test]
     fn it_says_what_was_lost_and_why() {
         let forced = Loss::of_grant(LossReason::Forced, "host is gone");
-        assert_eq!(forced.to_string(), "the cluster says that it has ended: forced (host is gone)");
+        assert_eq!(forced.to_string(), "force-released (host is gone)");
         let closed = Loss::SessionEnded { reason: Some(LossReason::LeaseClosed) };
-        assert_eq!(closed.to_string(), "the cluster says that its session has ended: lease closed");
+        assert_eq!(closed.to_string(), "its session has ended: lease closed");
         assert_eq!(Loss::of_grant(LossReason::Unspecified, ""), Loss::Ended { reason: None, note: String::new() });
     }
 }

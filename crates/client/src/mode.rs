@@ -4,11 +4,11 @@ use leasehold_proto::v1;
 
 use crate::ids::Token;
 
-/// The mode of a lock with a single holder, [`Guard<Exclusive>`](crate::Guard). A lock builder begins with it.
+/// The mode of a lock with a single holder, [`Guard<Exclusive>`](crate::Guard). The default for a lock builder.
 #[derive(Debug, Clone, Copy)]
 pub enum Exclusive {}
 
-/// The mode of a lock with many holders that share it, [`Guard<Shared>`](crate::Guard).
+/// The mode of a lock that many holders can share, [`Guard<Shared>`](crate::Guard).
 #[derive(Debug, Clone, Copy)]
 pub enum Shared {}
 
@@ -16,37 +16,37 @@ pub enum Shared {}
 #[derive(Debug, Clone, Copy)]
 pub enum Permits {}
 
-/// The lock hangs on a session. A lock builder begins with this.
+/// The lock is attached to a session. The default for a lock builder.
 #[derive(Debug, Clone, Copy)]
 pub enum InSession {}
 
-/// The lock hangs on a lease of its own, with its own time to live and renewals.
+/// The lock has its own lease, with its own TTL and renewals.
 #[derive(Debug, Clone, Copy)]
 pub enum OwnLease {}
 
 /// How a lock is requested or held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockMode {
-    /// The holder is alone.
+    /// The lock has a single holder.
     Exclusive,
     /// Others can share the lock.
     Shared,
     /// The lock is a counting semaphore.
     Permits {
-        /// How many permits are taken, at least 1.
+        /// The number of permits to acquire, at least 1.
         permits: u32,
-        /// How many permits there are. All who hold or await permits of the lock must name the same limit, which its
-        /// first user sets.
+        /// The total number of permits. The first request for the lock sets it, and all holders and waiters must use
+        /// the same value.
         limit: u32,
     },
 }
 
-/// A lock to take, and its mode.
+/// A lock to acquire, and its mode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LockSpec {
     /// The name: 1 to 512 bytes without control characters.
     pub name: String,
-    /// How to hold it.
+    /// The mode.
     pub mode: LockMode,
 }
 
@@ -56,12 +56,12 @@ impl LockSpec {
         Self { name: name.into(), mode: LockMode::Exclusive }
     }
 
-    /// Returns a lock that others can share.
+    /// Returns a shared lock.
     pub fn shared(name: impl Into<String>) -> Self {
         Self { name: name.into(), mode: LockMode::Shared }
     }
 
-    /// Returns a lock of which `permits` of `limit` are taken.
+    /// Returns a semaphore request for `permits` out of `limit`.
     pub fn permits(name: impl Into<String>, permits: u32, limit: u32) -> Self {
         Self { name: name.into(), mode: LockMode::Permits { permits, limit } }
     }

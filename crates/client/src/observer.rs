@@ -4,17 +4,16 @@ use std::fmt;
 
 use leasehold_proto::v1::{answer::Answer, operation::Operation};
 
-/// Hears of every operation that a client sends, and of every answer that it gets. This includes repeated sends,
-/// renewals and work in the background.
+/// Receives every operation that a client sends and every response that it gets, including retries, renewals and
+/// background work.
 ///
-/// The tasks that send and receive call it. So it must be quick, and must never block.
+/// It is called from the tasks that send and receive, so it must be fast and must never block.
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
-    /// Called before an operation is sent. The number that it returns comes back with the answer.
+    /// Called before an operation is sent. The returned number is passed back with the response.
     fn sent(&self, operation: &Operation) -> u64;
-    /// Called with the answer, and many times for a watch. It is not called if the caller has gone or the stream has
-    /// ended.
+    /// Called with the response (repeatedly, for a watch). Not called if the caller has gone or the stream has ended.
     fn answered(&self, number: u64, answer: &Answer);
-    /// Called when nobody waits for the answer any more, because the caller has gone or the stream has ended. Not
-    /// called for a watch.
+    /// Called when the response is no longer awaited, because the caller has gone or the stream has ended. Not called
+    /// for a watch.
     fn given_up(&self, _number: u64) {}
 }

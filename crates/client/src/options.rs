@@ -15,10 +15,10 @@ use crate::error::Error;
 use crate::observer::Observer;
 use crate::process::default_owner;
 
-/// The most endpoints of one client. A cluster has a handful of nodes.
+/// The maximum number of endpoints for one client. A cluster has only a few nodes.
 pub const ENDPOINTS_MAX: usize = 64;
 
-/// The default time to live of leases and sessions.
+/// The default TTL of leases and sessions.
 pub const TTL_DEFAULT: Duration = Duration::from_secs(30);
 
 const ENDPOINTS_VARIABLE: &str = "LEASEHOLD_ENDPOINTS";
@@ -36,42 +36,45 @@ const TOKEN_FIELD: &str = "token-file";
 /// The options of a [`Client`](crate::Client).
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// The nodes as `HOST:PORT`. One is enough, and all must be of one cluster.
+    /// The nodes, as `HOST:PORT`. One is enough, and all must belong to the same cluster.
     pub endpoints: Vec<String>,
     /// The namespace of the lock names.
     pub namespace: String,
-    /// The owner of what this client acquires. Others see it; it gives no rights.
+    /// The owner label on this client's locks. It is shown to other clients, and is not authenticated.
     pub owner: String,
-    /// How long one attempt to connect to a node may take.
+    /// The timeout for one connection attempt.
     pub connect_timeout: Duration,
-    /// How long an operation is tried, over all nodes, and so is [`Client::connect`](crate::Client::connect). A wait in
-    /// a queue survives this long without any node.
+    /// How long an operation or [`Client::connect`](crate::Client::connect) is retried, across all nodes. A queued
+    /// request also survives this long without a reachable node.
     pub call_timeout: Duration,
-    /// How long the client's sessions live without a renewal.
+    /// The TTL of the client's sessions.
     pub session_ttl: Duration,
-    /// A text that others see in the metadata of the client's sessions, beside host and process id.
+    /// A note that is shown in the metadata of the client's sessions, next to the host and process id.
     pub session_note: String,
-    /// The part of a lease that the client gives up because clocks drift, in parts per million. The clock of the leader
-    /// runs slow by an allowance of its own. This is as much again for the clock of the client.
+    /// The share of a lease that the client deducts for clock drift, in parts per million. The leader's clock runs slow
+    /// by its own allowance; this is the matching allowance for the client's clock.
     pub drift_max_ppm: u32,
     /// The source of real time.
     pub clock: Clock,
     /// How connections to nodes are opened.
     pub dialer: Dialer,
-    /// Hears of everything that is sent and answered.
+    /// Receives every request and response.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
 impl ClientOptions {
-    /// Returns the defaults for the nodes and the namespace that the environment names. These are
-    /// `LEASEHOLD_ENDPOINTS`, with commas (default `127.0.0.1:7400`), and `LEASEHOLD_NAMESPACE` (default `default`).
-    /// `LEASEHOLD_DISCOVER=false` does what [`Self::without_discovery`] does, `LEASEHOLD_SECRET_FILE` what
-    /// [`Self::with_secret_file`] does, and `LEASEHOLD_TLS_CA` what [`Self::with_authority_file`] does. Together with
-    /// `LEASEHOLD_TLS_CERT` and `LEASEHOLD_TLS_KEY`, it does what [`Self::with_certificate_files`] does.
-    /// `LEASEHOLD_TOKEN_FILE` does what [`Self::with_token_file`] does.
+    /// Returns the default options, configured from the environment:
     ///
-    /// The program `leasehold` reads them in the same way: quotes and blanks around a value are removed, and an empty
-    /// variable is not set.
+    /// - `LEASEHOLD_ENDPOINTS`: the nodes, separated by commas (default `127.0.0.1:7400`).
+    /// - `LEASEHOLD_NAMESPACE`: the namespace (default `default`).
+    /// - `LEASEHOLD_DISCOVER=false`: see [`Self::without_discovery`].
+    /// - `LEASEHOLD_SECRET_FILE`: see [`Self::with_secret_file`].
+    /// - `LEASEHOLD_TLS_CA`: see [`Self::with_authority_file`].
+    /// - `LEASEHOLD_TLS_CERT` and `LEASEHOLD_TLS_KEY`, with `LEASEHOLD_TLS_CA`: see [`Self::with_certificate_files`].
+    /// - `LEASEHOLD_TOKEN_FILE`: see [`Self::with_token_file`].
+    ///
+    /// As in the `leasehold` command, quotes and spaces around a value are ignored, and an empty variable counts as
+    /// unset.
     pub fn from_env() -> Result<Self, Error> {
         let endpoints = std::env::var(ENDPOINTS_VARIABLE).unwrap_or_default();
         let mut options = Self::new(endpoints.split(','));
@@ -82,10 +85,7 @@ impl ClientOptions {
         let refuse = |flaw| Error::Options { field: "namespace", problem: format!("{NAMESPACE_VARIABLE}: {flaw}") };
         if let Some(namespace) = namespace.map_err(refuse)? {
             if let Some(removed) = namespace.removed {
-                warn!(
-                    namespace = namespace.text,
-                    "{NAMESPACE_VARIABLE} has {removed} around it, which are no part of the name"
-                );
+                warn!(namespace = namespace.text, "ignoring the {removed} around the value of {NAMESPACE_VARIABLE}");
             }
             options.namespace = namespace.text;
         }
@@ -114,30 +114,31 @@ impl ClientOptions {
                 options.with_certificate_files(certificate, key, authority)
             }
             _ => {
-                let problem = format!("{CERTIFICATE_VARIABLE}, {KEY_VARIABLE} and {AUTHORITY_VARIABLE} go together");
+                let problem =
+                    format!("{CERTIFICATE_VARIABLE}, {KEY_VARIABLE} and {AUTHORITY_VARIABLE} must be set together");
                 Err(Error::Options { field: "tls-cert", problem })
             }
         }
     }
 
-    /// Encrypts all connections, and talks only to nodes that have the secret in this file. The nodes see that this
-    /// client has it, too. Set `dialer` before, if you set it.
+    /// Enables TLS, and connects only to nodes that have the secret in this file. The client also proves to the nodes
+    /// that it has the secret. If you set `dialer`, do so first.
     pub fn with_secret_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let tls = read_secrets(path).and_then(|secrets| ClientTls::of_secrets(&secrets));
         self.encrypted("secret-file", path, tls)
     }
 
-    /// Encrypts all connections, and talks only to nodes whose certificates come from an authority in this file. The
-    /// command `leasehold secret ca` prints that of a secret. Who has this file can be no node. Set `dialer` before, if
-    /// you set it.
+    /// Enables TLS, and connects only to nodes whose certificates are signed by a CA in this file.
+    /// `leasehold secret ca` prints the CA certificate of a secret. The file does not allow anyone to act as a node. If
+    /// you set `dialer`, do so first.
     pub fn with_authority_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         self.encrypted("tls-ca", path, ClientTls::of_authority_file(path))
     }
 
-    /// Does the same as [`Self::with_authority_file`], and shows the nodes a certificate (PEM). If that names a node,
-    /// such as `node-1`, this client can do what a client with the secret can.
+    /// Like [`Self::with_authority_file`], but also presents a client certificate (PEM). If the certificate names a
+    /// node, such as `node-1`, this client has the same rights as one with the secret.
     pub fn with_certificate_files(
         mut self,
         certificate: impl AsRef<Path>,
@@ -159,18 +160,17 @@ impl ClientOptions {
         Ok(self)
     }
 
-    /// Names this client to the cluster by the token in this file, which `leasehold access grant` printed. If the
-    /// cluster refuses it, and the file has another one by then, the client goes on with that. Set `dialer` before, if
-    /// you set it.
+    /// Authenticates with the access token in this file, as printed by `leasehold access grant`. If the cluster rejects
+    /// the token and the file contains a new one by then, the client switches to it. If you set `dialer`, do so first.
     ///
-    /// A token goes only over encrypted connections, and to addresses of this machine.
+    /// Tokens are sent only over encrypted connections, or to local addresses.
     pub fn with_token_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let refuse = |why| Error::Options { field: TOKEN_FIELD, problem: format!("{} {why}", shown_path(path)) };
         Ok(self.named(TokenSource::of_file(path).map_err(refuse)?))
     }
 
-    /// Does the same with the token itself, which then never changes.
+    /// Authenticates with a fixed access token instead of a file.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let token = AccessToken::parse(token).map_err(|problem| Error::Options { field: "token", problem })?;
         Ok(self.named(token.into()))
@@ -182,8 +182,8 @@ impl ClientOptions {
         self
     }
 
-    /// Keeps the client from asking the cluster for its other nodes. Otherwise it uses them while none of `endpoints`
-    /// serves. Set `dialer` before, if you set it.
+    /// Disables discovery of the cluster's other nodes, which the client otherwise uses while none of `endpoints` is
+    /// available. If you set `dialer`, do so first.
     #[must_use]
     pub fn without_discovery(mut self) -> Self {
         // A field of its own would break programs that name all fields.
@@ -191,8 +191,8 @@ impl ClientOptions {
         self
     }
 
-    /// Returns the defaults for these nodes. Each text may be a list with commas, semicolons or blanks. Quotes around
-    /// an address are removed, and so are `http://`, a slash at the end, and empty items.
+    /// Returns the default options for these nodes. Each string can be a list separated by commas, semicolons or
+    /// spaces. Quotes around an address, `http://`, a trailing slash and empty items are ignored.
     pub fn new<I, S>(endpoints: I) -> Self
     where
         I: IntoIterator<Item = S>,
@@ -217,10 +217,10 @@ impl ClientOptions {
     pub fn validate(&self) -> Result<(), Error> {
         let refuse = |field, problem: String| Err(Error::Options { field, problem });
         if self.endpoints.is_empty() {
-            return refuse("endpoints", "at least one HOST:PORT is needed".into());
+            return refuse("endpoints", "at least one HOST:PORT is required".into());
         }
         if self.endpoints.len() > ENDPOINTS_MAX {
-            return refuse("endpoints", format!("{} are more than {ENDPOINTS_MAX}", self.endpoints.len()));
+            return refuse("endpoints", format!("{} given, but the limit is {ENDPOINTS_MAX}", self.endpoints.len()));
         }
         for endpoint in &self.endpoints {
             if !is_host_and_port(endpoint) {
@@ -237,7 +237,7 @@ impl ClientOptions {
         ];
         for (field, span) in spans {
             if span.is_zero() {
-                return refuse(field, "must be longer than nothing".into());
+                return refuse(field, "must be greater than zero".into());
             }
         }
         if self.drift_max_ppm > 100_000 {
@@ -276,7 +276,7 @@ fn yes_or_no(text: &str) -> Option<bool> {
 /// Returns why this is no address, with the right form if it is known.
 fn flaw_of(endpoint: &str) -> String {
     if let Some(rest) = endpoint.strip_prefix("https://") {
-        format!("{endpoint:?}: write {rest}, and name the secret or the certificate of the cluster for TLS")
+        format!("{endpoint:?}: write {rest}, and specify the cluster's secret or CA certificate for TLS")
     } else if is_host_and_port(&format!("{endpoint}:7400")) {
         format!("{endpoint:?} has no port: write {endpoint}:7400")
     } else {
@@ -345,7 +345,7 @@ mod tests {
         for (endpoint, advice) in [
             ("node-1", "has no port: write node-1:7400"),
             ("[::1]", "has no port: write [::1]:7400"),
-            ("https://node-1:7400", "write node-1:7400, and name the secret or the certificate of the cluster for TLS"),
+            ("https://node-1:7400", "write node-1:7400, and specify the cluster's secret or CA certificate for TLS"),
             ("node-1:seven", "is not HOST:PORT, such as 10.0.0.1:7400 or [::1]:7400"),
         ] {
             let refusal = ClientOptions::new([endpoint]).validate().unwrap_err().to_string();

@@ -10,18 +10,18 @@ use crate::ids::{LeaseId, Token};
 use crate::loss::remembered;
 use crate::mode::GrantInfo;
 
-/// Why a lock could not be taken.
+/// Why a lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HeldInfo {
-    /// The first lock that could not be taken.
+    /// The first lock that could not be acquired.
     pub name: String,
-    /// Who holds it, up to 16 of them. This is empty if the lock is free but a lock-delay runs, or others are ahead.
+    /// Up to 16 holders. Empty if the lock is free but in a lock delay, or other requests are ahead in the queue.
     pub holders: Vec<v1::Holder>,
-    /// How many requests wait for it.
+    /// The number of queued requests.
     pub waiters: u32,
-    /// Whether the session that asked is among the holders.
+    /// Whether the requesting session is one of the holders.
     pub by_self: bool,
-    /// What is left of a lock-delay, or zero.
+    /// The remaining lock delay, or zero.
     pub delay_left: Duration,
 }
 
@@ -35,13 +35,13 @@ impl From<v1::Held> for HeldInfo {
 /// The outcome of an acquire without a guard. The client does not renew it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Acquisition {
-    /// The caller holds the locks, until [`Acquired::deadline`] at least.
+    /// The caller holds the locks, at least until [`Acquired::deadline`].
     Acquired(Acquired),
-    /// A lock was held, and the call was not to wait.
+    /// A try-lock found a lock held.
     Held(HeldInfo),
     /// The wait ended without a grant.
     TimedOut,
-    /// To wait would close a cycle of waits.
+    /// Waiting would deadlock.
     Deadlock(Deadlock),
 }
 
@@ -52,16 +52,16 @@ pub struct Acquired {
     pub name: String,
     /// The fencing token of its grant.
     pub token: Token,
-    /// The lease or session that the grants hang on. It is empty if a convert was granted after its caller had given
+    /// The lease or session that the grants are attached to. Empty if a conversion was granted after its caller gave
     /// up.
     pub lease: LeaseId,
-    /// What was left of the lease, as the cluster said.
+    /// The remaining lease time, as reported by the cluster.
     pub ttl: Duration,
-    /// Until when you can count on the lease, by the client's clock.
+    /// The time until which you can rely on the lease, on the client's clock.
     pub deadline: Moment,
-    /// All locks, in the order in which they were asked for.
+    /// All locks, in the order requested.
     pub grants: Vec<GrantInfo>,
-    /// How many grants of the lease or session had been ended by force by then.
+    /// The number of grants under the lease or session that had been force-released at that point.
     pub(crate) forced: u64,
 }
 
@@ -78,12 +78,12 @@ impl Acquired {
 pub enum Renewed {
     /// The lease or session is alive.
     Alive {
-        /// What is left of it.
+        /// The remaining time.
         ttl: Duration,
     },
     /// The lease or session has ended.
     Ended {
-        /// Why it ended, if the cluster remembers.
+        /// Why it ended, if known.
         reason: Option<v1::LossReason>,
     },
 }
@@ -91,9 +91,9 @@ pub enum Renewed {
 /// The outcome of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Released {
-    /// Whether the release ended the grant. If not, the grant had ended before.
+    /// Whether the release ended the grant. If not, the grant had already ended.
     pub released: bool,
-    /// Why it had ended before, if the cluster remembers.
+    /// Why it had already ended, if known.
     pub reason: Option<v1::LossReason>,
 }
 
@@ -106,16 +106,16 @@ pub struct ReleasedLock {
     pub token: Token,
     /// Whether the release ended the grant.
     pub released: bool,
-    /// Why the grant had ended before, if the cluster remembers.
+    /// Why the grant had already ended, if known.
     pub reason: Option<v1::LossReason>,
-    /// Whether the lock is still held. This is so if all or none were to be released, and another one had ended before.
+    /// Whether the lock is still held, because another lock in an all-or-nothing release had already ended.
     pub still_held: bool,
 }
 
 /// The outcome of closing a lease or session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseClosed {
-    /// Whether the call ended it. If not, it had ended before.
+    /// Whether the call ended it. If not, it had already ended.
     pub closed: bool,
     /// How many grants ended with it.
     pub grants_ended: u32,
@@ -124,19 +124,19 @@ pub struct LeaseClosed {
 /// The outcome of setting the value of a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueSet {
-    /// The grant has the value now.
+    /// The value was set.
     Set {
         /// The version of the value.
         version: u64,
     },
-    /// The value has another version than the one to replace. Nothing happened.
+    /// The version did not match. Nothing was changed.
     Conflict {
-        /// The version that the value has.
+        /// The current version.
         version: u64,
     },
-    /// The grant has ended. Nothing happened.
+    /// The grant has ended. Nothing was changed.
     NotHeld {
-        /// Why it ended, if the cluster remembers.
+        /// Why it ended, if known.
         reason: Option<v1::LossReason>,
     },
 }

@@ -228,7 +228,7 @@ impl<'a> Ask<'a> {
     pub(crate) async fn given_up(&self, request: Request) -> Result<Obtained, Error> {
         let sent = request.first_sent();
         let cancelled = request.cancel(CANCEL_BOUND).await.map_err(|error| Error::FateUnknown {
-            message: format!("the wait was not confirmed as ended ({error})"),
+            message: format!("could not confirm that the wait was cancelled ({error})"),
         })?;
         match (cancelled, self.spec.locks.first()) {
             (CancelledAs::Kept(token), Some(lock)) => {
@@ -249,7 +249,7 @@ impl<'a> Ask<'a> {
         let grants: Vec<GrantInfo> = granted.grants.iter().map(GrantInfo::from).collect();
         let asked = self.spec.locks.iter().map(|lock| &lock.name);
         if grants.is_empty() || !asked.eq(grants.iter().map(|grant| &grant.name)) {
-            return Err(Error::Server { message: format!("asked for {}, granted {grants:?}", self.spec.names()) });
+            return Err(Error::Server { message: format!("requested {}, granted {grants:?}", self.spec.names()) });
         }
         let lease = LeaseId(granted.lease.clone());
         let mut ttl = Duration::from_millis(granted.ttl_ms);

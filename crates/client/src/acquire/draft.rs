@@ -93,7 +93,7 @@ impl Draft {
     /// Returns what to ask for, with an owner if it needs one. Limits are checked by the cluster.
     pub(crate) fn checked_spec(&self) -> Result<AcquireSpec, Error> {
         if self.spec.locks.is_empty() {
-            return Err(Error::Options { field: "locks", problem: "at least one lock is needed".to_owned() });
+            return Err(Error::Options { field: "locks", problem: "at least one lock is required".to_owned() });
         }
         let mut spec = self.spec.clone();
         let own = matches!(self.under, Under::Own(_)) && matches!(spec.lease, LeaseSpec::Own { .. });
@@ -106,7 +106,7 @@ impl Draft {
     pub(crate) async fn acquire(self) -> Result<Hold, Error> {
         match self.take(Wait::Forever).await? {
             Taken::Hold(hold) => Ok(hold),
-            _ => Err(Error::Server { message: "an endless wait was ended".to_owned() }),
+            _ => Err(Error::Server { message: "a wait without a timeout timed out".to_owned() }),
         }
     }
 
@@ -114,7 +114,7 @@ impl Draft {
         match self.take(Wait::For(wait)).await? {
             Taken::Hold(hold) => Ok(Some(hold)),
             Taken::TimedOut => Ok(None),
-            Taken::Held(_) => Err(Error::Server { message: "a wait was answered as a try".to_owned() }),
+            Taken::Held(_) => Err(Error::Server { message: "unexpected try-lock response to a wait".to_owned() }),
         }
     }
 
@@ -122,7 +122,7 @@ impl Draft {
         match self.take(Wait::Try).await? {
             Taken::Hold(hold) => Ok(Tried::Acquired(hold)),
             Taken::Held(held) => Ok(Tried::Held(held)),
-            Taken::TimedOut => Err(Error::Server { message: "a try was answered as a wait".to_owned() }),
+            Taken::TimedOut => Err(Error::Server { message: "unexpected timeout response to a try-lock".to_owned() }),
         }
     }
 
@@ -148,7 +148,7 @@ impl Draft {
                     // The wait goes on under a new session, at the end of the queue. If the session was closed here,
                     // the caller wants no other one.
                     Err(Error::SessionLost { loss }) if loss != Loss::Closed => {
-                        tracing::debug!(session = %core.id, %loss, "an acquire goes on under a new session");
+                        tracing::debug!(session = %core.id, %loss, "retrying an acquire under a new session");
                         if give_up.is_some_and(|end| self.inner().clock.now() >= end) {
                             return Ok(Taken::TimedOut);
                         }
@@ -178,7 +178,7 @@ fn taken(obtained: Obtained, hold: impl FnOnce(Acquired) -> Hold) -> Result<Take
         Obtained::Held(held) => Ok(Taken::Held(held)),
         Obtained::TimedOut => Ok(Taken::TimedOut),
         Obtained::Deadlock(deadlock) => Err(Error::Deadlock(deadlock)),
-        Obtained::Ended(_) => Err(Error::Server { message: "an acquire was answered as a convert".to_owned() }),
+        Obtained::Ended(_) => Err(Error::Server { message: "unexpected conversion response to an acquire".to_owned() }),
     }
 }
 

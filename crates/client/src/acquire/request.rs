@@ -50,14 +50,14 @@ impl AcquireSpec {
     }
 }
 
-/// How long to ask for a lock.
+/// How long to wait for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
-    /// Do not wait: "held" is an answer.
+    /// Do not wait: "held" is a normal result.
     Try,
-    /// Wait in the queue of the lock, but at most this long.
+    /// Wait in the lock's queue for at most this long.
     For(Duration),
-    /// Wait in the queue of the lock until it is granted.
+    /// Wait in the lock's queue until it is granted.
     Forever,
 }
 
@@ -190,7 +190,7 @@ impl Drop for Request {
                                 sleep(backoff.step()).await;
                                 continue;
                             }
-                            tracing::warn!(%error, "an acquire was not cancelled, its grant runs out by itself");
+                            tracing::warn!(%error, "failed to cancel an acquire; any grant will expire");
                         }
                     }
                     break;

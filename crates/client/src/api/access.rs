@@ -10,8 +10,8 @@ use crate::options::ClientOptions;
 
 const PAGE_SIZE: u32 = 1_000;
 
-/// Returns who has a token or a configured password, in the order of names, and what callers without one did. The
-/// endpoints are asked one after the other, until one answers. It tells of its own such callers only.
+/// Returns the principals that have a token or a configured password, ordered by name, and the activity of anonymous
+/// clients. Endpoints are tried in turn until one responds, and that node reports only its own anonymous calls.
 pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error> {
     let mut all = ListAccessResponse::default();
     loop {
@@ -30,8 +30,8 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
     }
 }
 
-/// Changes who may do what, and returns the entry as it is now, if there is one. This needs format level 3. If the fate
-/// is unknown, the same change can be made again. The endpoints are asked one after the other, until one answers.
+/// Changes access rights, and returns the resulting entry, if any. Requires format level 3. If the outcome is unknown,
+/// it is safe to repeat the change. Endpoints are tried in turn until one responds.
 pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Option<AccessEntry>, Error> {
     let request = ChangeAccessRequest { change: Some(change) };
     let asked = in_turn(options, true, |channel| {

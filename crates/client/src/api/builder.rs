@@ -13,13 +13,13 @@ use crate::error::Error;
 use crate::mode::{Exclusive, InSession, LockMode, OwnLease, Permits, Shared};
 use crate::types::Acquisition;
 
-/// A request for a lock that is not sent yet; see [`Client::lock`](crate::Client::lock). It asks for the lock
-/// [`Exclusive`]ly and under the session, unless you say otherwise.
+/// A builder for a lock request; see [`Client::lock`](crate::Client::lock). By default, the lock is [`Exclusive`] and
+/// attached to the session.
 ///
-/// You can drop every future. The client then cancels what the future asked for, and repeats the cancel until it is
-/// answered.
+/// Every future is safe to drop. The client then cancels the request, and retries the cancellation until it is
+/// acknowledged.
 ///
-/// Only a lease of its own takes a time to live:
+/// Only a lock with its own lease accepts a TTL:
 /// ```compile_fail,E0599
 /// # fn ttl(client: leasehold_client::Client) {
 /// let _ = client.lock("orders").ttl(std::time::Duration::from_secs(5));
@@ -36,13 +36,13 @@ use crate::types::Acquisition;
 /// let _ = client.lock("orders").shared().permits(1, 3);
 /// # }
 /// ```
-/// Without a guard, the client does not keep the lock alive. So this needs a lease of its own:
+/// Without a guard, the client does not renew the lock, so the lock needs its own lease:
 /// ```compile_fail,E0599
 /// # fn raw(client: leasehold_client::Client) {
 /// let _ = client.lock("orders").acquire_raw(leasehold_client::Wait::Try);
 /// # }
 /// ```
-#[must_use = "nothing is asked until one of the acquire calls"]
+#[must_use = "no request is sent until you call an acquire method"]
 pub struct LockBuilder<M = Exclusive, L = InSession> {
     draft: Draft,
     kind: PhantomData<fn() -> (M, L)>,
@@ -56,27 +56,27 @@ impl LockBuilder {
 }
 
 impl<L> LockBuilder<Exclusive, L> {
-    /// Asks to share the lock with other holders that share it.
+    /// Requests the lock in shared mode.
     pub fn shared(self) -> LockBuilder<Shared, L> {
         self.with_mode(LockMode::Shared)
     }
 
-    /// Asks for `permits` of `limit`, as from a counting semaphore. The first user of the lock sets its limit. Another
-    /// limit is refused while permits of the lock are held or awaited.
+    /// Requests `permits` out of `limit`, as from a counting semaphore. The first request for the lock sets its limit.
+    /// A different limit is rejected while any client holds or waits for its permits.
     pub fn permits(self, permits: u32, limit: u32) -> LockBuilder<Permits, L> {
         self.with_mode(LockMode::Permits { permits, limit })
     }
 }
 
 impl<M> LockBuilder<M, InSession> {
-    /// Asks for a lease of its own instead of the session. Then the lock is kept or lost by itself.
+    /// Gives the lock its own lease instead of the session, so that it is renewed and lost independently.
     pub fn own_lease(mut self) -> LockBuilder<M, OwnLease> {
         self.draft.own_lease();
         LockBuilder { draft: self.draft, kind: PhantomData }
     }
 
-    /// Names the task within the session that asks. The cluster tells named tasks of deadlocks among themselves and
-    /// with others.
+    /// Identifies the requesting task within the session. The cluster reports deadlocks to named tasks, whether among
+    /// themselves or with other clients.
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
         self.draft.spec.actor = actor.into().name().to_owned();
         self
@@ -84,7 +84,7 @@ impl<M> LockBuilder<M, InSession> {
 }
 
 impl<M> LockBuilder<M, OwnLease> {
-    /// Sets how long the lease lives without a renewal. The default is 30 s.
+    /// Sets the TTL of the lease. The default is 30 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.draft.ttl(ttl);
         self
@@ -104,46 +104,46 @@ impl<M, L> LockBuilder<M, L> {
         LockBuilder { draft: self.draft, kind: PhantomData }
     }
 
-    /// Sets the owner that others see. It gives no rights. The default is the owner of the session, or that of the
-    /// client for a lease of its own.
+    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
+    /// owner, or the client's for a lock with its own lease.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.draft.spec.owner = owner.into();
         self
     }
 
-    /// Sets a text that others see with the holder.
+    /// Sets the holder's metadata, which is shown to other clients.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.draft.spec.metadata = metadata.into();
         self
     }
 
-    /// Sets the value that others see on the grant, as its version 0; see [`Guard::set_value`].
+    /// Sets the value published with the grant, as version 0; see [`Guard::set_value`].
     pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
         self.draft.spec.value = value.into();
         self
     }
 
-    /// Sets a lock-delay. After the grant expires or is ended by force, the lock cannot be taken for this long. The
+    /// Sets a lock delay: after the grant expires or is force-released, the lock cannot be acquired for this long. The
     /// default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.draft.lock_delay(delay);
         self
     }
 
-    /// Takes the lock if it is free now.
+    /// Acquires the lock if it is available immediately.
     pub async fn try_acquire(self) -> Result<TryAcquire<Guard<M>>, Error> {
         Ok(TryAcquire::of(self.draft.try_acquire().await?, Guard::new))
     }
 
-    /// Waits in the queue of the lock until it is granted.
+    /// Waits in the lock's queue until it is granted.
     ///
-    /// If the client's default session ends meanwhile, the wait goes on under a new one, at the end of the queue. If it
-    /// is a session that you opened, you get [`Error::SessionLost`].
+    /// If the client's default session ends meanwhile, the request rejoins the end of the queue under a new session. If
+    /// a session that you opened ends, this fails with [`Error::SessionLost`].
     pub async fn acquire(self) -> Result<Guard<M>, Error> {
         self.draft.acquire().await.map(Guard::new)
     }
 
-    /// Waits like [`acquire`](Self::acquire), but at most this long. Returns `None` if that was too short.
+    /// Like [`acquire`](Self::acquire), with a timeout. Returns `None` if it times out.
     pub async fn acquire_timeout(self, wait: Duration) -> Result<Option<Guard<M>>, Error> {
         Ok(self.draft.acquire_timeout(wait).await?.map(Guard::new))
     }

@@ -34,13 +34,13 @@ impl Client {
         Ok((reply.answer, reply.earlier_in_doubt))
     }
 
-    /// Releases a lock by its fencing token. It is no error if the grant has ended before.
+    /// Releases a lock by its fencing token. It is not an error if the grant has already ended.
     pub async fn release(&self, name: &str, token: Token) -> Result<Released, Error> {
         self.inner().release(self.namespace(), name, token, self.call_deadline()).await
     }
 
-    /// Releases several locks, at most 1,024, by their fencing tokens in one log entry. With `all_or_nothing`, it
-    /// releases none if one of them is no longer held. Returns one answer for each, in the order of `locks`.
+    /// Releases up to 1,024 locks by their fencing tokens, in one log entry. With `all_or_nothing`, none is released if
+    /// any is no longer held. Returns one result per lock, in the order of `locks`.
     pub async fn release_all(
         &self,
         locks: &[(String, Token)],
@@ -49,7 +49,7 @@ impl Client {
         self.inner().release_all(self.namespace(), locks, all_or_nothing, self.call_deadline()).await
     }
 
-    /// Renews a lease or session, so that it lives for `ttl` from now. Without `ttl`, it keeps the one that it has.
+    /// Renews a lease or session for `ttl` from now. Without `ttl`, its current TTL is used.
     pub async fn renew(&self, lease: &LeaseId, ttl: Option<Duration>) -> Result<Renewed, Error> {
         let ttl_ms = ttl.map_or(0, millis);
         Ok(match self.inner().renew(lease, ttl_ms, self.call_deadline()).await? {
@@ -63,8 +63,8 @@ impl Client {
         self.inner().close_lease(lease, self.call_deadline()).await
     }
 
-    /// Opens a session that this client does not keep alive. Returns what is left of it. You can repeat the call with
-    /// the same arguments: that is no error, and renews nothing.
+    /// Opens a session that this client does not renew, and returns its remaining time. Repeating the call with the
+    /// same arguments succeeds, but does not renew the session.
     pub async fn open_session(
         &self,
         id: SessionId,
@@ -82,8 +82,8 @@ impl Client {
         Ok(self.inner().open_session(request, self.call_deadline()).await?.0)
     }
 
-    /// Converts the grant with this token, without letting go of the lock. The new grant has another token. Only an
-    /// upgrade may have to wait. If the grant has ended, or ends during the wait, you get [`Error::NotHeld`].
+    /// Converts the grant with this token without releasing the lock. The new grant has a new token. Only an upgrade
+    /// may have to wait. Fails with [`Error::NotHeld`] if the grant has ended, or ends during the wait.
     pub async fn convert_raw(&self, name: &str, token: Token, to: Convert, wait: Wait) -> Result<Acquisition, Error> {
         let mode = match to {
             Convert::ToExclusive => LockMode::Exclusive,
@@ -127,8 +127,8 @@ impl Client {
         self.inner().set_value(self.namespace(), name, token, version, value.into()).await
     }
 
-    /// Ends a grant whatever its holder says, and tells the holder `reason`. It names the token, so it never ends a
-    /// later grant.
+    /// Force-releases a grant, and reports `reason` to its holder. The token ensures that a later grant is not
+    /// affected.
     pub async fn force_release(&self, name: &str, token: Token, reason: &str) -> Result<Released, Error> {
         let request = v1::ForceReleaseRequest {
             namespace: self.namespace().to_owned(),
@@ -147,14 +147,13 @@ impl Client {
         }
     }
 
-    /// Returns the holders of the lock `name`, the requests that wait for it, and why it was last lost. The read is
-    /// linearizable.
+    /// Returns the holders and waiters of the lock `name`, and why it was last lost. The read is linearizable.
     pub async fn get(&self, name: &str) -> Result<v1::LockInfo, Error> {
         self.inner().get(self.namespace(), name).await
     }
 
-    /// Returns whether a token is the current one of a lock, or how it was lost. The read is linearizable, and true at
-    /// the moment of the answer.
+    /// Returns whether a token is current for a lock, or how it was lost. The read is linearizable, and valid as of the
+    /// response.
     pub async fn check_token(&self, name: &str, token: Token) -> Result<v1::CheckTokenResponse, Error> {
         self.inner().check_token(self.namespace(), name, token).await
     }
@@ -165,14 +164,14 @@ impl Client {
         self.ask_for_page(prefix, page_token, false).await
     }
 
-    /// Returns one page of the locks that somebody waits for and whose names begin with `prefix`. The lock with the
-    /// longest wait comes first. For the first page, `page_token` is empty. Nodes of older versions cannot answer this.
+    /// Returns one page of the locks that have waiters and whose names begin with `prefix`, longest wait first. For the
+    /// first page, `page_token` is empty. Older nodes do not support this.
     pub async fn list_awaited_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
         let page = self.ask_for_page(prefix, page_token, true).await?;
         if page.longest_wait_first {
             return Ok(page);
         }
-        let message = "it is older than this client, and cannot list locks by their longest wait: upgrade it";
+        let message = "the node is older than this client, and cannot list locks by longest wait: upgrade it";
         Err(Error::Server { message: message.to_owned() })
     }
 
@@ -196,7 +195,7 @@ impl Client {
         }
     }
 
-    /// Returns all locks whose names begin with `prefix`, ordered by name. Each page of them is consistent in itself.
+    /// Returns all locks whose names begin with `prefix`, ordered by name. The result is consistent within each page.
     pub async fn list(&self, prefix: &str) -> Result<Vec<v1::LockInfo>, Error> {
         let mut locks = Vec::new();
         let mut page_token = String::new();
@@ -210,7 +209,7 @@ impl Client {
         }
     }
 
-    /// Returns a session with what it holds, or why it ended. The read is linearizable.
+    /// Returns a session and its locks, or why it ended. The read is linearizable.
     pub async fn get_session(&self, id: SessionId) -> Result<v1::GetSessionResponse, Error> {
         self.inner().get_session(&id.into()).await
     }
@@ -230,7 +229,7 @@ impl Client {
         }
     }
 
-    /// Returns all open sessions of the namespace, ordered by id. Each page of them is consistent in itself.
+    /// Returns all open sessions in the namespace, ordered by id. The result is consistent within each page.
     pub async fn list_sessions(&self) -> Result<Vec<v1::SessionInfo>, Error> {
         let mut sessions = Vec::new();
         let mut page_token = String::new();

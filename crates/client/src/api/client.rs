@@ -28,10 +28,10 @@ use crate::runtime::within;
 use crate::wire::connection::Connection;
 use crate::wire::feed::Feed;
 
-/// A connection to a cluster, with one session for all locks that name no other.
+/// A connection to a cluster, with a default session for all locks that do not specify another.
 ///
-/// It is cheap to clone. When the last clone, guard and session handle has gone, the session is closed and everything
-/// else ends, too.
+/// It is cheap to clone. When the last clone, guard and session handle is dropped, the session is closed and the client
+/// shuts down.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<ClientCore>,
@@ -39,7 +39,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to all endpoints. Returns when one of them can be used, and fails after `call_timeout`.
+    /// Connects to all endpoints. Returns as soon as one is usable, or fails after `call_timeout`.
     pub async fn connect(options: ClientOptions) -> Result<Self, Error> {
         options.validate()?;
         let bound = options.call_timeout;
@@ -47,7 +47,7 @@ impl Client {
         // One attempt may take all of `bound`. With a little more time the error can name its cause.
         if inner.endpoints.stream(None, bound.saturating_add(Duration::from_millis(50))).await.is_none() {
             let advice = if inner.options.is_default() {
-                ": start a node with `leasehold dev`, or name yours in LEASEHOLD_ENDPOINTS"
+                ": start a node with `leasehold dev`, or set LEASEHOLD_ENDPOINTS"
             } else {
                 ""
             };
@@ -64,26 +64,25 @@ impl Client {
         &self.shared.inner
     }
 
-    /// Returns the options that the client was made with.
+    /// Returns the options that the client was created with.
     #[must_use]
     pub fn options(&self) -> &ClientOptions {
         &self.inner().options
     }
 
-    /// Returns the addresses that the client can use now: first the configured ones, then those that it has learnt from
-    /// the cluster.
+    /// Returns the addresses that the client can currently use: the configured ones, then the discovered ones.
     #[must_use]
     pub fn known_endpoints(&self) -> Vec<String> {
         self.inner().endpoints.addresses()
     }
 
-    /// Starts to acquire the lock `name`. It is exclusive and hangs on the client's session, unless you say otherwise.
+    /// Returns a builder for the lock `name`. By default, the lock is exclusive and attached to the client's session.
     pub fn lock(&self, name: impl Into<String>) -> LockBuilder {
         LockBuilder::new(self.draft(vec![LockSpec::exclusive(name)]))
     }
 
-    /// Starts to acquire several locks at once: all of them or none. They hang on the client's session, unless you say
-    /// otherwise. Their modes may differ; see [`LockSpec`].
+    /// Returns a builder that acquires several locks, all or nothing. By default, they are attached to the client's
+    /// session. Their modes may differ; see [`LockSpec`].
     pub fn locks<I>(&self, locks: I) -> LockSetBuilder
     where
         I: IntoIterator,
@@ -92,7 +91,7 @@ impl Client {
         LockSetBuilder::new(self.draft(locks.into_iter().map(Into::into).collect()))
     }
 
-    /// Starts to acquire one or more locks without a guard. The client neither renews nor releases them.
+    /// Returns a builder that acquires locks without a guard. The client neither renews nor releases them.
     pub fn raw<I>(&self, locks: I) -> RawAcquire
     where
         I: IntoIterator,
@@ -105,19 +104,19 @@ impl Client {
         Draft::new(self.shared.clone(), Under::Default, locks)
     }
 
-    /// Starts to open another session beside the client's own.
+    /// Returns a builder for an additional session.
     pub fn session(&self) -> SessionBuilder {
         SessionBuilder::new(self.shared.clone())
     }
 
-    /// Returns the client's own session, and opens it if need be. After a loss, the next call opens a new one.
+    /// Returns the client's default session, and opens it if necessary. After a loss, the next call opens a new one.
     pub async fn default_session(&self) -> Result<Session, Error> {
         let bound = self.options().call_timeout;
         let core = self.shared.default.get(&self.shared, bound).await?;
         Ok(Session::new(self.shared.clone(), core))
     }
 
-    /// Keeps a session alive that another client opened. Its last handle here does not close it.
+    /// Renews a session that another client opened. Dropping the last handle here does not close it.
     pub async fn attach_session(&self, id: SessionId) -> Result<Session, Error> {
         let attaching = async {
             let core = SessionCore::attach(self.inner(), id).await?;
@@ -128,18 +127,18 @@ impl Client {
         Ok(Session::new(self.shared.clone(), core))
     }
 
-    /// Returns the actor with this name. It stands for a task in the search for deadlocks and in re-entrant locks.
+    /// Returns the actor with this name, which identifies a task for deadlock detection and reentrant locks.
     pub fn actor(&self, name: impl Into<String>) -> Actor {
         Actor::new(name)
     }
 
-    /// Returns an actor with a random name that no other task has.
+    /// Returns an actor with a unique random name.
     #[must_use]
     pub fn new_actor(&self) -> Actor {
         Actor::unique()
     }
 
-    /// Returns the lock `name` as one that its holder within this process can take again.
+    /// Returns the lock `name` as a reentrant lock, which its holder in this process can acquire again.
     pub fn reentrant(&self, name: impl Into<String>) -> ReentrantLock {
         ReentrantLock::new(self.clone(), name.into())
     }
@@ -149,14 +148,14 @@ impl Client {
         Election::new(self.clone(), name.into())
     }
 
-    /// Watches locks or a session from now on. The first item says where the watch begins.
+    /// Watches locks or a session from now on. The first item contains the starting revision.
     pub fn watch(&self, target: WatchTarget) -> Watch {
         self.watch_from(&target, None)
     }
 
-    /// Watches everything that follows a revision, such as [`Watch::revision`] or the `revision` of a read. After a
-    /// read that was true up to log index R, pass `Revision { index: R, ordinal: u32::MAX }`. If the cluster no longer
-    /// remembers what followed, you get a [`WatchItem::Gap`](crate::WatchItem::Gap).
+    /// Watches all events after a revision, such as [`Watch::revision`] or the `revision` of a read. To continue from a
+    /// read at log index R, pass `Revision { index: R, ordinal: u32::MAX }`. If the cluster no longer retains those
+    /// events, you get a [`WatchItem::Gap`](crate::WatchItem::Gap).
     pub fn watch_after(&self, target: WatchTarget, after: Revision) -> Watch {
         self.watch_from(&target, Some(after))
     }
@@ -166,19 +165,19 @@ impl Client {
         Watch::new(Feed::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
     }
 
-    /// Waits until the releases and cancels in the background have been answered, for `bound` at most. Returns whether
-    /// they have. Call it before the process ends.
+    /// Waits up to `bound` for background releases and cancellations to be acknowledged, and returns whether they were.
+    /// Call it before the process exits.
     pub async fn settle(&self, bound: Duration) -> bool {
         within(bound, self.inner().spawner.errands_done()).await.is_some()
     }
 
-    /// Ends the client in good order and gives all its locks back. Returns whether all of that was answered within
+    /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within
     /// `bound`.
     ///
-    /// It closes the sessions that it opened, and the leases of locks that have their own. Under sessions of others, it
-    /// releases what it holds. Then it waits for what still runs in the background, and closes.
+    /// It closes the sessions that it opened and the leases of locks that have their own, and releases the locks that
+    /// it holds under other clients' sessions. It then waits for background work, and closes.
     ///
-    /// Every guard is lost ([`Loss::Closed`](crate::Loss::Closed)) before its lock is given back.
+    /// Every guard is lost ([`Loss::Closed`](crate::Loss::Closed)) before its lock is released.
     pub async fn shutdown(&self, bound: Duration) -> bool {
         let inner = self.inner();
         let end = inner.clock.now().after(bound);
@@ -199,8 +198,8 @@ impl Client {
         settled && all.is_some_and(|(sessions, own)| sessions.into_iter().chain(own).all(|ok| ok))
     }
 
-    /// Closes the client at once: every guard is lost, and every call ends. Locks that were not given back before run
-    /// out with their leases. Under a session that another client keeps alive, they last as long as that session.
+    /// Closes the client immediately: every guard is lost, and every call ends. Unreleased locks expire with their
+    /// leases. Under a session that another client renews, they last as long as that session.
     pub fn close(&self) {
         self.inner().stop.cancel();
     }

@@ -23,8 +23,8 @@ const LEADER_WAIT: Duration = Duration::from_millis(500);
 /// A backup with 10,000 namespaces that have all limits of their own takes some 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
-/// Returns the state of the cluster. It asks all endpoints at once, and takes the first answer that names a leader. If
-/// none does, it takes any.
+/// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
+/// or any response if none does.
 pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, Error> {
     options.validate()?;
     let mut answers: FuturesUnordered<_> = options.endpoints.iter().map(|address| ask(options, address)).collect();
@@ -47,30 +47,30 @@ async fn ask(options: &ClientOptions, address: &str) -> Result<StatusResponse, S
     asked.map_err(|problem| format!("{address}: {problem}"))
 }
 
-/// Raises the format level of the cluster to `level`, or as high as all members support. This is refused if a member
-/// does not support the level or cannot be asked. The endpoints are asked one after the other, until one answers.
+/// Raises the cluster's format level to `level`, or to the highest that all members support. Rejected if a member is
+/// unreachable or does not support the level. Endpoints are tried in turn until one responds.
 pub async fn raise_level(options: &ClientOptions, level: Option<u32>) -> Result<RaiseLevelResponse, Error> {
     let request = RaiseLevelRequest { level: level.unwrap_or(0) };
     ask_in_turn(options, true, |mut node| async move { node.raise_level(request).await }).await
 }
 
-/// Makes `node` the leader of the cluster, or the follower that has applied most. This is refused if the node does not
-/// answer or has not caught up. The endpoints are asked one after the other, until one answers.
+/// Transfers leadership to `node`, or to the most up-to-date follower. Rejected if the node is unreachable or has not
+/// caught up. Endpoints are tried in turn until one responds.
 pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Result<TransferLeaderResponse, Error> {
     let request = TransferLeaderRequest { node: node.unwrap_or(0) };
     // Without a node, a second transfer would go to a third one.
     ask_in_turn(options, node.is_some(), |mut client| async move { client.transfer_leader(request).await }).await
 }
 
-/// Removes a node from the cluster, for good. This is refused if the nodes that are up would not be a majority without
-/// it. The endpoints are asked one after the other, until one answers.
+/// Permanently removes a node from the cluster. Rejected if the remaining live nodes would not form a quorum. Endpoints
+/// are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
     let request = RemoveNodeRequest { node };
     ask_in_turn(options, true, |mut client| async move { client.remove_node(request).await }).await.map(drop)
 }
 
-/// Returns what `leasehold serve --restore` needs to found the cluster anew, as the text of a file. It has limits and
-/// members, and no locks. The endpoints are asked one after the other, until one answers.
+/// Returns the contents of a backup file for `leasehold serve --restore`. It contains limits and members, but no locks.
+/// Endpoints are tried in turn until one responds.
 pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
     let asked = ask_in_turn(options, true, |client| async move {
         client.max_decoding_message_size(BACKUP_BYTES_MAX).backup(BackupRequest {}).await
@@ -78,8 +78,8 @@ pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
     asked.await.map(|saved| saved.text).map_err(of_a_read)
 }
 
-/// Returns the limits of a namespace, and how much of them is used. Without a namespace, these are the limits that all
-/// namespaces share, and those of the cluster as a whole.
+/// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all
+/// namespaces and those of the cluster as a whole.
 pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<GetLimitsResponse, Error> {
     let request = GetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), stale: false };
     let asked = ask_in_turn(options, true, |mut node| {
@@ -97,8 +97,8 @@ pub(super) fn of_a_read(error: Error) -> Error {
     }
 }
 
-/// Changes limits of a namespace, or those that all namespaces share. Limits that are not named stay as they are. This
-/// needs format level 3.
+/// Changes limits of a namespace, or those shared by all namespaces. Other limits are unchanged. Requires format level
+/// 3.
 pub async fn set_limits(
     options: &ClientOptions,
     namespace: Option<&str>,
@@ -158,7 +158,7 @@ where
             | Code::ResourceExhausted => {
                 let reason = format!("{:?}", status.code());
                 // It may be refused because it is done: a node that was removed is unknown from then on.
-                let doubt = if in_doubt { "; an earlier node gave no answer, and may have done it" } else { "" };
+                let doubt = if in_doubt { "; an earlier node did not respond, and may have done it" } else { "" };
                 let message = message + doubt;
                 return Err(Error::Refused { reason, message, over_limit: status.code() == Code::ResourceExhausted });
             }

@@ -27,23 +27,22 @@ use crate::wire::backoff::Backoff;
 /// Why a lock was not upgraded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UpgradeFailure {
-    /// The wait was too short.
+    /// The wait timed out.
     TimedOut,
-    /// Others share the lock, and the call was not to wait.
+    /// A try-upgrade found other holders.
     Held(HeldInfo),
-    /// To wait would close a cycle of waits. Mostly, another holder waits for its own upgrade already, and so for this
-    /// one.
+    /// Waiting would deadlock. Usually another holder is already waiting to upgrade, and is blocked by this one.
     Deadlock(Deadlock),
     /// The lock is no longer held.
     Lost(Loss),
-    /// The request was refused, or got no answer.
+    /// The request was rejected, or got no response.
     Failed(Error),
 }
 
 /// A lock that was not upgraded, with its guard.
 #[derive(Debug)]
 pub struct NotUpgraded {
-    /// The lock, which is still shared. If an upgrade came too late and was undone, it has another token.
+    /// The lock, which is still shared. It has a new token if a late upgrade had to be undone.
     pub guard: Guard<Shared>,
     /// Why it was not upgraded.
     pub why: UpgradeFailure,
@@ -58,8 +57,8 @@ pub struct NotDowngraded {
     pub error: Error,
 }
 
-/// A shared lock that is to become exclusive. If you drop the future of an attempt, the lock stays shared. If you drop
-/// the `Upgrade`, the lock is given back.
+/// A pending upgrade of a shared lock to exclusive. If you drop the future of an attempt, the lock stays shared. If you
+/// drop the `Upgrade`, the lock is released.
 ///
 /// ```no_run
 /// # use leasehold_client::{Client, Error, Wait};
@@ -74,14 +73,14 @@ pub struct NotDowngraded {
 ///     () = enough.notified() => {}
 /// }
 /// if let Some(shared) = upgrade.give_up().await {
-///     // … read on …
+///     // … keep reading …
 ///     shared.release().await?;
 /// }
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "an upgrade that is dropped gives the lock back"]
+#[must_use = "dropping the upgrade releases the lock"]
 pub struct Upgrade {
     conversion: Conversion,
 }
@@ -92,13 +91,13 @@ impl Upgrade {
     }
 
     /// Tries to upgrade, or waits until the lock has no other holder. If you drop the future, the attempt is cancelled
-    /// in the background. After a success, nothing is left to attempt.
+    /// in the background. No further attempt is possible after a success.
     pub async fn attempt(&mut self, wait: Wait) -> Result<Guard<Exclusive>, UpgradeFailure> {
         self.conversion.run(wait).await.map(Guard::new)
     }
 
-    /// Returns the shared lock, or `None` after a success. It waits until the outcome of a dropped attempt is known. If
-    /// that attempt had succeeded, it is undone by a downgrade, and the lock gets another token.
+    /// Returns the shared lock, or `None` after a success. First waits for the outcome of any dropped attempt. If that
+    /// attempt succeeded, it is undone by a downgrade, and the lock gets a new token.
     pub async fn give_up(mut self) -> Option<Guard<Shared>> {
         if let Some(token) = self.conversion.settled().await {
             let exclusive = self.conversion.converted(token)?;
@@ -132,13 +131,13 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
         match conversion.run(Wait::Try).await {
             Ok(hold) => return Ok(Guard::new(hold)),
             Err(UpgradeFailure::Failed(error)) if error.is_retryable() && !conversion.is_lost() => {
-                tracing::debug!(%error, "a downgrade is asked for again");
+                tracing::debug!(%error, "retrying a downgrade");
                 sleep(backoff.step()).await;
             }
             Err(UpgradeFailure::Failed(error)) => break error,
             Err(UpgradeFailure::Lost(Loss::Ended { reason, .. })) => break Error::NotHeld { reason },
             Err(UpgradeFailure::Lost(loss)) => break Error::SessionLost { loss },
-            Err(other) => break Error::Server { message: format!("a downgrade came to {other:?}") },
+            Err(other) => break Error::Server { message: format!("unexpected downgrade result {other:?}") },
         }
     };
     match conversion.take() {
@@ -176,7 +175,7 @@ impl Conversion {
             return self.converted(token).ok_or(UpgradeFailure::Failed(Error::Closed));
         }
         let Some(hold) = &self.hold else {
-            let problem = "this upgrade has succeeded already".to_owned();
+            let problem = "this upgrade has already succeeded".to_owned();
             return Err(UpgradeFailure::Failed(Error::Options { field: "upgrade", problem }));
         };
         if let Some(loss) = hold.loss() {

@@ -18,13 +18,13 @@ use crate::types::{Released, ValueSet};
 /// How often to try to replace a value that another process with the same token changes at the same time.
 const PROCLAIM_TRIES: u32 = 8;
 
-/// An election; see [`Client::election`]. Its candidates queue for the lock with its name, so they lead in the order in
-/// which they came. It is cheap to clone.
+/// An election; see [`Client::election`]. Candidates queue for the lock of the same name, so they become leader in
+/// order of arrival. It is cheap to clone.
 ///
 /// ```no_run
 /// # async fn example(client: leasehold_client::Client) -> Result<(), leasehold_client::Error> {
 /// let mut leadership = client.election("scheduler").campaign("10.0.0.7:9000").await?;
-/// // … lead, and pass leadership.token() to whatever is written to …
+/// // … lead, and pass leadership.token() with every write …
 /// leadership.proclaim("10.0.0.7:9001").await?;
 /// leadership.resign().await?;
 /// # Ok(())
@@ -39,17 +39,17 @@ pub struct Election {
 /// The leader of an election, as others see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// The fencing token of the leadership. It is greater than that of every leader before.
+    /// The leader's fencing token. It is greater than that of every previous leader.
     pub token: Token,
-    /// The owner that the leader named for itself.
+    /// The leader's owner label.
     pub owner: String,
-    /// The session that the leadership hangs on.
+    /// The session that the leadership is attached to.
     pub lease: LeaseId,
-    /// The text that the leader gave about itself.
+    /// The leader's metadata.
     pub metadata: String,
-    /// The value that the leader proclaims.
+    /// The value that the leader has published.
     pub value: Vec<u8>,
-    /// How often the leader has changed its value.
+    /// How many times the leader has changed its value.
     pub version: u64,
 }
 
@@ -73,13 +73,13 @@ impl Election {
         &self.name
     }
 
-    /// Waits to lead, behind the candidates that came before. If you drop the future, the candidacy ends.
+    /// Waits to become leader, behind earlier candidates. Dropping the future withdraws the candidacy.
     pub async fn campaign(&self, value: impl Into<Vec<u8>>) -> Result<Leadership, Error> {
         let value = value.into();
         Ok(Leadership::new(self.candidate(&value).acquire().await?, value))
     }
 
-    /// Waits to lead, but at most this long. Returns `None` if that was too short.
+    /// Waits to become leader, with a timeout. Returns `None` if it times out.
     pub async fn campaign_timeout(
         &self,
         value: impl Into<Vec<u8>>,
@@ -89,7 +89,7 @@ impl Election {
         Ok(self.candidate(&value).acquire_timeout(wait).await?.map(|guard| Leadership::new(guard, value)))
     }
 
-    /// Leads if there is no leader now.
+    /// Becomes leader if there is currently none.
     pub async fn try_campaign(&self, value: impl Into<Vec<u8>>) -> Result<TryAcquire<Leadership>, Error> {
         let value = value.into();
         Ok(self.candidate(&value).try_acquire().await?.map(|guard| Leadership::new(guard, value)))
@@ -99,20 +99,20 @@ impl Election {
         self.client.lock(&self.name).value(value)
     }
 
-    /// Returns the present leader, if there is one. The read is linearizable.
+    /// Returns the current leader, if any. The read is linearizable.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         Ok(Leader::of(self.client.get(&self.name).await?))
     }
 
-    /// Follows the leaders and the values that they proclaim, from the present one on. It goes on across reconnects and
-    /// failover, and never goes back to an older token or version. Changes in quick succession can come as one.
+    /// Streams the leaders and their values, starting with the current one. The stream survives reconnects and
+    /// failover, and never goes back to an older token or version. Rapid changes may be coalesced.
     pub fn observe(&self) -> Observe {
         Observe::new(&self.client, &self.name)
     }
 }
 
-/// The leadership of this process. It lasts until it is resigned, dropped or lost.
-#[must_use = "a leadership that is dropped is resigned"]
+/// This process's leadership. It lasts until you resign, drop it or lose it.
+#[must_use = "dropping the leadership resigns it"]
 pub struct Leadership {
     guard: Guard,
     value: Vec<u8>,
@@ -124,19 +124,19 @@ impl Leadership {
         Self { guard, value, version: 0 }
     }
 
-    /// Returns the fencing token. Send it with everything that the leader writes.
+    /// Returns the fencing token. Send it with every write that the leader makes.
     #[must_use]
     pub fn token(&self) -> Token {
         self.guard.token()
     }
 
-    /// Returns the value that was proclaimed last.
+    /// Returns the most recently published value.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         &self.value
     }
 
-    /// Returns how often the value was changed.
+    /// Returns how many times the value has changed.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version
@@ -147,7 +147,7 @@ impl Leadership {
         &self.guard
     }
 
-    /// Returns whether it still leads, by this client's clock and by all that the cluster has said.
+    /// Returns whether this process is still the leader, based on the client's clock and the cluster's reports.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.guard.is_held()
@@ -170,7 +170,7 @@ impl Leadership {
         self.guard.cancellation_token()
     }
 
-    /// Replaces the value that others see. You get [`Error::NotHeld`] if it no longer leads.
+    /// Publishes a new value. Fails with [`Error::NotHeld`] if this process is no longer the leader.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<(), Error> {
         let value = value.into();
         for _ in 0..PROCLAIM_TRIES {
@@ -187,11 +187,11 @@ impl Leadership {
             }
         }
         Err(Error::Server {
-            message: format!("the value was changed by somebody else {PROCLAIM_TRIES} times in a row"),
+            message: format!("the value was changed by another client {PROCLAIM_TRIES} times in a row"),
         })
     }
 
-    /// Lets the next candidate lead. If you drop the future, this goes on in the background.
+    /// Hands leadership to the next candidate. If you drop the future, this continues in the background.
     pub async fn resign(self) -> Result<Released, Error> {
         self.guard.release().await
     }

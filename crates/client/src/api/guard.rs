@@ -17,26 +17,26 @@ use crate::mode::{Exclusive, LockMode, Permits, Shared};
 use crate::runtime::left_at_most;
 use crate::types::{HeldInfo, Released, ValueSet};
 
-/// A held lock. The client keeps it alive until the guard is released, dropped or lost. The type says how the lock is
-/// held: [`Exclusive`], [`Shared`] or [`Permits`].
+/// A held lock. The client renews it until the guard is released, dropped or lost. The type parameter is the lock mode:
+/// [`Exclusive`], [`Shared`] or [`Permits`].
 ///
 /// A guard does not prove that you hold the lock: a process can be paused between a check and a write. Send
-/// [`Guard::token`] to the resource, and let it refuse older tokens.
+/// [`Guard::token`] to the resource, and have it reject older tokens.
 ///
-/// A grant has one guard, which you cannot copy:
+/// A grant has one guard, which cannot be cloned:
 /// ```compile_fail,E0599
 /// fn twice(guard: leasehold_client::Guard) -> (leasehold_client::Guard, leasehold_client::Guard) {
 ///     (guard.clone(), guard)
 /// }
 /// ```
-/// You cannot use a lock that you gave back:
+/// You cannot use a lock after releasing it:
 /// ```compile_fail,E0382
 /// async fn after(guard: leasehold_client::Guard) {
 ///     guard.release().await;
 ///     guard.token();
 /// }
 /// ```
-#[must_use = "a guard that is dropped gives the lock back"]
+#[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M = Exclusive> {
     hold: Hold,
     mode: PhantomData<fn() -> M>,
@@ -57,32 +57,32 @@ impl<M> Guard<M> {
         &self.hold.grants.first().name
     }
 
-    /// Returns the fencing token. It grows from grant to grant.
+    /// Returns the fencing token. It increases with every grant.
     #[must_use]
     pub fn token(&self) -> Token {
         self.hold.grants.first().token
     }
 
-    /// Returns the lease or session that the lock hangs on.
+    /// Returns the lease or session that the lock is attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
         self.hold.tell_lease()
     }
 
-    /// Returns the session that the lock hangs on, or `None` if it has a lease of its own.
+    /// Returns the session that the lock is attached to, or `None` if it has its own lease.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.hold.session()
     }
 
-    /// Returns whether the lock is held, by this client's clock and by all that the cluster has said. Each call reads
-    /// the clock.
+    /// Returns whether the lock is held, based on the client's clock and the cluster's reports. Each call reads the
+    /// clock.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold.is_held()
     }
 
-    /// Returns how long you can count on the lock if no renewal succeeds any more. This is zero once it is lost.
+    /// Returns how long you can rely on the lock if no further renewal succeeds, or zero once it is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
         self.hold.deadline_left()
@@ -99,19 +99,19 @@ impl<M> Guard<M> {
         self.hold.grants.until_lost().await
     }
 
-    /// Waits until at most `margin` is left, or the lock is lost. Then stop the work that the lock protects.
+    /// Waits until at most `margin` is left, or the lock is lost. Stop the protected work when this returns.
     pub async fn left_at_most(&self, margin: Duration) {
         left_at_most(margin, self.hold.grants.lost(), || self.deadline_left()).await;
     }
 
-    /// Returns a token that is cancelled when the lock is lost, for the work under the lock.
+    /// Returns a token that is cancelled when the lock is lost. Use it for the work that the lock protects.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         self.hold.grants.lost().child_token()
     }
 
-    /// Replaces the value that others see on the grant, if it still has this version. A grant begins with version 0,
-    /// and each change adds one.
+    /// Replaces the value published with the grant, if it still has this version. A grant starts at version 0, and each
+    /// change increments it.
     pub async fn set_value(&self, version: u64, value: impl Into<Vec<u8>>) -> Result<ValueSet, Error> {
         let hold = &self.hold;
         let set = hold.inner.set_value(&hold.namespace, self.name(), self.token(), version, value.into()).await?;
@@ -121,18 +121,18 @@ impl<M> Guard<M> {
         Ok(set)
     }
 
-    /// Gives the lock back and waits for the answer. If no answer comes in time, you get an error. In that case, or if
-    /// you drop the future, the release goes on in the background.
+    /// Releases the lock and waits for the response. Fails if none arrives in time. In that case, or if you drop the
+    /// future, the release continues in the background.
     pub async fn release(self) -> Result<Released, Error> {
         let released = self.hold.release().await?;
         let first = released.first().map(|lock| Released { released: lock.released, reason: lock.reason });
-        first.ok_or_else(|| Error::Server { message: "a release was not answered".to_owned() })
+        first.ok_or_else(|| Error::Server { message: "no response to a release".to_owned() })
     }
 }
 
 impl Guard<Exclusive> {
-    /// Lets others share the lock, without letting go of it. This is always possible while the lock is held. The grant
-    /// gets a new token. If you drop the future, the lock is given back.
+    /// Downgrades the lock to shared without releasing it. This is always possible while the lock is held. The grant
+    /// gets a new token. If you drop the future, the lock is released.
     pub async fn downgrade(self) -> Result<Guard<Shared>, NotDowngraded> {
         crate::api::convert::downgrade(self).await
     }
@@ -159,21 +159,21 @@ impl Guard<Exclusive> {
 /// }
 /// ```
 impl Guard<Shared> {
-    /// Waits until the lock has no other holder, without letting go of it. The upgrade goes ahead of the queue, and the
-    /// grant gets a new token. If it fails, the shared guard comes back.
+    /// Upgrades the lock to exclusive without releasing it, waiting until it has no other holder. The upgrade goes
+    /// ahead of the queue, and the grant gets a new token. On failure, the shared guard is returned.
     ///
-    /// If you drop the future, the lock is given back. Where that can happen, such as in a `select!`, use
+    /// If you drop the future, the lock is released. Where that can happen, such as in a `select!`, use
     /// [`Guard::begin_upgrade`].
     pub async fn upgrade(self) -> Result<Guard<Exclusive>, NotUpgraded> {
         self.begin_upgrade().finish(Wait::Forever).await
     }
 
-    /// Upgrades the lock if it has no other holder now.
+    /// Upgrades the lock if it currently has no other holder.
     pub async fn try_upgrade(self) -> Result<Guard<Exclusive>, NotUpgraded> {
         self.begin_upgrade().finish(Wait::Try).await
     }
 
-    /// Waits like [`upgrade`](Self::upgrade), but at most this long.
+    /// Like [`upgrade`](Self::upgrade), with a timeout.
     pub async fn upgrade_timeout(self, wait: Duration) -> Result<Guard<Exclusive>, NotUpgraded> {
         self.begin_upgrade().finish(Wait::For(wait)).await
     }
@@ -216,7 +216,7 @@ impl<M> fmt::Debug for Guard<M> {
     }
 }
 
-/// The outcome of a try.
+/// The outcome of a try-lock.
 #[derive(Debug)]
 pub enum TryAcquire<G = Guard> {
     /// The caller holds the lock.
@@ -233,7 +233,7 @@ impl<G> TryAcquire<G> {
         }
     }
 
-    /// Replaces the guard by what `make` makes of it.
+    /// Maps the guard with `make`.
     pub fn map<T>(self, make: impl FnOnce(G) -> T) -> TryAcquire<T> {
         match self {
             Self::Acquired(guard) => TryAcquire::Acquired(make(guard)),

@@ -13,9 +13,9 @@ use crate::mode::GrantInfo;
 use crate::runtime::left_at_most;
 use crate::types::ReleasedLock;
 
-/// Several locks that were granted at once, each with a token. The client keeps them alive and gives them back
-/// together. The guard counts as lost when the first of them is lost.
-#[must_use = "a guard that is dropped gives the locks back"]
+/// Several locks that were granted together, each with its own token. The client renews and releases them together. The
+/// guard is lost as soon as any of them is lost.
+#[must_use = "dropping the guard releases the locks"]
 pub struct MultiGuard {
     hold: Hold,
 }
@@ -25,7 +25,7 @@ impl MultiGuard {
         Self { hold }
     }
 
-    /// Returns the locks with their tokens, in the order in which they were asked for.
+    /// Returns the locks and their tokens, in the order requested.
     #[must_use]
     pub fn grants(&self) -> &[GrantInfo] {
         &self.hold.grants.grants
@@ -37,32 +37,32 @@ impl MultiGuard {
         self.grants().iter().find(|grant| grant.name == name).map(|grant| grant.token)
     }
 
-    /// Returns the lease or session that the locks hang on.
+    /// Returns the lease or session that the locks are attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
         self.hold.tell_lease()
     }
 
-    /// Returns the session that the locks hang on, or `None` if they have a lease of their own.
+    /// Returns the session that the locks are attached to, or `None` if they have their own lease.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.hold.session()
     }
 
-    /// Returns whether all of them are held, by this client's clock and by all that the cluster has said. Each call
-    /// reads the clock.
+    /// Returns whether all locks are held, based on the client's clock and the cluster's reports. Each call reads the
+    /// clock.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold.is_held()
     }
 
-    /// Returns how long you can count on them if no renewal succeeds any more. This is zero once one of them is lost.
+    /// Returns how long you can rely on the locks if no further renewal succeeds, or zero once any is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
         self.hold.deadline_left()
     }
 
-    /// Returns why the first of them was lost, if one was.
+    /// Returns the reason for the first loss, if any.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.hold.loss()
@@ -74,25 +74,25 @@ impl MultiGuard {
         self.hold.grants.lost_locks(&self.hold.inner.clock)
     }
 
-    /// Waits until one of them is lost, and returns the reason; [`MultiGuard::lost_locks`] says which. If another
-    /// client released one by its token, locks with a lease of their own notice it within a third of the time to live.
+    /// Waits until any lock is lost, and returns the reason; [`MultiGuard::lost_locks`] lists which. For locks with
+    /// their own lease, a release by another client (by token) is detected within a third of the TTL.
     pub async fn lost(&self) -> Loss {
         self.hold.grants.until_lost().await
     }
 
-    /// Waits until at most `margin` is left, or one of them is lost.
+    /// Waits until at most `margin` is left, or any lock is lost.
     pub async fn left_at_most(&self, margin: Duration) {
         left_at_most(margin, self.hold.grants.lost(), || self.deadline_left()).await;
     }
 
-    /// Returns a token that is cancelled when one of them is lost.
+    /// Returns a token that is cancelled when any lock is lost.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         self.hold.grants.lost().child_token()
     }
 
-    /// Gives all of them back in one log entry, and waits for the answer. Returns one result for each, in the order of
-    /// the grants. If you drop the future, the release goes on in the background.
+    /// Releases all locks in one log entry, and waits for the response. Returns one result per lock, in the order of
+    /// the grants. If you drop the future, the release continues in the background.
     pub async fn release(self) -> Result<Vec<ReleasedLock>, Error> {
         self.hold.release().await
     }

@@ -18,7 +18,7 @@ use crate::wire::feed::{Feed, WatchItem};
 
 /// A stream of [`Leader`]s; see [`Election::observe`](crate::Election::observe). It ends when you drop it or close the
 /// client. An error is its last item.
-#[must_use = "nothing is observed unless it is read"]
+#[must_use = "streams do nothing unless polled"]
 pub struct Observe {
     leaders: BoxStream<'static, Result<Leader, Error>>,
 }
@@ -40,8 +40,8 @@ impl Observe {
         Self { leaders: leaders.boxed() }
     }
 
-    /// Returns the next leader, or the next value of the same one, and `None` after an error. You can drop the future
-    /// and lose nothing.
+    /// Returns the next leader, or the same leader's next value, and `None` after an error. Dropping the future loses
+    /// nothing.
     pub async fn next(&mut self) -> Option<Result<Leader, Error>> {
         self.leaders.next().await
     }

@@ -17,10 +17,10 @@ use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;
 use crate::types::Acquisition;
 
-/// A request for locks without a guard that is not sent yet; see [`Client::raw`](crate::Client::raw). The client
-/// neither renews nor releases what it is granted.
+/// A builder that acquires locks without a guard; see [`Client::raw`](crate::Client::raw). The client neither renews
+/// nor releases them.
 #[derive(Debug, Clone)]
-#[must_use = "nothing is asked until run"]
+#[must_use = "no request is sent until you call `run`"]
 pub struct RawAcquire {
     draft: Draft,
 }
@@ -32,53 +32,52 @@ impl RawAcquire {
         Self { draft }
     }
 
-    /// Sets the time to live of the lease that comes with the grants. The default is 30 s. A grant under a session has
-    /// none.
+    /// Sets the TTL of the new lease. The default is 30 s. A grant under a session has no TTL of its own.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.draft.ttl(ttl);
         self
     }
 
-    /// Hangs the grants on this session. Somebody else keeps it alive.
+    /// Attaches the grants to this session, which must be renewed elsewhere.
     pub fn session(mut self, session: SessionId) -> Self {
         self.draft.spec.lease = LeaseSpec::Session(session);
         self.draft.spec.under = Some(UnderLease::Unknown);
         self
     }
 
-    /// Sets the owner that others see. It gives no rights. The default is the owner of the client, or that of the
-    /// session.
+    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the client's
+    /// owner, or the session's.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.draft.spec.owner = owner.into();
         self
     }
 
-    /// Sets a text that others see with the holder.
+    /// Sets the holder's metadata, which is shown to other clients.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.draft.spec.metadata = metadata.into();
         self
     }
 
-    /// Sets the value that others see on each grant, as its version 0.
+    /// Sets the value published with each grant, as version 0.
     pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
         self.draft.spec.value = value.into();
         self
     }
 
-    /// Sets a lock-delay. After these grants expire or are ended by force, the locks cannot be taken for this long. The
-    /// default is none.
+    /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
+    /// The default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.draft.lock_delay(delay);
         self
     }
 
-    /// Names the task within the session that asks. It needs a session.
+    /// Identifies the requesting task within the session. Requires a session.
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
         self.draft.spec.actor = actor.into().name().to_owned();
         self
     }
 
-    /// Asks for the locks. If you drop the future, the request is cancelled in the background.
+    /// Sends the request. If you drop the future, the request is cancelled in the background.
     pub async fn run(self, wait: Wait) -> Result<Acquisition, Error> {
         acquire_raw(self.draft.inner(), &self.draft.checked_spec()?, wait).await
     }

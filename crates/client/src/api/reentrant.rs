@@ -18,23 +18,22 @@ use crate::error::Error;
 use crate::runtime::within;
 use crate::types::{HeldInfo, Released};
 
-/// A lock that its holder within this process can take again; see [`Client::reentrant`]. It is cheap to clone. All that
-/// have the same name and client are the same lock.
+/// A lock that its holder in this process can acquire again; see [`Client::reentrant`]. It is cheap to clone. All
+/// instances with the same name and client are the same lock.
 ///
-/// The holder is the [`Actor`] that you name with each acquire. The thread or task that runs does not matter. While an
-/// actor holds the lock, it gets the lock again at once, with the same token. The lock is given back with the last of
-/// its guards. Other actors, of this process or another, wait in the queue of the cluster. Tasks that share an actor
-/// share the lock.
+/// The holder is the [`Actor`] that you pass with each acquire, regardless of the current thread or task. While an
+/// actor holds the lock, it reacquires it immediately, with the same token. The lock is released with its last guard.
+/// Other actors, in this process or another, wait in the cluster's queue. Tasks that share an actor share the lock.
 ///
 /// ```no_run
 /// # async fn example(client: leasehold_client::Client) -> Result<(), leasehold_client::Error> {
 /// let lock = client.reentrant("ledger");
 /// let me = client.actor("bookkeeper");
 /// let outer = lock.acquire(&me).await?;
-/// let inner = lock.acquire(&me).await?; // at once
+/// let inner = lock.acquire(&me).await?; // returns immediately
 /// assert_eq!(inner.token(), outer.token());
-/// inner.release().await?; // held still
-/// outer.release().await?; // given back
+/// inner.release().await?; // still held
+/// outer.release().await?; // released
 /// # Ok(())
 /// # }
 /// ```
@@ -55,8 +54,8 @@ impl ReentrantLock {
         &self.name
     }
 
-    /// Takes the lock again, or waits in its queue until it is granted. You get [`Error::Deadlock`] if the holder would
-    /// wait for itself through others.
+    /// Reacquires the lock, or waits in its queue until it is granted. Fails with [`Error::Deadlock`] if the holder
+    /// would indirectly wait for itself.
     pub async fn acquire(&self, holder: &Actor) -> Result<ReentrantGuard, Error> {
         let entry = self.entry(holder);
         let mut slot = entry.slot.lock().await;
@@ -66,8 +65,8 @@ impl ReentrantLock {
         Ok(self.entered(&entry, &mut slot, self.builder(holder).acquire().await?))
     }
 
-    /// Takes the lock again, or for the first time if it is free now. While another task of the same actor asks for the
-    /// lock, the answer is `Held`, without a holder.
+    /// Reacquires the lock, or acquires it if it is available immediately. While another task of the same actor is
+    /// requesting the lock, the result is `Held`, with no holder.
     pub async fn try_acquire(&self, holder: &Actor) -> Result<TryAcquire<ReentrantGuard>, Error> {
         let entry = self.entry(holder);
         let Ok(mut slot) = entry.slot.try_lock() else {
@@ -81,7 +80,7 @@ impl ReentrantLock {
         Ok(tried.map(|guard| self.entered(&entry, &mut slot, guard)))
     }
 
-    /// Takes the lock again, or waits at most this long. Returns `None` if that was too short.
+    /// Reacquires the lock, or waits for it with a timeout. Returns `None` if it times out.
     pub async fn acquire_timeout(&self, holder: &Actor, wait: Duration) -> Result<Option<ReentrantGuard>, Error> {
         let inner = self.client.inner();
         let end = give_up_at(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
@@ -124,20 +123,20 @@ fn again(slot: &Weak<Held>) -> Option<ReentrantGuard> {
     guard.is_held().then_some(guard)
 }
 
-/// One of a holder's guards of a re-entrant lock. What [`Guard`] says is true of all of them.
-#[must_use = "the lock is given back with the last guard of its holder"]
+/// One of a holder's guards on a reentrant lock. The documentation of [`Guard`] applies to all of them.
+#[must_use = "dropping the holder's last guard releases the lock"]
 pub struct ReentrantGuard {
     held: Arc<Held>,
 }
 
 impl ReentrantGuard {
-    /// Returns how many guards the holder has of the lock now.
+    /// Returns how many guards the holder currently has on the lock.
     #[must_use]
     pub fn depth(&self) -> usize {
         Arc::strong_count(&self.held)
     }
 
-    /// Gives this guard back. With the last one, it gives the lock back and waits for the answer. Returns `None` if the
+    /// Releases this guard. If it is the last one, releases the lock and waits for the response. Returns `None` if the
     /// lock is still held.
     pub async fn release(self) -> Result<Option<Released>, Error> {
         match Arc::into_inner(self.held).and_then(|mut held| held.guard.take()) {

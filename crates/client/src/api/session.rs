@@ -18,11 +18,11 @@ use crate::mode::LockSpec;
 use crate::runtime::left_at_most;
 use crate::types::LeaseClosed;
 
-/// A session that this client keeps alive through any node that answers. It lasts until it is closed or lost, or until
-/// its last handle and guard have gone. It is cheap to clone.
+/// A session that this client renews through any reachable node. It lasts until it is closed or lost, or until its last
+/// handle and guard are dropped. It is cheap to clone.
 ///
-/// Its deadline counts from the send of its last answered renewal, by the client's own clock. So when the cluster is
-/// out of reach, every guard is lost before the cluster gives its lock to others.
+/// Its deadline is measured on the client's clock, from when the last acknowledged renewal was sent. So if the cluster
+/// is unreachable, every guard is lost before the cluster grants its lock to another client.
 #[derive(Clone)]
 pub struct Session {
     shared: Arc<ClientCore>,
@@ -34,24 +34,24 @@ impl Session {
         Self { shared, core }
     }
 
-    /// Returns its id. Whoever knows the id has the right to use the session.
+    /// Returns the session id. Anyone who knows the id can use the session.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.core.tell_id()
     }
 
-    /// Returns how long it lives without a renewal.
+    /// Returns the session's TTL.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.core.lease().ttl
     }
 
-    /// Starts to acquire the lock `name` under this session.
+    /// Returns a builder for the lock `name` under this session.
     pub fn lock(&self, name: impl Into<String>) -> LockBuilder {
         LockBuilder::new(self.draft(vec![LockSpec::exclusive(name)]))
     }
 
-    /// Starts to acquire several locks under this session at once: all of them or none.
+    /// Returns a builder that acquires several locks under this session, all or nothing.
     pub fn locks<I>(&self, locks: I) -> LockSetBuilder
     where
         I: IntoIterator,
@@ -64,14 +64,14 @@ impl Session {
         Draft::new(self.shared.clone(), Under::Session(self.core.clone()), locks)
     }
 
-    /// Returns whether it is alive, by this client's clock and by all that the cluster has said. Each call reads the
+    /// Returns whether the session is alive, based on the client's clock and the cluster's reports. Each call reads the
     /// clock.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.core.is_alive()
     }
 
-    /// Returns how long you can count on it if no renewal succeeds any more. This is zero once it is lost.
+    /// Returns how long you can rely on the session if no further renewal succeeds, or zero once it is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
         if self.is_alive() { self.core.inner.left_until(self.core.lease().deadline()) } else { Duration::ZERO }
@@ -99,10 +99,10 @@ impl Session {
         self.core.lease().lost().child_token()
     }
 
-    /// Ends the session and gives back every lock under it, even if there are other handles of it. Its guards are lost
+    /// Closes the session and releases all its locks, even if other handles to it exist. Its guards are lost
     /// ([`Loss::Closed`]) before the request is sent.
     ///
-    /// It is tried for the client's `call_timeout`. If you drop the future, it goes on in the background.
+    /// The request is retried for the client's `call_timeout`. If you drop the future, it continues in the background.
     pub async fn close(self) -> Result<LeaseClosed, Error> {
         self.core.close(self.core.inner.options.call_timeout).await
     }

@@ -9,9 +9,9 @@ use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
 use crate::lease::session::SessionDraft;
 
-/// A session that is not open yet; see [`Client::session`](crate::Client::session).
+/// A builder for a session; see [`Client::session`](crate::Client::session).
 #[derive(Debug, Clone)]
-#[must_use = "nothing is asked until open"]
+#[must_use = "no request is sent until you call `open`"]
 pub struct SessionBuilder {
     shared: Arc<ClientCore>,
     draft: SessionDraft,
@@ -23,40 +23,39 @@ impl SessionBuilder {
         Self { shared, draft }
     }
 
-    /// Sets how long it lives without a renewal. The default is the client's `session_ttl`.
+    /// Sets the TTL. The default is the client's `session_ttl`.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.draft.ttl = ttl;
         self
     }
 
-    /// Sets the owner that others see, also with each lock that names none of its own. The default is the client's
-    /// owner.
+    /// Sets the owner label of the session, and of each of its locks that has none of its own. The default is the
+    /// client's owner.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.draft.owner = owner.into();
         self
     }
 
-    /// Sets a text that others see in its metadata, beside host and process id. The default is the client's
-    /// `session_note`.
+    /// Sets a note that is shown in the session's metadata, next to the host and process id. The default is the
+    /// client's `session_note`.
     pub fn note(mut self, note: impl Into<String>) -> Self {
         self.draft.note = note.into();
         self
     }
 
-    /// Sets what others see with the session, instead of host, process id and note.
+    /// Sets the session's metadata, replacing the host, process id and note.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.draft.metadata = Some(metadata.into());
         self
     }
 
-    /// Sets its id. The default is a random one, and should stay so: whoever knows the id has the right to use the
-    /// session.
+    /// Sets the session id. Prefer the random default: anyone who knows the id can use the session.
     pub fn id(mut self, id: SessionId) -> Self {
         self.draft.id = Some(id);
         self
     }
 
-    /// Opens it. If you drop the future, it is closed in the background.
+    /// Opens the session. If you drop the future, the session is closed in the background.
     pub async fn open(self) -> Result<Session, Error> {
         let Self { shared, draft } = self;
         let opening = async {

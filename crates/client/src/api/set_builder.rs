@@ -14,12 +14,12 @@ use crate::error::Error;
 use crate::mode::{InSession, LockSpec, OwnLease};
 use crate::types::Acquisition;
 
-/// A request for several locks that is not sent yet; see [`Client::locks`](crate::Client::locks). It gets all of them
-/// in one log entry, or none. Their names must differ, their modes may.
+/// A builder that requests several locks; see [`Client::locks`](crate::Client::locks). They are granted in one log
+/// entry, all or nothing. Their names must be distinct, and their modes may differ.
 ///
-/// You can drop every future. The client then cancels what the future asked for, and repeats the cancel until it is
-/// answered.
-#[must_use = "nothing is asked until one of the acquire calls"]
+/// Every future is safe to drop. The client then cancels the request, and retries the cancellation until it is
+/// acknowledged.
+#[must_use = "no request is sent until you call an acquire method"]
 pub struct LockSetBuilder<L = InSession> {
     draft: Draft,
     kind: PhantomData<fn() -> L>,
@@ -30,13 +30,13 @@ impl LockSetBuilder {
         Self { draft, kind: PhantomData }
     }
 
-    /// Asks for one lease of their own instead of the session.
+    /// Gives the locks one lease of their own instead of the session.
     pub fn own_lease(mut self) -> LockSetBuilder<OwnLease> {
         self.draft.own_lease();
         LockSetBuilder { draft: self.draft, kind: PhantomData }
     }
 
-    /// Names the task within the session that asks; see [`LockBuilder::actor`](crate::LockBuilder::actor).
+    /// Identifies the requesting task within the session; see [`LockBuilder::actor`](crate::LockBuilder::actor).
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
         self.draft.spec.actor = actor.into().name().to_owned();
         self
@@ -44,7 +44,7 @@ impl LockSetBuilder {
 }
 
 impl LockSetBuilder<OwnLease> {
-    /// Sets how long the lease lives without a renewal. The default is 30 s.
+    /// Sets the TTL of the lease. The default is 30 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.draft.ttl(ttl);
         self
@@ -63,45 +63,45 @@ impl<L> LockSetBuilder<L> {
         self
     }
 
-    /// Sets the owner that others see. It gives no rights. The default is the owner of the session, or that of the
-    /// client for a lease of their own.
+    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
+    /// owner, or the client's for locks with their own lease.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.draft.spec.owner = owner.into();
         self
     }
 
-    /// Sets a text that others see with the holder.
+    /// Sets the holder's metadata, which is shown to other clients.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.draft.spec.metadata = metadata.into();
         self
     }
 
-    /// Sets the value that others see on each grant, as its version 0.
+    /// Sets the value published with each grant, as version 0.
     pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
         self.draft.spec.value = value.into();
         self
     }
 
-    /// Sets a lock-delay. After these grants expire or are ended by force, the locks cannot be taken for this long. The
-    /// default is none.
+    /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
+    /// The default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.draft.lock_delay(delay);
         self
     }
 
-    /// Takes the locks if all of them are free now.
+    /// Acquires the locks if all of them are available immediately.
     pub async fn try_acquire(self) -> Result<TryAcquire<MultiGuard>, Error> {
         Ok(TryAcquire::of(self.draft.try_acquire().await?, MultiGuard::new))
     }
 
     /// Waits in the queues of the locks until all are granted; see
-    /// [`LockBuilder::acquire`](crate::LockBuilder::acquire). While it waits for one lock, it also holds back the
-    /// requests behind it at the others.
+    /// [`LockBuilder::acquire`](crate::LockBuilder::acquire). While the request waits for one lock, it also blocks the
+    /// requests behind it in the other queues.
     pub async fn acquire(self) -> Result<MultiGuard, Error> {
         self.draft.acquire().await.map(MultiGuard::new)
     }
 
-    /// Waits like [`acquire`](Self::acquire), but at most this long. Returns `None` if that was too short.
+    /// Like [`acquire`](Self::acquire), with a timeout. Returns `None` if it times out.
     pub async fn acquire_timeout(self, wait: Duration) -> Result<Option<MultiGuard>, Error> {
         Ok(self.draft.acquire_timeout(wait).await?.map(MultiGuard::new))
     }

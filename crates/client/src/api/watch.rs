@@ -15,9 +15,9 @@ use crate::wire::feed::{Feed, WatchItem};
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchTarget {
-    /// The lock of this name.
+    /// The lock with this name.
     Lock(String),
-    /// All locks whose names begin with this text.
+    /// All locks with this prefix.
     Prefix(String),
     /// The grants, waits and end of one session.
     Session(SessionId),
@@ -36,12 +36,12 @@ impl WatchTarget {
     }
 }
 
-/// A stream of [`WatchItem`]s that goes on across reconnects, nodes and failover. It ends when you drop it or close the
-/// client. An error is its last item.
+/// A stream of [`WatchItem`]s that survives reconnects and failover to other nodes. It ends when you drop it or close
+/// the client. An error is its last item.
 ///
-/// A slow reader loses nothing while the cluster remembers what followed: the watch resumes from the last item that was
-/// read. After that, it gets a [`WatchItem::Gap`].
-#[must_use = "a watch says nothing unless it is read"]
+/// A slow reader misses nothing as long as the cluster retains the events: the watch resumes from the last item that
+/// was read. Otherwise the reader gets a [`WatchItem::Gap`].
+#[must_use = "a watch yields nothing unless polled"]
 pub struct Watch {
     /// Each item comes with the revision that is complete with it, if there is one.
     items: BoxStream<'static, Result<(WatchItem, Option<Revision>), Error>>,
@@ -63,12 +63,12 @@ impl Watch {
         Self { items: items.boxed(), revision: None }
     }
 
-    /// Returns the next item, and `None` after an error. You can drop the future and lose nothing.
+    /// Returns the next item, and `None` after an error. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
         StreamExt::next(self).await
     }
 
-    /// Returns the revision up to which everything was read. Another watch can go on after it.
+    /// Returns the revision up to which all events have been read. Another watch can resume from it.
     #[must_use]
     pub fn revision(&self) -> Option<Revision> {
         self.revision

@@ -128,7 +128,7 @@ impl Inner {
         }
         let release = |deadline| self.release_grants(namespace, grants, deadline);
         if let Err(error) = self.see_to_it(Some(under), release).await {
-            tracing::warn!(?grants, %error, "locks were not released, they run out by themselves");
+            tracing::warn!(?grants, %error, "failed to release locks; they will expire");
         }
     }
 
@@ -256,7 +256,7 @@ impl Inner {
         loop {
             match ask().await {
                 Ok(answer) => return answer,
-                Err(error) => tracing::debug!(%error, "a read is tried again"),
+                Err(error) => tracing::debug!(%error, "retrying a read"),
             }
             sleep(backoff.step()).await;
         }
@@ -279,7 +279,7 @@ impl Inner {
                 ValueSet::Conflict { version: found }
                     if reply.earlier_in_doubt && found > version.saturating_add(1) =>
                 {
-                    Err(Error::FateUnknown { message: format!("the value has version {found} by now") })
+                    Err(Error::FateUnknown { message: format!("the value is now at version {found}") })
                 }
                 set => Ok(set),
             },

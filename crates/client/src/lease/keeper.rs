@@ -190,10 +190,10 @@ impl Keeper {
             }
             // The renewals stay on the agenda, in case the client gets the right again before the leases run out.
             Ok(Answer::Error(error)) if is_denial(&error) => {
-                tracing::warn!(error = error.message, "leases are not renewed any more, and run out");
+                tracing::warn!(error = error.message, "stopped renewing leases; they will expire");
             }
             Ok(other) => {
-                tracing::debug!(answer = ?other, "renewals were refused");
+                tracing::debug!(answer = ?other, "renewals were rejected");
                 self.endpoints.demote(stream.endpoint);
                 self.soon_again(&batch);
             }
@@ -206,7 +206,7 @@ impl Keeper {
         for ((key, lease), answer) in batch.iter().zip(answers) {
             if let Some(error) = &answer.error {
                 // The lease is as it was, and its next renewal is on the agenda.
-                tracing::debug!(lease = %lease.lease, error = error.message, "a renewal was refused");
+                tracing::debug!(lease = %lease.lease, error = error.message, "a renewal was rejected");
             } else if answer.alive {
                 lease.forced(answer.forced);
                 lease.extend(sent.after(self.drift.safe_span(Duration::from_millis(answer.ttl_ms))));

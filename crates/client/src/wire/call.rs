@@ -128,7 +128,7 @@ impl Connection {
     }
 
     pub(crate) fn silence_text(&self, endpoint: usize) -> String {
-        format!("no answer from {} in time", self.endpoints.address(endpoint))
+        format!("timed out waiting for {}", self.endpoints.address(endpoint))
     }
 }
 

@@ -93,7 +93,7 @@ impl Discovery {
                 }
             }
             Err(problem) => {
-                tracing::debug!(endpoint = self.endpoints.address(endpoint), problem, "the cluster names no nodes");
+                tracing::debug!(endpoint = self.endpoints.address(endpoint), problem, "node discovery failed");
                 return false;
             }
         }
@@ -180,7 +180,7 @@ impl Member {
         if status.cluster_id == self.cluster {
             Ok((inbound, channel))
         } else {
-            Err("a node of another cluster answers there".to_owned())
+            Err("the node belongs to another cluster".to_owned())
         }
     }
 

@@ -25,25 +25,25 @@ const NODE_WAIT: Duration = Duration::from_secs(60);
 /// than an election takes.
 const NO_NEWS_MAX: Duration = Duration::from_secs(15);
 
-/// What happened to a watched lock or session, or to the watch itself.
+/// An event on a watched lock or session, or on the watch itself.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WatchItem {
-    /// The watch has begun. All events after this revision follow.
+    /// The watch has started. All events after this revision follow.
     Started {
-        /// The revision at which it begins.
+        /// The starting revision.
         from: Revision,
     },
-    /// Something happened to the target.
+    /// An event on the target.
     Event(WatchEvent),
-    /// The cluster no longer remembers what happened between these two revisions. If you derive a state from the
-    /// events, read it anew. All events after `from` follow.
+    /// The cluster no longer retains the events between these two revisions. If you derive state from the events, read
+    /// it again. All events after `from` follow.
     Gap {
         /// The last revision before the gap.
         after: Revision,
-        /// The revision at which the watch goes on.
+        /// The revision at which the watch resumes.
         from: Revision,
     },
-    /// There is nothing about the target between the last event and this revision.
+    /// There are no events for the target between the last event and this revision.
     Progress(Revision),
 }
 
@@ -203,7 +203,7 @@ impl Feed {
     }
 
     fn refused(&mut self, error: v1::Error) -> Result<(), Error> {
-        tracing::debug!(error = error.message, reason = error.reason, "a watch was ended");
+        tracing::debug!(error = error.message, reason = error.reason, "a watch ended");
         let code = Code::from(error.code);
         if code == Code::OutOfRange && self.after.is_some() {
             if self.forgotten_by.is_empty() {

@@ -9,7 +9,7 @@ use rand::Rng;
 
 use crate::error::Error;
 
-/// How many acquires of one client may be without an answer at once.
+/// The maximum number of acquires that one client can have in flight.
 pub const ACQUIRES_MAX: usize = 65_536;
 
 /// Makes request ids, and remembers which have no answer yet.

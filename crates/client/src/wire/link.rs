@@ -66,13 +66,9 @@ async fn open(
     if endpoints.is_of_cluster(opened.0.cluster.as_ref()) {
         return Ok(opened);
     }
-    options
-        .dialer
-        .look_up(&address)
-        .await
-        .map_err(|why| format!("a node of another cluster answers there, and {why}"))?;
+    options.dialer.look_up(&address).await.map_err(|why| format!("the node belongs to another cluster, and {why}"))?;
     endpoints.leave_cluster();
-    Err("a node of another cluster answers there".to_owned())
+    Err("the node belongs to another cluster".to_owned())
 }
 
 /// Offers a stream to callers until it ends, or until `stop`.
@@ -111,7 +107,7 @@ async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> Str
                     // Nothing was done. Without an answer, the callers ask again, on a stream with the new token.
                     frame.answers.retain(|answer| !is_denied(answer));
                     stream.deliver(frame);
-                    return "the client has another token now".to_owned();
+                    return "the client's access token changed".to_owned();
                 }
                 Ok(Some(frame)) => {
                     stream.deliver(frame);
@@ -121,7 +117,7 @@ async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> Str
                 Ok(None) => return "the node ended the stream".to_owned(),
                 Err(status) => return transport::status_text(&status),
             },
-            () = stream.has_ended() => return "it was not needed any more".to_owned(),
+            () = stream.has_ended() => return "the stream is no longer needed".to_owned(),
             () = stream.becomes_busy(), if !busy => {
                 // Before this, nothing was asked. So the silence says nothing about the node.
                 heard = clock.now();
@@ -131,7 +127,7 @@ async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> Str
                 let now = clock.now();
                 match pinged {
                     Some(sent) if now.since(sent) >= PING_ANSWER_MAX => {
-                        return format!("no sign of life for {:?}", now.since(heard));
+                        return format!("no response for {:?}", now.since(heard));
                     }
                     Some(_) => {}
                     None if now.since(heard) >= SILENCE_MAX => {

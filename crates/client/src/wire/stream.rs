@@ -225,7 +225,7 @@ fn too_long(operation: &operation::Operation) -> Option<v1::Error> {
     if bytes <= OPERATION_BYTES_MAX {
         return None;
     }
-    let message = format!("the request has {bytes} bytes, at most {OPERATION_BYTES_MAX} are possible");
+    let message = format!("the request is {bytes} bytes, but the limit is {OPERATION_BYTES_MAX}");
     let (reason, field) = ("INVALID_ARGUMENT".to_owned(), "request".to_owned());
     Some(v1::Error { code: Code::InvalidArgument.into(), message, reason, field, ..Default::default() })
 }

@@ -116,13 +116,13 @@ where
 async fn dial_within(dialer: &Dialer, address: &str, bearer: &Bearer, bound: Duration) -> Result<NamedChannel, String> {
     let dialing = within(bound, dial(dialer, address, bound)).await;
     let channel = dialing.unwrap_or_else(|| {
-        Err(format!("no connection within {bound:?}: is the machine up, and does a firewall let it through?"))
+        Err(format!("no connection within {bound:?}: is the machine down, or blocked by a firewall?"))
     });
     Ok(NamedChannel::new(channel?, bearer.clone()))
 }
 
 fn silent_for(bound: Duration) -> String {
-    format!("takes connections, and has not answered within {bound:?}: is the process stopped or overloaded?")
+    format!("connected, but no response within {bound:?}: is the process stopped or overloaded?")
 }
 
 async fn dial(dialer: &Dialer, address: &str, bound: Duration) -> Result<Channel, String> {
@@ -157,12 +157,13 @@ fn fitting(operations: &[Operation]) -> usize {
 }
 
 /// Another program listens there. Waiting does not change that.
-pub(crate) const WRONG_PORT: &str = "something answers that is no Leasehold node for clients: give the address of --listen (its port is 7400 unless said otherwise), not that of the peers, of HTTP or of Redis";
+pub(crate) const WRONG_PORT: &str = "not a Leasehold client port: use the node's --listen address (port 7400 by default), not its peer, HTTP or Redis address";
 
 /// The node says so, and a client without TLS cannot go on.
-pub(crate) const NEEDS_TLS: &str = "the node takes only TLS: name the secret of its cluster (--secret-file, LEASEHOLD_SECRET_FILE) or its certificate (--tls-ca, LEASEHOLD_TLS_CA)";
+pub(crate) const NEEDS_TLS: &str = "the node requires TLS: specify the cluster's secret (--secret-file, LEASEHOLD_SECRET_FILE) or CA certificate (--tls-ca, LEASEHOLD_TLS_CA)";
 
-const OLDER_BUILD: &str = "the node runs an older build of Leasehold, which does not know this call; nothing was done";
+const OLDER_BUILD: &str =
+    "the node runs an older version of Leasehold, which does not support this call; nothing was done";
 
 /// Returns whether something else than a node has answered. Another gRPC service does not know the call. If the peer
 /// speaks no HTTP/2, the HTTP/2 library reports it in these words.
@@ -184,7 +185,7 @@ pub(crate) fn status_text(status: &tonic::Status) -> String {
 /// most.
 fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     if says_refused(error) {
-        return "nothing listens there".to_owned();
+        return "connection refused".to_owned();
     }
     if let Some(why) = ResolveError::find(error) {
         return why.to_string();

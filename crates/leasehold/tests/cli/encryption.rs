@@ -121,7 +121,10 @@ fn each_side_is_told_what_to_change() {
 
     let without = ask("LEASEHOLD_SECRET_FILE", "", &secured.endpoint);
     assert_eq!(without.code, 69, "{without:?}");
-    assert!(without.stderr.contains("takes only TLS") && without.stderr.contains("--secret-file"), "{without:?}");
+    assert!(
+        without.stderr.contains("the node requires TLS") && without.stderr.contains("--secret-file"),
+        "{without:?}"
+    );
     let other = ask("LEASEHOLD_SECRET_FILE", &theirs, &secured.endpoint);
     assert_eq!(other.code, 69, "{other:?}");
     assert!(other.stderr.contains("give both the same secret file"), "{other:?}");

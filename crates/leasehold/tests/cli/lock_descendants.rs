@@ -98,7 +98,7 @@ fn when_the_cluster_says_that_the_lock_is_gone_everything_ends_soon() {
     scene.until_nothing_is_left();
     let run = scene.going.end();
     assert_eq!(run.code, 76, "{run:?}");
-    assert!(run.stderr.contains("forced (host is gone)"), "the loser is told why: {run:?}");
+    assert!(run.stderr.contains("force-released (host is gone)"), "the loser is told why: {run:?}");
 }
 
 #[test]

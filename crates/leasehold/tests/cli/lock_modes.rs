@@ -49,7 +49,7 @@ fn of_several_locks_the_loss_of_one_ends_the_command() {
     assert_eq!(server.run(["force-release", "b", token, "--reason", "why not"]).code, 0);
     let run = going.end();
     assert_eq!(run.code, 76, "{run:?}");
-    assert!(run.stderr.contains("b: the cluster says that it has ended: forced (why not)"), "{run:?}");
+    assert!(run.stderr.contains("b: force-released (why not)"), "{run:?}");
     assert_eq!(server.holders("a"), 0, "the other one was given back");
 }
 

@@ -20,7 +20,7 @@ fn a_port_for_somebody_else_is_told_by_every_verb() {
     let server = Server::start();
     let log = std::fs::read_to_string(server.folder.path().join("log-1")).unwrap();
     let port = |name: &str| log.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap().to_owned();
-    let words = ["is no Leasehold node for clients: give the address of --listen"];
+    let words = ["not a Leasehold client port: use the node's --listen address"];
     for port in [port("http="), port("peer=")] {
         for verb in
             [&["get", "a"][..], &["acquire", "a"], &["watch"], &["cluster", "status"], &["cluster", "raise-level"]]

@@ -82,7 +82,7 @@ impl SessionCore {
             |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: crate::loss::remembered(reason) } };
         let Some(info) = answer.session.as_ref() else { return Err(not_open(answer.reason())) };
         if info.namespace != inner.options.namespace {
-            let problem = format!("{id} is of namespace {:?}, not {:?}", info.namespace, inner.options.namespace);
+            let problem = format!("{id} belongs to namespace {:?}, not {:?}", info.namespace, inner.options.namespace);
             return Err(Error::Options { field: "session", problem });
         }
         match inner.renew(&lease, 0, inner.call_deadline()).await? {
@@ -207,7 +207,7 @@ fn close_later(inner: &Arc<Inner>, id: SessionId, under: Option<UnderLease>) {
         if let Err(error) = closed
             && error != Error::Closed
         {
-            tracing::warn!(%error, "a session was not closed, it runs out by itself");
+            tracing::warn!(%error, "failed to close a session; it will expire");
         }
     });
 }
