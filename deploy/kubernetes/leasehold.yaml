@@ -1,11 +1,11 @@
-# Three nodes of Leasehold: kubectl apply --namespace locks --filename leasehold.yaml
-# Programs connect to leasehold.locks:7400, or to leasehold.locks:7403 with a Redis library.
+# A three-node Leasehold cluster: kubectl apply --namespace locks --filename leasehold.yaml
+# Clients connect to leasehold.locks:7400, or to leasehold.locks:7403 with a Redis library.
 #
-# Change the image and the size of the disks before you apply it. docs/run.md says more.
+# Change the image and the disk size before you apply it. See docs/run.md for details.
 #
 # Rendered from the Helm chart in deploy/kubernetes/leasehold by `tests/chart --renew`.
 
-# Unless the cluster has a secret (docs/security.md), anyone who reaches the peer port can write into the log.
+# Unless the cluster has a secret (docs/security.md), anyone who reaches the peer port can write to the log.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -57,7 +57,7 @@ spec:
   - {name: http, port: 7402}
   - {name: redis, port: 7403}
 ---
-# The names under which the nodes find each other. They need these before they can be ready.
+# DNS names for peer discovery. Nodes need them before they can become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -87,7 +87,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: leasehold-nodes
-  # One after the other, the first would wait forever: it is ready only with a second one.
+  # An ordered start would hang: the first node cannot become ready without a second one.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -99,7 +99,7 @@ spec:
         app.kubernetes.io/name: leasehold
         app.kubernetes.io/instance: leasehold
     spec:
-      # The variables of service links begin with LEASEHOLD_, as the settings do.
+      # Service link variables would begin with LEASEHOLD_, and collide with the settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
@@ -153,7 +153,7 @@ spec:
         # /livez does not depend on other nodes: a node that waits for them must not be restarted.
         startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
         livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-        # A rolling update continues with the next node once this one is a member that keeps up.
+        # A rolling update continues with the next node once this one is a member and has caught up.
         readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
         resources:
           limits:

@@ -95,8 +95,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: sick}
             exp_annotations:
-              summary: "10% of the calls to sick fail"
-              action: "Check the results in leasehold_calls_total, then the log of the leader."
+              summary: "10% of calls to sick are failing"
+              action: "Check the results in leasehold_calls_total, then the leader's log."
               runbook: docs/runbook.md#calls-fail
   - name: a disk that is slow, and one that is nearly full
     interval: 1m
@@ -113,15 +113,15 @@ tests:
           - exp_labels: {severity: ticket, instance: "1"}
             exp_annotations:
               summary: "Log writes on 1 take 460ms at the 99th percentile"
-              action: "Check what else uses this disk, or move the data folder to a faster one."
+              action: "Check what else uses this disk, or move the data directory to a faster one."
               runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - eval_time: 20m
         alertname: LeaseholdDiskFills
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "1"}
             exp_annotations:
-              summary: "The data disk of 1 has 10% left"
-              action: "Enlarge the file system, or delete files outside the data folder. Check the other nodes, too."
+              summary: "The data disk of 1 has 10% free"
+              action: "Enlarge the file system, or delete files outside the data directory. Check the other nodes, too."
               runbook: docs/runbook.md#disk-full
   - name: the other alerts
     interval: 1m

@@ -1,12 +1,12 @@
 # Alert rules for Prometheus. Scrape the HTTP port of each node in a job named `leasehold`, and give all nodes of a
-# cluster the same label `cluster`. deploy/monitoring/prometheus.sh shows such a configuration.
+# cluster the same `cluster` label. deploy/monitoring/prometheus.sh has an example configuration.
 #
 # severity: `page` needs action now, `ticket` can wait until tomorrow.
 groups:
   - name: leasehold
     rules:
       - alert: LeaseholdNoLeader
-        # If no node answers at all, there is no has_leader either.
+        # If no node responds, has_leader is absent.
         expr: (max by (cluster) (leasehold_has_leader) or max by (cluster) (up{job="leasehold"})) == 0
         for: 30s
         labels: {severity: page}
@@ -15,7 +15,7 @@ groups:
           action: "Start the nodes that are down: `leasehold cluster status` lists them."
           runbook: docs/runbook.md#loss-of-quorum
       - alert: LeaseholdNoFailureTolerated
-        # A node that restarts again and again is a member that keeps up for moments, so each minute counts as its worst.
+        # A node in a crash loop looks healthy for moments, so use the worst value of each minute.
         expr: |
           min_over_time(max by (cluster) (leasehold_failures_tolerated)[1m:15s]) == 0
             and max by (cluster) (leasehold_voters) >= 2
@@ -29,8 +29,8 @@ groups:
         expr: leasehold_states_differ_total > 0
         labels: {severity: page}
         annotations:
-          summary: "The state of {{ $labels.instance }} has diverged from that of other members"
-          action: "Keep the data folder of the node that has stopped, and report the bug."
+          summary: "The state of {{ $labels.instance }} has diverged from the other members"
+          action: "Preserve the data directory of the stopped node, and report the bug."
           runbook: docs/runbook.md#state-divergence
       - alert: LeaseholdCallsFail
         expr: |
@@ -40,20 +40,20 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.cluster }} fail"
-          action: "Check the results in leasehold_calls_total, then the log of the leader."
+          summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.cluster }} are failing"
+          action: "Check the results in leasehold_calls_total, then the leader's log."
           runbook: docs/runbook.md#calls-fail
       - alert: LeaseholdNodeDown
-        # Up for less than half of the time: a node that restarts again and again may answer a scrape.
+        # Up less than half of the time: a node in a crash loop may still answer some scrapes.
         expr: avg_over_time(up{job="leasehold"}[4m]) < 0.5
         for: 8m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} is down, or restarts again and again"
+          summary: "{{ $labels.instance }} is down or in a crash loop"
           action: "Check why it stopped: `journalctl -u leasehold -n 50`. Then start the node, or its machine."
           runbook: docs/runbook.md#a-node-is-down-or-not-ready
       - alert: LeaseholdNotReady
-        # A node that cannot reach the others knows no leader, so any node of the cluster may know it.
+        # A partitioned node reports no leader, so check whether any node in the cluster has one.
         expr: |
           max_over_time(leasehold_ready[5m]) == 0
             and on (cluster) max by (cluster) (leasehold_has_leader) == 1
@@ -61,7 +61,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} is not ready although the cluster has a leader"
-          action: "Read /readyz of this node: it reports what the node is waiting for."
+          action: "Check /readyz on this node: it reports what the node is waiting for."
           runbook: docs/runbook.md#a-node-is-down-or-not-ready
       - alert: LeaseholdLeaderChanges
         # A rolling restart of five nodes changes the leader up to five times.
@@ -78,40 +78,40 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Log writes on {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
-          action: "Check what else uses this disk, or move the data folder to a faster one."
+          action: "Check what else uses this disk, or move the data directory to a faster one."
           runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdTimeHeldBack
         expr: increase(leasehold_log_time_dropped_seconds[10m]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "The leader {{ $labels.instance }} stalled: leases are extended by {{ $value | humanizeDuration }}"
-          action: "Check the disk and the CPU of this machine, and pauses of the virtual machine."
+          action: "Check this machine's disk and CPU, and look for VM pauses."
           runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdDiskFills
-        # Over a range, because a node without room restarts again and again, and reports this in few scrapes.
+        # Uses a range, because a node with a full disk is in a crash loop and answers few scrapes.
         expr: max_over_time(leasehold_disk_free_bytes[10m]) / max_over_time(leasehold_disk_bytes[10m]) < 0.2
         labels: {severity: ticket}
         annotations:
-          summary: "The data disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          action: "Enlarge the file system, or delete files outside the data folder. Check the other nodes, too."
+          summary: "The data disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          action: "Enlarge the file system, or delete files outside the data directory. Check the other nodes, too."
           runbook: docs/runbook.md#disk-full
       - alert: LeaseholdConnectionsRefused
         expr: increase(leasehold_connections_refused_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} rejects client connections"
-          action: "Raise the limit that the log names, or share connections in clients."
+          summary: "{{ $labels.instance }} is rejecting client connections"
+          action: "Raise the limit named in the log, or have clients share connections."
           runbook: docs/runbook.md#connection-limit-reached
       - alert: LeaseholdVersionsMixed
         expr: count by (cluster) (count by (cluster, version) (leasehold_build_info)) > 1
         for: 1d
         labels: {severity: ticket}
         annotations:
-          summary: "The nodes of {{ $labels.cluster }} have run different versions for a day"
+          summary: "The nodes of {{ $labels.cluster }} have been running different versions for a day"
           action: "Finish the upgrade: install the new version on the remaining nodes."
           runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdPlaintext
-        # While a cluster is converted, this is news only if nobody finishes it.
+        # Expected during a migration to TLS, so alert only if the migration is left unfinished.
         expr: leasehold_open_in_plaintext == 1
         for: 1d
         labels: {severity: ticket}

@@ -1,10 +1,10 @@
 # Settings of a Leasehold cluster: helm install leasehold deploy/kubernetes/leasehold --values my-values.yaml
-# An even number of nodes tolerates no more failures than one node less.
+# An even number of nodes tolerates no more failures than the odd number below it.
 replicaCount: 3
 
 image:
   repository: leasehold
-  # Default: the appVersion of the chart.
+  # Default: the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -20,29 +20,29 @@ resources:
     memory: 1Gi
 
 persistence:
-  # Default: the default class of the Kubernetes cluster. "-" stands for no class.
+  # Default: the Kubernetes cluster's default storage class. "-" means no class.
   storageClass: ""
   size: 8Gi
 
-# The secret that turns on TLS for all ports: what `leasehold secret` prints, or the name of a Secret that has it.
+# Enables TLS on all ports. Set the output of `leasehold secret`, or the name of a Secret that contains it.
 secret:
   value: ""
   existingSecret: ""
   existingSecretKey: secret
-# Connections without TLS if there is a secret: `allow` or `deny`. Default: see docs/reference/settings.md.
+# Plaintext connections when a secret is set: `allow` or `deny`. Default: see docs/reference/settings.md.
 plaintext: ""
-# Names and addresses of load balancers, for the certificate.
+# Load balancer names and addresses to include in the certificate.
 tlsNames: []
 
-# The web console, at / of the HTTP port. The password allows its users to force-release locks.
+# The web console, served at / on the HTTP port. The password lets its users force-release locks.
 console:
   password: ""
   existingSecret: ""
   existingSecretKey: password
-  # Web pages of other sites that may use the HTTP port.
+  # Origins that may send cross-origin requests to the HTTP port.
   origins: []
 
-# More settings, as in deploy/leasehold.toml: tuning, Redis passwords, Dapr. Stored in a Secret.
+# Additional settings, as in deploy/leasehold.toml: tuning, Redis passwords, Dapr. Stored in a Secret.
 config: ""
 extraArgs: []
 extraEnv: []
@@ -53,16 +53,16 @@ service:
 
 networkPolicy:
   enabled: true
-  # Who can connect as a client. Default: everyone.
+  # Sources that can connect to the client ports. Default: all.
   from: []
 
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# `hard`: never two nodes on one machine. `soft`: only if there is no other machine. Empty: anywhere.
+# `hard`: nodes never share a machine. `soft`: they share one only if necessary. Empty: no anti-affinity.
 podAntiAffinityPreset: hard
-# Replaces the preset.
+# Overrides the preset.
 affinity: {}
 nodeSelector: {}
 tolerations: []
@@ -79,9 +79,9 @@ metrics:
   serviceMonitor:
     enabled: false
     interval: 15s
-    # Labels by which your Prometheus selects it.
+    # Labels that your Prometheus uses to select it.
     labels: {}
-  # The rules of deploy/monitoring/alerts.yaml.
+  # The alert rules in deploy/monitoring/alerts.yaml.
   prometheusRule:
     enabled: false
     labels: {}

@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-# Unless the cluster has a secret (docs/security.md), anyone who reaches the peer port can write into the log.
+# Unless the cluster has a secret (docs/security.md), anyone who reaches the peer port can write to the log.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -19,7 +19,7 @@ spec:
   - {name: http, port: 7402}
   - {name: redis, port: 7403}
 ---
-# The names under which the nodes find each other. They need these before they can be ready.
+# DNS names for peer discovery. Nodes need them before they can become ready.
 apiVersion: v1
 kind: Service
 metadata:

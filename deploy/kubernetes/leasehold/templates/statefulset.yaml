@@ -12,7 +12,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ $own }}-nodes
-  # One after the other, the first would wait forever: it is ready only with a second one.
+  # An ordered start would hang: the first node cannot become ready without a second one.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -35,7 +35,7 @@ spec:
         {{- end }}
       {{- end }}
     spec:
-      # The variables of service links begin with LEASEHOLD_, as the settings do.
+      # Service link variables would begin with LEASEHOLD_, and collide with the settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
@@ -147,7 +147,7 @@ spec:
         # /livez does not depend on other nodes: a node that waits for them must not be restarted.
         startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
         livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-        # A rolling update continues with the next node once this one is a member that keeps up.
+        # A rolling update continues with the next node once this one is a member and has caught up.
         readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
         resources:
           {{- toYaml .Values.resources | nindent 10 }}
