@@ -151,6 +151,9 @@ class Handler(BaseHTTPRequestHandler):
         node, cluster = self.server.node, self.server.node.cluster
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with cluster.changed:
+            if self.path == "/v1/lock":
+                holder = cluster.holder(body["name"])
+                return self.answer(200, json.dumps({"holders": [{"owner": holder["owner"]}] if holder else []}))
             cluster.asked.append((node.port, self.path, body))
             cluster.changed.notify_all()
             if node.token and self.headers["Authorization"] != f"Bearer {node.token}":

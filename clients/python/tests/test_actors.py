@@ -23,7 +23,7 @@ class Actors(unittest.TestCase):
 
     def test_the_same_lock_twice_in_one_thread_is_a_deadlock(self):
         with self.locks.lock("orders"):
-            with self.assertRaisesRegex(NotAcquired, "a deadlock: .*:[0-9]+ in thread-[0-9]+ waits for orders$") as caught:
+            with self.assertRaisesRegex(NotAcquired, "would deadlock: .*:[0-9]+ in thread-[0-9]+ waits for orders$") as caught:
                 self.locks.lock("orders").__enter__()
         self.assertEqual(caught.exception.reason, "deadlock")
 
@@ -41,7 +41,7 @@ class Actors(unittest.TestCase):
         with self.locks.lock("a"):
             thread.start()
             has_b.wait()
-            with self.assertRaisesRegex(NotAcquired, "not free in time"):
+            with self.assertRaisesRegex(NotAcquired, "timed out waiting for"):
                 self.locks.lock("b", timeout=0.5).__enter__()
             self.cluster.until(lambda: self.cluster.sends("/v1/release"))
             may_wait.set()

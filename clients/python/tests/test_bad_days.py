@@ -58,7 +58,7 @@ class Nodes(ThreeNodes):
             self.assertEqual(lock.token, 1002)
 
     def test_every_node_is_gone(self):
-        with self.assertRaisesRegex(LockLost, "It was not renewed in time"):
+        with self.assertRaisesRegex(LockLost, "the lease was not renewed in time"):
             with self.locks.lock("orders") as lock:
                 for node in self.nodes:
                     node.stop()
@@ -70,7 +70,9 @@ class Nodes(ThreeNodes):
     def test_no_node_was_ever_there(self):
         for node in self.nodes:
             node.stop()
-        with self.assertRaisesRegex(Unavailable, "orders: no node can grant it. .*127.0.0.1.*nothing listens there. LEASEHOLD_HTTP"):
+        with self.assertRaisesRegex(
+            Unavailable, "cannot acquire orders: no node is available .*127.0.0.1.*connection refused.*LEASEHOLD_HTTP"
+        ):
             self.locks.lock("orders", timeout=0.2).acquire()
 
     def test_a_try_gives_up_soon_if_no_node_answers(self):
@@ -88,7 +90,7 @@ class Nodes(ThreeNodes):
             thread = threading.Thread(target=work, daemon=True)
             thread.start()
             thread.join(30)
-        self.assertRegex(str(told), "no node can grant it. .*no answer in time")
+        self.assertRegex(str(told), "no node is available .*request timed out")
 
     def test_what_a_node_says_is_told_before_what_is_wrong_with_the_others(self):
         with self.locks.lock("orders"):
@@ -104,7 +106,7 @@ class Nodes(ThreeNodes):
         core = Core({"id": "1"}, nodes=2, ttl=30_000, wait=True, timeout=None, now=0)
         first, second = core.next(0), core.next(3_000)
         core.failed(second.number, "nothing listens there", 3_000)
-        self.assertEqual(core.trouble, (0, "no answer in time"))
+        self.assertEqual(core.trouble, (0, "request timed out"))
         core.answered(first.number, 503, {"reason": "NO_LEADER", "message": "no majority"}, 5_000)
         self.assertEqual(core.trouble, (0, "no majority (HTTP 503)"))
 
@@ -119,7 +121,7 @@ class Nodes(ThreeNodes):
 
     def test_a_port_that_does_not_speak_http_is_named(self):
         with Other(b"\x00\x00\x06\x04\x00\x00\x00\x00\x00\r\n\r\n") as address:
-            with self.assertRaisesRegex(Unavailable, "does not speak HTTP/1.1. The HTTP port"):
+            with self.assertRaisesRegex(Unavailable, "is not HTTP/1.1 .the default HTTP port"):
                 Locks(address).lock("orders", timeout=0.5).acquire()
 
     def test_answers_are_read_as_proxies_send_them(self):
@@ -219,7 +221,7 @@ Locks(sys.argv[1]).lock('orders').acquire()
 """
         command = [sys.executable, "-c", program, self.nodes[0].address]
         said = subprocess.run(command, timeout=60, stderr=subprocess.PIPE, text=True).stderr
-        self.assertIn("registered with atexit after the import of leasehold_client", said)
+        self.assertIn("atexit handlers that need a lock after importing leasehold_client", said)
         self.assertIsNone(self.cluster.holder("orders"))
 
 
@@ -317,7 +319,7 @@ class Fork(ThreeNodes):
     def test_a_child_that_leaves_the_block_of_its_parent_hears_of_the_loss(self):
         with self.locks.lock("orders") as lock:
             leave = partial(lock.__exit__, None, None, None)
-            self.assertEqual(self.child(lambda: self.assertRaisesRegex(LockLost, "This process was forked", leave)), 0)
+            self.assertEqual(self.child(lambda: self.assertRaisesRegex(LockLost, "this process was forked", leave)), 0)
 
     def test_children_that_are_forked_while_others_take_locks_do_not_hang(self):
         stopped = threading.Event()

@@ -26,7 +26,7 @@ class Blocking(unittest.TestCase):
                 self.locks.lock("orders", timeout=0).__enter__()
         self.assertFalse(lock.lost.is_set())
         self.assertEqual(lock.left, 0)
-        self.assertRaisesRegex(LockLost, "orders: the lock is lost. It was given back", lock.check)
+        self.assertRaisesRegex(LockLost, "lost orders: already released", lock.check)
         self.assertIsNone(self.cluster.holder("orders"))
 
     def test_acquire_says_whether_the_lock_is_held(self):
@@ -90,19 +90,19 @@ class Blocking(unittest.TestCase):
 
         for function in rows, pages:
             for locks in self.locks, AsyncLocks(self.node.address):
-                self.assertRaisesRegex(TypeError, f"{function.__name__} is a generator.*using `with`", locks.lock("orders"), function)
+                self.assertRaisesRegex(TypeError, f"{function.__name__} is a generator.*use `with`", locks.lock("orders"), function)
         self.assertRaisesRegex(TypeError, "decorate the `async def` itself", self.locks.lock("orders")(lambda: work()))
 
     def test_one_object_is_for_one_use_at_a_time(self):
         lock = self.locks.lock("orders")
-        self.assertRaisesRegex(LeaseholdError, "orders: it has not been acquired", lock.check)
+        self.assertRaisesRegex(LeaseholdError, "orders: the lock has not been acquired", lock.check)
         with lock:
-            self.assertRaisesRegex(LeaseholdError, "Call lock.* anew for each use", lock.acquire)
+            self.assertRaisesRegex(LeaseholdError, "call lock.* for each use", lock.acquire)
         with lock:
             self.assertEqual(lock.token, 1002)
 
     def test_an_operator_takes_the_lock_away(self):
-        with self.assertRaisesRegex(LockLost, "An operator took it away: host-3 burnt down") as caught:
+        with self.assertRaisesRegex(LockLost, "lost orders: force-released .*host-3 burnt down") as caught:
             with self.locks.lock("orders", ttl=3) as lock:
                 self.cluster.force("orders", "host-3 burnt down")
                 self.assertTrue(lock.lost.wait(30))

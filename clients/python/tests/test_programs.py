@@ -136,7 +136,7 @@ class Copies(unittest.TestCase):
         locks = Locks(self.node.address)
         lock = locks.lock("orders", shared("prices"), timeout=0)
         with lock:
-            self.assertRaisesRegex(TypeError, "orders, prices: a lock that is held belongs to this process", pickle.dumps, lock)
+            self.assertRaisesRegex(TypeError, "orders, prices: a held lock cannot be pickled", pickle.dumps, lock)
         sent = pickle.loads(pickle.dumps(lock))
         with sent:
             self.assertEqual(list(sent.tokens), ["orders", "prices"])

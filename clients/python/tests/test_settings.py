@@ -29,8 +29,8 @@ class Settings(unittest.TestCase):
 
     def test_bad_addresses_are_refused_with_the_way_out(self):
         for given, words in [
-            ("10.0.0.1", "10.0.0.1 has no port: write 10.0.0.1:7402"),
-            ("grpc://a:1", "write http:// or https://"),
+            ("10.0.0.1", "10.0.0.1 has no port: use 10.0.0.1:7402"),
+            ("grpc://a:1", "use http:// or https://"),
             ("a:port", "HOST:PORT"),
             ("http://a:1/path", "HOST:PORT"),
             ("a:1\r\nX: y", "HOST:PORT"),
@@ -41,7 +41,7 @@ class Settings(unittest.TestCase):
 
     def test_an_address_that_is_no_text_is_refused(self):
         for given in 7402, [7402]:
-            self.assertRaisesRegex(TypeError, "name them as text, such as '10.0.0.1:7402'", Locks, given)
+            self.assertRaisesRegex(TypeError, "expected a string such as '10.0.0.1:7402'", Locks, given)
 
     def test_a_password_in_an_address_is_not_shown(self):
         with self.assertRaises(ValueError) as caught:
@@ -50,17 +50,17 @@ class Settings(unittest.TestCase):
 
     def test_a_token_never_goes_over_the_network_in_the_clear(self):
         self.assertEqual(len(read("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)
-        with self.assertRaisesRegex(ValueError, "the token would go to http://10.0.0.1:7402 in the clear") as caught:
+        with self.assertRaisesRegex(ValueError, "send the token to http://10.0.0.1:7402 unencrypted") as caught:
             read("127.0.0.1:1,10.0.0.1:7402", token="secret")
         self.assertNotIn("secret ", str(caught.exception).replace("leasehold secret", ""))
-        self.assertRaisesRegex(ValueError, "the token has blanks, line ends", read, "127.0.0.1:1", token="a\nb")
+        self.assertRaisesRegex(ValueError, "contains spaces, line breaks", read, "127.0.0.1:1", token="a\nb")
 
     def test_a_token_may_stand_in_a_file(self):
         with (
             tempfile.TemporaryDirectory() as folder,
             mock.patch.dict(os.environ, LEASEHOLD_TOKEN="lht_a", LEASEHOLD_TOKEN_FILE=f"{folder}/a"),
         ):
-            self.assertRaisesRegex(ValueError, "LEASEHOLD_TOKEN_FILE cannot be read", token_of, None)
+            self.assertRaisesRegex(ValueError, "cannot read LEASEHOLD_TOKEN_FILE", token_of, None)
             Path(folder, "a").write_text("of-file\n", encoding="utf-8")
             self.assertEqual([token_of(None), token_of("given"), token_of("")], ["of-file", "given", ""])
 
@@ -96,16 +96,16 @@ class Settings(unittest.TestCase):
         lock = Locks().lock(42, shared(7), permits("mail", limit=5))
         self.assertEqual(str(lock), "42, 7, mail")
         for name in None, True, 1.5, b"a", ["a", "b"], {"mode": "shared"}:
-            with self.subTest(name), self.assertRaisesRegex(TypeError, "is no name of a lock"):
+            with self.subTest(name), self.assertRaisesRegex(TypeError, "is not a valid lock name"):
                 Locks().lock(name)
 
     def test_times_that_make_no_sense_are_refused(self):
         self.assertRaisesRegex(ValueError, "0.1 to 86400 seconds", Locks, ttl=0)
         self.assertRaisesRegex(ValueError, "seconds", Locks().lock, "orders", timeout=-1)
         for named in {"timeout": "5"}, {"ttl": timedelta(seconds=5)}, {"lock_delay": "1"}:
-            with self.subTest(named), self.assertRaisesRegex(TypeError, "must be a number of seconds"):
+            with self.subTest(named), self.assertRaisesRegex(TypeError, "expected a number of seconds"):
                 Locks().lock("orders", **named)
-        self.assertRaisesRegex(ValueError, "name a lock", Locks().lock)
+        self.assertRaisesRegex(ValueError, "missing lock name", Locks().lock)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""Locks from Leasehold, the replicated lock service.
+"""Python client for Leasehold, a replicated lock service.
 
 from leasehold_client import Locks
 
 locks = Locks()
 with locks.lock("orders") as lock:
-    ...  # renewed in the background; lock.token goes with each write
+    ...  # renewed in the background; send lock.token with every write
 """
 
 from ._ask import Named, permits, shared

@@ -9,34 +9,37 @@ from contextlib import suppress
 from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar, Union
 
 from ._actor import Actor
-from ._core import HELD, WAITING
+from ._core import HELD, LOST, WAITING
 from ._engine import Engine, engine
 from ._http import Cluster
 from ._keeper import Keeper
+from ._notices import log
 from ._settings import check_token, nodes_of, setting, token_of
 from .errors import LeaseholdError, NotAcquired
 
 Kind = TypeVar("Kind", bound="Hold")
 Name = Union[str, int]
 Named = Union[Name, Mapping[str, object]]
-"""A name, or what `shared` and `permits` return."""
+"""A lock name, or the result of `shared` or `permits`."""
 
 # Whoever gives a lock back waits for so long until a node has taken that. Then it goes on in the background.
 RELEASE_S_MAX = 3.0
+# How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
+LOOK_S = 1.0
 
 
 def shared(name: Name) -> Named:
-    """The lock `name`, held together with others who share it."""
+    """Requests the lock `name` in shared mode."""
     return {"name": name, "mode": "shared"}
 
 
 def permits(name: Name, count: int = 1, *, limit: int) -> Named:
-    """A semaphore: all holders of `name` together have at most `limit` permits."""
+    """Requests `count` permits of the semaphore `name`, which has `limit` in total."""
     return {"name": name, "permits": count, "limit": limit}
 
 
 class Connected:
-    """The nodes and the defaults of all locks that are taken through them."""
+    """Connection settings, and the defaults for all locks acquired with them."""
 
     def __init__(
         self,
@@ -48,9 +51,11 @@ class Connected:
         owner: Optional[str] = None,
         ttl: float = 30.0,
     ) -> None:
-        """Names the nodes as `HOST:PORT`, `http://…` or `https://…`, in a list or with commas. What is left out comes from the environment:
-        LEASEHOLD_HTTP (or 127.0.0.1:7402), LEASEHOLD_NAMESPACE, LEASEHOLD_TOKEN_FILE or LEASEHOLD_TOKEN, and LEASEHOLD_TLS_CA, the file that
-        `leasehold secret ca` prints. Others see the `owner`, by default user@host:pid. A lock outlives its process by `ttl` seconds.
+        """`nodes` is a list, or a comma-separated string, of `HOST:PORT`, `http://…` or `https://…`.
+
+        Omitted settings come from the environment: LEASEHOLD_HTTP (default 127.0.0.1:7402), LEASEHOLD_NAMESPACE, LEASEHOLD_TOKEN_FILE or
+        LEASEHOLD_TOKEN, and LEASEHOLD_TLS_CA (a file with the output of `leasehold secret ca`). `owner` is shown to other clients and
+        defaults to user@host:pid. `ttl` is the lease TTL in seconds: how long a lock stays held after a crash, a pause or loss of contact.
         """
         if isinstance(nodes, Iterable) and not isinstance(nodes, str):
             nodes = list(nodes)
@@ -118,15 +123,18 @@ class Hold:
         ttl: Optional[float],
         metadata: str,
         lock_delay: float,
+        at_least: float = 0.0,
     ) -> None:
         if not names:
-            raise ValueError("name a lock, such as locks.lock('orders')")
-        _check_seconds(timeout=0 if timeout is None else timeout, lock_delay=lock_delay)
+            raise ValueError("missing lock name, as in locks.lock('orders')")
+        _check_seconds(timeout=0 if timeout is None else timeout, lock_delay=lock_delay, at_least=at_least)
+        if not at_least >= 0:
+            raise ValueError(f"at_least={at_least}: expected 0 or more seconds")
         if timeout is not None and not timeout >= 0:
-            raise ValueError(f"timeout={timeout}: it is in seconds, 0 to try without waiting, or None to wait as long as it takes")
+            raise ValueError(f"timeout={timeout}: expected a number of seconds, 0 for a try-lock, or None to wait indefinitely")
         self._connected, self._names = connected, [_named(name) for name in names]
         self._timeout, self._ttl = timeout, _ttl(connected.ttl if ttl is None else ttl)
-        self._metadata, self._lock_delay = metadata, lock_delay
+        self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
         self._uses: List[Keeper] = []
 
     def __del__(self) -> None:
@@ -137,33 +145,49 @@ class Hold:
     def __reduce__(self) -> Tuple[object, ...]:
         """Other processes get the description, and take the lock by themselves."""
         if self._keeper and self._keeper.state() in (WAITING, HELD):
-            raise TypeError(f"{self}: a lock that is held belongs to this process. Pass on its token, or a lock that is not held")
-        return type(self), (self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay)
+            raise TypeError(f"{self}: a held lock cannot be pickled; pass its token, or a lock that is not held")
+        return type(self), (self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
 
     @property
     def token(self) -> int:
-        """The fencing token. Send it with each write, and let the storage refuse a lower one than the greatest it has seen."""
+        """The fencing token. Send it with every write, and have the storage reject any token below the highest it has seen."""
         return next(iter(self.tokens.values()))
 
     @property
     def tokens(self) -> Mapping[str, int]:
-        """The fencing tokens of several locks, by name."""
+        """The fencing tokens of all the locks, by name."""
         tokens = self._keeper.tokens if self._keeper else {}
         if not tokens:
-            raise LeaseholdError(f"{self}: it has not been acquired")
+            raise LeaseholdError(f"{self}: the lock has not been acquired")
         return tokens
 
     @property
     def left(self) -> float:
-        """For how many seconds it is still held, if nothing renews it. 0 once it is lost or given back."""
+        """Seconds until the lease expires unless it is renewed. 0 once the lock is lost or released."""
         return self._keeper.left() / 1000 if self._keeper else 0.0
 
     def check(self) -> None:
-        """Raises LockLost if it is no longer held. It asks the clock, not the network, so call it before each write."""
+        """Raises LockLost if the lock is no longer held. It only reads the clock, so it is cheap to call before every write."""
         if self._keeper is None:
-            raise LeaseholdError(f"{self}: it has not been acquired")
+            raise LeaseholdError(f"{self}: the lock has not been acquired")
         if self._keeper.state() != HELD:
             raise self._keeper.error()
+
+    def _left_to_keep(self, keeper: Keeper) -> float:
+        """Seconds until `at_least` has passed. 0 if the lock is not held."""
+        return max(self._at_least - keeper.held_for() / 1000, 0.0) if self._at_least and keeper.state() == HELD else 0.0
+
+    def _is_lost_after_work(self, keeper: Keeper) -> bool:
+        """Logs a loss during the wait for `at_least`. It is no error, because the work was finished under the lock."""
+        if keeper.state() != LOST:
+            return False
+        log.warning("at_least was cut short: %s", keeper.error())
+        return True
+
+    def _skip_at_least(self, error: Optional[BaseException]) -> None:
+        """An interrupt, an exit or a cancellation releases the lock at once."""
+        if self._at_least and self._keeper and error and not isinstance(error, Exception):
+            self._keeper.release()
 
     def _check_process(self) -> None:
         """A forked child gives nothing back, but must not take its block for one that had the lock."""
@@ -172,7 +196,7 @@ class Hold:
 
     def _again(self, kind: Type[Kind]) -> Kind:
         """The same lock, for another use."""
-        return kind(self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay)
+        return kind(self._connected, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
 
     def __str__(self) -> str:
         return ", ".join(_name(name) for name in self._names)
@@ -203,7 +227,7 @@ class Hold:
             if other is keeper:
                 break
             if other.state() in (WAITING, HELD):
-                raise LeaseholdError(f"{self}: this object has or awaits the lock already. Call lock(...) anew for each use")
+                raise LeaseholdError(f"{self}: this object already holds or is waiting for the lock; call lock(...) for each use")
             with suppress(ValueError):  # Another thread may have removed it.
                 self._uses.remove(other)
         self._keeper, self._is_block = keeper, is_block
@@ -212,7 +236,7 @@ class Hold:
 def refuse_generator(function: Callable[..., object]) -> None:
     """What a generator does comes after its call, so a lock around the call would protect nothing."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"{function.__name__} is a generator, and runs after its call: take the lock within it, using `with`")
+        raise TypeError(f"{function.__name__} is a generator, so its body would run without the lock: use `with` inside it")
 
 
 def is_busy(refusal: LeaseholdError) -> bool:
@@ -230,7 +254,7 @@ def _text(name: object) -> str:
         return name
     if isinstance(name, int) and not isinstance(name, bool):
         return str(int(name))
-    raise TypeError(f"{name!r} is no name of a lock: take text or a whole number. Several locks are lock('a', 'b')")
+    raise TypeError(f"{name!r} is not a valid lock name: use a string or an integer (for several locks, lock('a', 'b'))")
 
 
 def _name(lock: Named) -> str:
@@ -243,13 +267,13 @@ def _check_seconds(**times: float) -> None:
         try:
             _ = time >= 0
         except TypeError:
-            raise TypeError(f"{name}={time!r}: it must be a number of seconds") from None
+            raise TypeError(f"{name}={time!r}: expected a number of seconds") from None
 
 
 def _ttl(ttl: float) -> float:
     _check_seconds(ttl=ttl)
     if not 0.1 <= ttl <= 86_400:
-        raise ValueError(f"ttl={ttl}: a lock lives from 0.1 to 86400 seconds without a renewal")
+        raise ValueError(f"ttl={ttl}: expected 0.1 to 86400 seconds")
     return ttl
 
 

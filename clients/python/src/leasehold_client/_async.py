@@ -8,16 +8,17 @@ from types import TracebackType
 from typing import Any, Awaitable, Callable, Literal, Optional, Type, TypeVar, cast
 
 from ._actor import MOMENT_S, Actor, actor_of
-from ._ask import RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
+from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
 from ._core import LOST
 from ._latch import Latch
+from ._notices import log
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Awaitable[Any]])
 
 
 class AsyncLocks(Connected):
-    """Where the locks of asyncio tasks come from."""
+    """A Leasehold client for asyncio."""
 
     def lock(
         self,
@@ -26,12 +27,15 @@ class AsyncLocks(Connected):
         ttl: Optional[float] = None,
         metadata: str = "",
         lock_delay: float = 0.0,
+        at_least: float = 0.0,
     ) -> "AsyncLock":
-        """Describes a lock, or several that are taken together. Then use `async with`, or `acquire` and `release`, or take it as a decorator.
+        """Describes a lock, or several to acquire atomically. Use it in `async with`, as a decorator, or via `acquire` and `release`.
 
-        It waits for `timeout` seconds at most: None is as long as it takes, 0 is a try. After a loss, nobody gets it for `lock_delay` seconds.
+        `timeout` is the longest wait in seconds: None waits indefinitely, 0 is a try-lock. `ttl` overrides the lease TTL. `metadata` is
+        shown to other clients. After a loss, the lock cannot be acquired for `lock_delay` seconds. A release waits until the lock has been
+        held for `at_least` seconds, so that a short cron job does not run again on a host whose clock is behind.
         """
-        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay)
+        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least)
 
 
 class Loss(asyncio.Event):
@@ -54,21 +58,21 @@ class Loss(asyncio.Event):
 
 
 class AsyncLock(Hold):
-    """A lock that is renewed until it is given back, also while the event loop is blocked."""
+    """A lock that is renewed until it is released, even while the event loop is blocked."""
 
     _lost: Optional[asyncio.Event] = None
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set once the lock is lost, but not when it is given back."""
+        """An event that is set when the lock is lost, but not when it is released."""
         if self._lost is None:
-            raise LeaseholdError(f"{self}: it has not been acquired")
+            raise LeaseholdError(f"{self}: the lock has not been acquired")
         if self._keeper and self._keeper.is_left:
             self._lost.set()
         return self._lost
 
     async def acquire(self) -> bool:
-        """Returns whether it is held now. False means that others have it."""
+        """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
         _check_loop()
         refusal = await self._take(None)
         if refusal and not is_busy(refusal):
@@ -76,11 +80,18 @@ class AsyncLock(Hold):
         return refusal is None
 
     async def release(self) -> None:
-        """Gives it back. Raises LockLost if it was lost before: others may have had it meanwhile. Does nothing in a forked child."""
+        """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
         keeper = self._keeper
         if keeper is None or keeper.is_left:
             return
-        keeper.release()
+        is_kept = self._left_to_keep(keeper) > 0
+        try:
+            while left := self._left_to_keep(keeper):
+                await _done(keeper.over, min(left, LOOK_S))
+        finally:
+            keeper.release()
+        if is_kept and self._is_lost_after_work(keeper):
+            return
         if keeper.state() != LOST:
             await _done(keeper.over, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
         if keeper.state() == LOST:
@@ -99,6 +110,7 @@ class AsyncLock(Hold):
 
     async def __aexit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
         try:
+            self._skip_at_least(error)
             await self.release()
             self._check_process()
         except LockLost:
@@ -106,7 +118,7 @@ class AsyncLock(Hold):
                 raise
 
     def __call__(self, function: Function) -> Function:
-        """As a decorator: each call of the function takes the lock."""
+        """Decorates an `async def`, so that each call runs under the lock."""
         refuse_generator(function)
 
         @functools.wraps(function)
@@ -123,7 +135,10 @@ class AsyncLock(Hold):
             self._use(keeper, is_block=actor is not None)
             self._lost = lost
             keeper.start()
-            await _done(keeper.settled)
+            await _done(keeper.noticed)
+            if keeper.notice:
+                log.warning("%s", keeper.notice)
+                await _done(keeper.settled)
             return keeper.refusal()
         except BaseException:  # such as the cancellation of this task
             keeper.release()
@@ -134,7 +149,7 @@ def _check_loop() -> None:
     try:
         asyncio.get_running_loop()
     except RuntimeError:
-        raise RuntimeError("AsyncLocks needs the event loop of asyncio. With trio, use Locks in trio.to_thread.run_sync") from None
+        raise RuntimeError("AsyncLocks requires a running asyncio event loop. With trio, use Locks in trio.to_thread.run_sync") from None
 
 
 async def _done(latch: Latch, timeout: Optional[float] = None) -> None:

@@ -29,8 +29,8 @@ OPEN_MAX = 4
 # How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said.
 CUT, SILENT, TOLD = range(3)
 
-NO_NODE = "this is no answer of a Leasehold node"
-TOO_OLD = "it does not know this call, so it is an older node or none"
+NO_NODE = "unexpected response: is this a Leasehold node?"
+TOO_OLD = "unknown call: this is an older node, or not a Leasehold node"
 
 
 @dataclass(frozen=True, eq=False)
@@ -92,7 +92,7 @@ class Core:
     def next(self, now: float) -> Optional[Request]:
         """What to send now. Ask until there is nothing more."""
         if self._awaited and now >= self._awaited.overdue:
-            self._note(self._awaited, "no answer in time", SILENT)
+            self._note(self._awaited, "request timed out", SILENT, now)
             self._go_on(self._awaited, now)
         self.look(now)
         if self.over or self._awaited or now < self._due:
@@ -172,7 +172,7 @@ class Core:
         """A request got no answer that helps, and will get none."""
         request = self.open.pop(number, None)
         if request is not None:
-            self._note(request, why, weight)
+            self._note(request, why, weight, now)
             if request is self._awaited:
                 self._go_on(request, now)
 
@@ -226,7 +226,7 @@ class Core:
             return NO_NODE
         until = request.sent + min(ttl, self._ttl)
         if self.state == WAITING and until <= now:
-            return "the answer took longer than the locks are held"
+            return "the response arrived after the lease had expired"
         if self.state == HELD and tokens != self.tokens:
             # Taken anew, so it is another lock.
             self._end(LOST, "unknown", now)
@@ -245,8 +245,10 @@ class Core:
         if request is self._awaited:
             self._awaited, self._heard = None, request
 
-    def _note(self, request: Request, why: str, weight: int) -> None:
-        if request.path == HOLD and weight >= self._weight:
+    def _note(self, request: Request, why: str, weight: int, now: float) -> None:
+        # A holder that notices a failure this late was paused, so the node is not at fault.
+        was_paused = self.state == HELD and now >= min(self.until, request.overdue + PATIENCE_MAX)
+        if request.path == HOLD and weight >= self._weight and not was_paused:
             self.trouble, self._weight = (request.node, why), weight
 
     def _go_on(self, request: Request, now: float) -> None:

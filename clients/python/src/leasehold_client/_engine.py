@@ -147,8 +147,8 @@ def engine() -> Engine:
         if threading.current_thread().daemon:
             raise SystemExit  # It is about to be stopped anyway, and nobody wants to read of that.
         raise LeaseholdError(
-            "no lock can be taken any more, because this program ends, and has given its locks back. "
-            "A function that needs one then must be registered with atexit after the import of leasehold_client: so it runs before that"
+            "cannot acquire a lock: the program is exiting and has already released its locks. "
+            "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
         )
     process = os.getpid()
     if process not in _engines:

@@ -50,6 +50,8 @@ class Cluster:
         self._turns = [0] * len(nodes)
         self._short = [Slots(SHORT_MAX) for _ in nodes]
         self.waits = Waits()
+        self.next_notice_at = 0.0
+        """When the next long wait may be reported, by the clock of the event loop."""
 
     def close_idle(self) -> None:
         for connections in self._idle:
@@ -140,7 +142,7 @@ class Cluster:
         """Tries the addresses of a host one after the other. Each time it begins behind one that failed or kept silent."""
         node, loop = self.nodes[number], asyncio.get_running_loop()
         addresses, start = await self._hosts[number].addresses(), self._turns[number]
-        trouble: OSError = OSError("the host has no address")
+        trouble: OSError = OSError("cannot resolve the host name")
         for turn in range(start, start + len(addresses)):
             self._turns[number] = turn + 1
             family, address = addresses[turn % len(addresses)]
@@ -171,11 +173,11 @@ async def _answer(reader: asyncio.StreamReader) -> Tuple[int, bytes, bool]:
             version, code = head.split(None, 2)[:2]
             status = int(code)
         except asyncio.IncompleteReadError as end:
-            raise ConnectionError(f"it closed the connection {'within' if end.partial else 'without'} an answer") from None
+            raise ConnectionError(f"connection closed {'during the' if end.partial else 'without a'} response") from None
         except (ValueError, asyncio.LimitOverrunError):
             version = b""
         if not version.startswith(b"HTTP/1."):
-            raise ConnectionError("it does not speak HTTP/1.1")
+            raise ConnectionError("the response is not HTTP/1.1")
         headers = parse_headers(io.BytesIO(head.partition(b"\r\n")[2]))
     is_kept = version != b"HTTP/1.0" and "close" not in headers.get("Connection", "").lower()
     if "chunked" in headers.get("Transfer-Encoding", "").lower():
@@ -198,5 +200,5 @@ async def _chunks(reader: asyncio.StreamReader) -> bytes:
 
 def _bounded(size: int) -> int:
     if not 0 <= size <= BODY_MAX:
-        raise ConnectionError(f"an answer of {size} bytes is none of a Leasehold node")
+        raise ConnectionError(f"a response of {size} bytes is too large for a Leasehold node")
     return size

@@ -12,8 +12,9 @@ from ._core import FAILED, HELD, LOST, RELEASED, WAITING, Core, Request
 from ._engine import Engine
 from ._http import Cluster
 from ._latch import Latch
+from ._notices import NOTICE_AFTER_S, blocker, may_report
 from ._waits import FIRST, Place
-from ._words import error_of, lost
+from ._words import error_of, lost, trouble_of
 from .errors import LeaseholdError
 
 # So ends a wait whose client was away for too long, for example asleep. It begins anew.
@@ -42,6 +43,12 @@ class Keeper:
         """Times are in milliseconds. With a `timeout` of 0, nothing is waited for."""
         self.settled = Latch()
         """Set once the locks are held, or not to be had."""
+        self.noticed = Latch()
+        """Set once there is a `notice`, and at the latest when the hold is settled."""
+        self.notice = ""
+        """Why the wait is taking long. The user's thread logs it, because a slow log handler must not delay renewals."""
+        self.granted_at = 0.0
+        """When the client learned of the grant."""
         self.over = Latch()
         """Set once nothing is left to do, such as to give them back."""
         self._engine, self._cluster, self._ask, self._names, self._ttl = engine, cluster, ask, names, ttl
@@ -57,6 +64,8 @@ class Keeper:
         self._deadline = None if timeout is None else engine.now() + (timeout or TRY_MS)
         self._tasks: Dict[Request, "asyncio.Task[None]"] = {}
         self._timer: Optional[asyncio.TimerHandle] = None
+        self._notice_task: Optional["asyncio.Task[None]"] = None
+        self._notice_timer: Optional[asyncio.TimerHandle] = None
         self._begin()
 
     def start(self) -> None:
@@ -95,6 +104,10 @@ class Keeper:
     def left(self) -> float:
         """For how many milliseconds the locks are still held, if nothing renews them."""
         return max(self._seen[1] - self._engine.now(), 0.0) if self.state() == HELD else 0.0
+
+    def held_for(self) -> float:
+        """Milliseconds since the grant."""
+        return self._engine.now() - self.granted_at
 
     def error(self) -> LeaseholdError:
         """Why the locks are not held."""
@@ -170,7 +183,27 @@ class Keeper:
 
     def _start(self) -> None:
         self._engine.carry(self)
+        if self._does_wait:
+            self._plan_notice()
         self.step()
+
+    def _plan_notice(self) -> None:
+        self._notice_timer = self._engine.loop.call_later(NOTICE_AFTER_S, self._begin_notice)
+
+    def _begin_notice(self) -> None:
+        if (self._is_queued or self._core.trouble[1]) and may_report(self._cluster):
+            self._notice_task = self._engine.loop.create_task(self._explain_wait())
+        else:
+            self._plan_notice()
+
+    async def _explain_wait(self) -> None:
+        if self._core.trouble[1]:
+            why = f"retrying after a failure at {trouble_of(self._core, self._cluster, self._first)}"
+        else:
+            why = await blocker(self._cluster, self._ask.get("namespace"), self._names) or "queued"
+            why += " (use timeout=0 to fail instead)"
+        self.notice = f"waiting for {', '.join(self._names)}: {why}"
+        self.noticed.set()
 
     async def _send(self, request: Request, core: Core) -> None:
         node = (self._first + request.node) % len(self._cluster.nodes)
@@ -197,6 +230,8 @@ class Keeper:
         return now
 
     def _publish(self) -> None:
+        if self._core.state == HELD and self._seen[0] == WAITING:
+            self.granted_at = self._engine.now()
         self._seen = self._core.state, self._core.until
         if self._core.state == LOST and self._core.tokens and not self._is_loss_told:
             self._is_loss_told = True
@@ -204,6 +239,10 @@ class Keeper:
         if self._core.state != WAITING:
             self._leave_queue()
             self.settled.set()
+            self.noticed.set()
+            for pending in self._notice_timer, self._notice_task:
+                if pending:
+                    pending.cancel()
         if self._core.over:
             self.over.set()
 
@@ -211,11 +250,11 @@ class Keeper:
 def _in_words(error: Exception) -> str:
     """What is wrong with a node, and the way out where there is one."""
     if isinstance(error, ConnectionRefusedError):
-        return "nothing listens there. LEASEHOLD_HTTP names the nodes, and `leasehold dev` starts one"
+        return "connection refused: is the node running? (set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`)"
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"{error.verify_message}. LEASEHOLD_TLS_CA names the certificate to trust, which `leasehold secret ca` prints"
+        return f"{error.verify_message} (set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`)"
     if isinstance(error, ssl.SSLError):
-        return f"{error.reason or error}. If this node does not use TLS, its address begins with http://"
+        return f"{error.reason or error} (if this node does not use TLS, use an http:// address)"
     if isinstance(error, ConnectionError):
-        return f"{os.strerror(error.errno) if error.errno else error}. The HTTP port of a node is 7402 by default"
+        return f"{os.strerror(error.errno) if error.errno else error} (the default HTTP port is 7402)"
     return str(error) or type(error).__name__

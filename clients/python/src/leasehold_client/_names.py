@@ -22,7 +22,7 @@ class Host:
 
     def __init__(self, name: str, port: int) -> None:
         self._name, self._port = name, port
-        self._problem = "the host has no address"
+        self._problem = "cannot resolve the host name"
         self._looking: Optional["asyncio.Future[None]"] = None
         self._looked_up = -math.inf
         self._known: Addresses = []

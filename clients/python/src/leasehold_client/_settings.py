@@ -47,7 +47,7 @@ def token_of(given: Optional[str]) -> str:
         with open(path, encoding="utf-8") as file:
             return file.read().strip()
     except (OSError, ValueError) as error:
-        raise ValueError(f"LEASEHOLD_TOKEN_FILE cannot be read: {error}") from None
+        raise ValueError(f"cannot read LEASEHOLD_TOKEN_FILE: {error}") from None
 
 
 def nodes_of(given: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
@@ -56,11 +56,11 @@ def nodes_of(given: Union[str, Sequence[str], None], tls_ca: str, token: str) ->
         given = (given or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{PORT}").split(",")
     addresses = list(given) if isinstance(given, Iterable) else [given]
     if not all(isinstance(address, str) for address in addresses):
-        raise TypeError(f"nodes={given!r}: name them as text, such as '10.0.0.1:{PORT}', or as a list of that")
+        raise TypeError(f"nodes={given!r}: expected a string such as '10.0.0.1:{PORT}', or a list of strings")
     context = _trust(tls_ca) if tls_ca else None
     nodes = [_node(address.strip(), context) for address in addresses if address.strip()]
     if not nodes:
-        raise ValueError("there is no address of a node: name one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP")
+        raise ValueError("no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP")
     check_token(token, nodes)
     return nodes
 
@@ -70,17 +70,17 @@ def check_token(token: str, nodes: Sequence[Node]) -> None:
     for node in nodes:
         if token and not node.tls and not _is_here(node.host):
             raise ValueError(
-                f"the token would go to {node} in the clear: take https://, or name the certificate that "
-                "`leasehold secret ca` prints, in tls_ca or LEASEHOLD_TLS_CA"
+                f"refusing to send the token to {node} unencrypted: use https://, or set tls_ca or LEASEHOLD_TLS_CA "
+                "to a file with the output of `leasehold secret ca`"
             )
     if not (token.isascii() and token.isprintable()) or " " in token:
-        raise ValueError("the token has blanks, line ends or other characters that no token has")
+        raise ValueError("invalid token: it contains spaces, line breaks or other invalid characters")
 
 
 def _node(address: str, context: Optional[ssl.SSLContext]) -> Node:
     scheme, separator, rest = address.rpartition("://")
     if separator and scheme not in PORTS:
-        raise ValueError(f"{scheme}:// is not known: write http:// or https://")
+        raise ValueError(f"unsupported scheme {scheme}://: use http:// or https://")
     try:
         url = urlsplit("//" + rest)
         host, port = url.hostname, url.port
@@ -88,9 +88,9 @@ def _node(address: str, context: Optional[ssl.SSLContext]) -> Node:
         host, port = None, None
     # Only the host is shown: somebody may have written a password into the address.
     if not host or not host.isascii() or "@" in rest or rest.rstrip("/") != url.netloc or not all(c.isalnum() or c in "-._:" for c in host):
-        raise ValueError("an address of a node is HOST:PORT, http://HOST:PORT or https://HOST:PORT, and nothing more")
+        raise ValueError("invalid node address: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
     if port is None and not separator:
-        raise ValueError(f"{host} has no port: write {host}:{PORT}")
+        raise ValueError(f"{host} has no port: use {host}:{PORT}")
     if scheme == "http" or (not separator and context is None):
         return Node(host, port or PORTS["http"], None)
     return Node(host, port or PORTS["https"], context or ssl.create_default_context())
@@ -100,7 +100,7 @@ def _trust(authority: str) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=authority)
     except OSError as error:  # also of ssl
-        raise ValueError(f"{authority} has no certificate to trust: {error}") from error
+        raise ValueError(f"cannot load a CA certificate from {authority}: {error}") from error
 
 
 def _is_here(host: str) -> bool:

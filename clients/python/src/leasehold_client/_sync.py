@@ -9,17 +9,18 @@ from types import TracebackType
 from typing import Any, Callable, Optional, Type, TypeVar, cast
 
 from ._actor import MOMENT_S, Actor, this_thread
-from ._ask import RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
+from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
 from ._async import AsyncLock
 from ._core import LOST
 from ._latch import Latch
+from ._notices import log
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class Locks(Connected):
-    """Where locks come from. All threads can use it, and so can forked children."""
+    """A Leasehold client for blocking code. It is safe to share between threads and to use after a fork."""
 
     def lock(
         self,
@@ -28,40 +29,50 @@ class Locks(Connected):
         ttl: Optional[float] = None,
         metadata: str = "",
         lock_delay: float = 0.0,
+        at_least: float = 0.0,
     ) -> "Lock":
-        """Describes a lock, or several that are taken together. Then use `with`, or `acquire` and `release`, or take it as a decorator.
+        """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
-        It waits for `timeout` seconds at most: None is as long as it takes, 0 is a try. After a loss, nobody gets it for `lock_delay` seconds.
+        `timeout` is the longest wait in seconds: None waits indefinitely, 0 is a try-lock. `ttl` overrides the lease TTL. `metadata` is
+        shown to other clients. After a loss, the lock cannot be acquired for `lock_delay` seconds. A release waits until the lock has been
+        held for `at_least` seconds, so that a short cron job does not run again on a host whose clock is behind.
         """
-        return Lock(self, names, timeout, ttl, metadata, lock_delay)
+        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least)
 
 
 class Lock(Hold):
-    """A lock that is renewed in the background until it is given back, by whichever thread."""
+    """A lock that is renewed in the background until it is released, from any thread."""
 
     _lost = Latch()  # until it is taken
 
     @property
     def lost(self) -> threading.Event:
-        """Set once the lock is lost, but not when it is given back."""
+        """An event that is set when the lock is lost, but not when it is released."""
         if self._keeper and self._keeper.is_left and not self._lost.is_set():
             self._lost = Latch()
             self._lost.set()
         return self._lost
 
     def acquire(self) -> bool:
-        """Returns whether it is held now. False means that others have it."""
+        """Acquires the lock. Returns False if another client still holds it when `timeout` ends."""
         refusal = self._take(None)
         if refusal and not is_busy(refusal):
             raise refusal
         return refusal is None
 
     def release(self) -> None:
-        """Gives it back. Raises LockLost if it was lost before: others may have had it meanwhile. Does nothing in a forked child."""
+        """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
         keeper = self._keeper
         if keeper is None or keeper.is_left:
             return
-        keeper.release()
+        is_kept = self._left_to_keep(keeper) > 0
+        try:
+            while left := self._left_to_keep(keeper):
+                self._lost.wait(min(left, LOOK_S))
+        finally:
+            keeper.release()
+        if is_kept and self._is_lost_after_work(keeper):
+            return
         if keeper.state() != LOST:
             keeper.over.wait(RELEASE_S_MAX)  # After that, it goes on in the background.
         if keeper.state() == LOST:
@@ -78,6 +89,7 @@ class Lock(Hold):
 
     def __exit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
         try:
+            self._skip_at_least(error)
             self.release()
             self._check_process()
         except LockLost:
@@ -85,7 +97,7 @@ class Lock(Hold):
                 raise
 
     def __call__(self, function: Function) -> Function:
-        """As a decorator: each call of the function takes the lock, also of an `async def`."""
+        """Decorates a function or an `async def`, so that each call runs under the lock."""
         refuse_generator(function)
         if inspect.iscoroutinefunction(function):
             return self._again(AsyncLock)(function)
@@ -108,6 +120,9 @@ class Lock(Hold):
             self._use(keeper, is_block=actor is not None)
             self._lost = lost
             keeper.start()
+            keeper.noticed.wait()
+            if keeper.notice:
+                log.warning("%s", keeper.notice)
             keeper.settled.wait()
             return keeper.refusal()
         except BaseException:  # such as KeyboardInterrupt

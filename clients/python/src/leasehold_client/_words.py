@@ -1,4 +1,4 @@
-"""What the user is told when a hold ends: the cause, and the way out."""
+"""Error messages for the end of a hold."""
 
 from __future__ import annotations
 
@@ -9,59 +9,71 @@ from ._http import Cluster
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 
 LOSSES = {
-    "expired": "it was not renewed in time",
-    "forced": "an operator took it away",
-    "cancelled": "its request was cancelled",
-    "lease_closed": "its session was closed",
+    "expired": "the lease was not renewed in time",
+    "forced": "force-released",
+    "cancelled": "the request was cancelled",
+    "lease_closed": "the session was closed",
     "forked": "this process was forked from the one that holds it",
-    "released": "it was given back",
-    "unknown": "the cluster knows nothing of it any more",
+    "released": "already released",
+    "unknown": "the cluster has no record of it",
 }
+# Of many shared holders, only this many are named.
+OWNERS_MAX = 3
+
+
+def trouble_of(core: Core, cluster: Cluster, first: int) -> str:
+    """The most telling failure since a node last responded, with the node's address."""
+    node, problem = core.trouble
+    return f"{cluster.nodes[(first + node) % len(cluster.nodes)]}: {problem}" if problem else ""
+
+
+def owners_of(lock: Mapping[str, object]) -> str:
+    """The holders in a response. Empty if there are none."""
+    owners = [str(holder.get("owner")) for holder in _objects(lock.get("holders"))]
+    return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
 def error_of(core: Core, state: str, locks: Sequence[str], cluster: Cluster, first: int) -> LeaseholdError:
     """The error for the end of a hold, which the core may not have heard of yet."""
     reason = core.reason or ("expired" if state == LOST else "released")
     names = ", ".join(locks)
-    node, problem = core.trouble
-    trouble = f"{cluster.nodes[(first + node) % len(cluster.nodes)]}: {problem}" if problem else "no answer in time"
+    trouble = trouble_of(core, cluster, first)
     if state == LOST:
         why = LOSSES.get(reason, reason)
-        if reason == "expired" and problem:
-            why += f". The problem: {trouble}"
+        if reason == "expired":
+            why += f" ({trouble or 'this process may have been paused, or its machine suspended'})"
         note = core.answer.get("note")
         return lost(locks, reason, why, str(note) if note else None)
     if state == FAILED and reason == "unreachable":
-        return Unavailable(f"{names}: no node can grant it. {trouble}")
+        return Unavailable(f"cannot acquire {names}: no node is available ({trouble or 'request timed out'})")
     if state == FAILED:
         return Refused(f"{names}: {core.answer.get('message') or reason} ({reason})", reason)
     if state == REFUSED:
         return NotAcquired(_refusal(core, names), reason, core.answer)
     if core.tokens:
         return lost(locks, reason)
-    return NotAcquired(f"{names}: the wait was given up", reason)
+    return NotAcquired(f"cancelled the wait for {names}", reason)
 
 
 def lost(locks: Sequence[str], reason: str, why: str = "", note: "str | None" = None) -> LockLost:
-    words = why or LOSSES[reason]
-    return LockLost(f"{', '.join(locks)}: the lock is lost. {words[0].upper()}{words[1:]}" + (f": {note}" if note else ""), reason, note)
+    return LockLost(f"lost {', '.join(locks)}: {why or LOSSES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
 
 
 def _refusal(core: Core, names: str) -> str:
     answer = core.answer
     if core.reason == "deadlock":
-        return f"to wait for {names} would be a deadlock: {', '.join(map(_step, _objects(answer.get('cycle'))))}"
+        return f"waiting for {names} would deadlock: {', '.join(map(_step, _objects(answer.get('cycle'))))}"
     if core.reason == "timeout":
         ahead = answer.get("ahead")
-        return f"{names} was not free in time" + (f"; {ahead} others are in line before" if ahead else "")
+        return f"timed out waiting for {names}" + (f"; {ahead} ahead in the queue" if ahead else "")
     name = answer.get("name") or names
-    owners = [str(holder.get("owner")) for holder in _objects(answer.get("holders"))]
+    owners = owners_of(answer)
     if owners:
-        return f"{name} is held by {' and '.join(owners)}"
+        return f"{name} is held by {owners}"
     delay = answer.get("delay_left_ms")
     if isinstance(delay, (int, float)) and delay > 0:
-        return f"{name} cannot be taken for another {delay / 1000:.0f} s: whoever had it last was lost, and asked for this delay"
-    return f"{name} is not free: others are in line for it"
+        return f"{name} cannot be acquired for another {delay / 1000:.0f} s (lock delay)"
+    return f"{name} is not available: other clients are queued for it"
 
 
 def _step(step: Mapping[str, object]) -> str:

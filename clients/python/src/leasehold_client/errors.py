@@ -1,4 +1,4 @@
-"""What can go wrong."""
+"""The exceptions of this package."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import Mapping, Optional
 
 
 class LeaseholdError(Exception):
-    """Any error of this package, but for settings that make no sense: those are a ValueError.
+    """The base class of this package's exceptions. Invalid settings raise ValueError or TypeError instead.
 
-    What it was made of are its `args`, because that is how other processes get a copy: with pickle, or with the JSON of a task queue.
+    `args` holds the constructor's arguments, so that pickle and task queues can recreate the exception in another process.
     """
 
     def __str__(self) -> str:
@@ -16,35 +16,35 @@ class LeaseholdError(Exception):
 
 
 class NotAcquired(LeaseholdError):
-    """Others have the lock, and it was not to be waited for, or no longer."""
+    """Another client holds the lock, the wait timed out, or waiting would deadlock."""
 
     def __init__(self, message: str, reason: str, answer: Optional[Mapping[str, object]] = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
         """`held`, `timeout` or `deadlock`."""
         self.answer = answer or {}
-        """What the node said: for `held` with `holders`, for `deadlock` with the `cycle`."""
+        """The node's response. It has `holders` if the reason is `held`, and `cycle` if it is `deadlock`."""
 
 
 class LockLost(LeaseholdError):
-    """The lock is no longer held. Others may have it by now."""
+    """The lock is no longer held. Another client may already have acquired it."""
 
     def __init__(self, message: str, reason: str, note: Optional[str] = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """`expired`, `forced`, `cancelled`, `lease_closed`, `forked` or `unknown`."""
+        """`expired`, `forced`, `cancelled`, `lease_closed`, `released`, `forked` or `unknown`."""
         self.note = note
-        """What an operator said who took it away."""
+        """The reason that an operator gave for a force-release."""
 
 
 class Unavailable(LeaseholdError):
-    """No node answers, or none can say what becomes of the request. Nothing is held."""
+    """No node is reachable, or the cluster has no quorum. The lock is not held."""
 
 
 class Refused(LeaseholdError):
-    """The cluster does not take such a request. docs/errors.md explains the reasons."""
+    """The cluster rejected the request."""
 
     def __init__(self, message: str, reason: str) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """For programs, such as `INVALID_FIELD`, `TOKEN_NEEDED` or `LIMIT_REACHED`."""
+        """A machine-readable code, such as `INVALID_FIELD`, `TOKEN_NEEDED` or `LIMIT_REACHED`."""

@@ -1,0 +1,44 @@
+"""Explains a long wait: who holds the lock, or why no node can be reached."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Optional, Sequence
+
+from ._http import Cluster
+from ._words import owners_of
+
+log = logging.getLogger("leasehold_client")
+
+# A shorter wait is not reported.
+NOTICE_AFTER_S = 1.0
+# The minimum time between two notices about one cluster, so that a thousand waiting tasks do not flood the log.
+NOTICE_INTERVAL_S = 10.0
+LOOKUP_S_MAX = 10.0
+
+
+def may_report(cluster: Cluster) -> bool:
+    """Claims the next notice, if it is due."""
+    now = asyncio.get_running_loop().time()
+    if now < cluster.next_notice_at:
+        return False
+    cluster.next_notice_at = now + NOTICE_INTERVAL_S
+    return True
+
+
+async def blocker(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
+    """Describes the first of these locks that has a holder. None if there is none, or the lookup fails."""
+
+    async def look_up() -> Optional[str]:
+        for name in names:
+            _, lock = await cluster.post(cluster.first, "/v1/lock", {"namespace": namespace or "", "name": name}, is_short=True)
+            owners = owners_of(lock) if isinstance(lock, dict) else ""
+            if owners:
+                return f"held by {owners}" if len(names) == 1 else f"{name} is held by {owners}"
+        return None
+
+    with suppress(Exception):  # The wait itself handles failures of nodes.
+        return await asyncio.wait_for(look_up(), LOOKUP_S_MAX)
+    return None
