@@ -1,13 +1,17 @@
 // Compiles the package to dist: esm for `import`, cjs for `require`.
 
-import { execFileSync } from "node:child_process";
-import { copyFileSync, rmSync, writeFileSync } from "node:fs";
+import { execFileSync, execSync } from "node:child_process";
+import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const here = dirname(fileURLToPath(import.meta.url));
 process.chdir(here);
+// `npm install FOLDER` runs this script without installing the compiler first.
+if (!existsSync("node_modules/typescript")) {
+  execSync("npm ci --prefix . --include=dev --global=false --ignore-scripts --no-audit --no-fund", { stdio: "inherit" });
+}
 const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
 
 rmSync("dist", { recursive: true, force: true });

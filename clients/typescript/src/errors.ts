@@ -1,43 +1,43 @@
 import type { LossReason } from "./reply.js";
 
 const IN_WORDS: Readonly<Record<LossReason, string>> = {
-  released: "it was given back",
-  expired: "it was not renewed in time",
-  forced: "somebody took it away by force",
-  cancelled: "its request was cancelled",
-  lease_closed: "its session was closed",
-  unknown: "the cluster no longer knows of it",
+  released: "already released",
+  expired: "the lease was not renewed in time",
+  forced: "force-released",
+  cancelled: "the request was cancelled",
+  lease_closed: "the session was closed",
+  unknown: "the cluster has no record of it",
 };
 
-/** The lock is no longer held, and others may have it. To go on, take it anew: that is another lock, with another token. */
+/** The lock is no longer held, and another client may have acquired it. Acquiring it again gives you a new fencing token. */
 export class LockLostError extends Error {
   override readonly name = "LockLostError";
   readonly reason: LossReason;
 
   /** @internal `more` is what an operator said, or what was wrong with the nodes. */
   constructor(locks: string, reason: LossReason, more: string) {
-    super(`${locks}: the lock is lost, because ${IN_WORDS[reason]}${more && ` (${more})`}`);
+    super(`lost ${locks}: ${IN_WORDS[reason]}${more && ` (${more})`}`);
     this.reason = reason;
   }
 }
 
-/** Two or more tasks would wait for each other for ever. Release what this one holds, and try again. */
+/** Waiting would deadlock. Release the locks that this task holds, then retry. */
 export class DeadlockError extends Error {
   override readonly name = "DeadlockError";
-  /** Who waits for what, in words. */
+  /** The waits that form the cycle, as text. */
   readonly cycle: readonly string[];
 
   /** @internal */
   constructor(locks: string, cycle: readonly string[]) {
-    super(`${locks}: to wait would be a deadlock${cycle.length > 0 ? `: ${cycle.join(", ")}` : ""}`);
+    super(`waiting for ${locks} would deadlock${cycle.length > 0 ? `: ${cycle.join(", ")}` : ""}`);
     this.cycle = cycle;
   }
 }
 
-/** The cluster refuses the request, or no node can be asked. Nothing is held. */
+/** The cluster rejected the request, or no node is available. The lock is not held. */
 export class ClusterError extends Error {
   override readonly name = "ClusterError";
-  /** `unreachable`, or one of the reasons that docs/errors.md explains, such as `LIMIT_REACHED`. */
+  /** `unreachable`, or an error code of the HTTP API, such as `LIMIT_REACHED`. */
   readonly reason: string;
 
   /** @internal */

@@ -126,7 +126,7 @@ export class Hold {
   /** Returns what to send now. Ask until there is nothing more. */
   next(now: number): Send | undefined {
     if (this.#awaited && now >= this.#awaited.lateAt) {
-      this.#note(this.#awaited, "it does not answer", SILENT);
+      this.#note(this.#awaited, "request timed out", SILENT, now);
       this.#askAnother(this.#awaited, now);
     }
     this.look(now);
@@ -182,7 +182,7 @@ export class Hold {
     const request = this.#open.find((open) => open.number === number);
     this.#open = this.#open.filter((open) => open !== request);
     if (request === undefined) return;
-    this.#note(request, why, weight);
+    this.#note(request, why, weight, now);
     if (request === this.#awaited) this.#askAnother(request, now);
   }
 
@@ -232,7 +232,7 @@ export class Hold {
         this.#end({ is: "lost", reason: reply.reason, note: reply.note }, now, false);
         return undefined;
       case "refused":
-        if (this.#state.is !== "waiting") return "it refuses a lock that is held";
+        if (this.#state.is !== "waiting") return "unexpected refusal of a held lock";
         this.#end({ is: "refused", reason: reply.reason, cycle: reply.cycle }, now, this.#holds > 1);
         return undefined;
       case "failed": {
@@ -244,7 +244,7 @@ export class Hold {
       case "none":
         return reply.problem;
       case "ended":
-        return "it answers another question";
+        return "unexpected response";
     }
   }
 
@@ -252,7 +252,7 @@ export class Hold {
     // Never longer than asked for: a release counts on that.
     const until = request.sentAt + Math.min(ttlMs, this.#wish.ttlMs);
     const before = this.#state.is === "held" ? this.#state : undefined;
-    if (before === undefined && until <= now) return "its answer took longer than the locks are held";
+    if (before === undefined && until <= now) return "the response arrived after the lease had expired";
     if (before?.grants.some(({ token }, at) => token !== grants[at]?.token)) {
       // They were taken anew, so they are other locks.
       this.#end({ is: "lost", reason: "unknown", note: "" }, now);
@@ -266,7 +266,7 @@ export class Hold {
 
   #takeEnd(reply: Reply): string | undefined {
     if (reply.state === "none") return reply.problem;
-    if (reply.state !== "ended" && reply.state !== "failed") return "it answers another question";
+    if (reply.state !== "ended" && reply.state !== "failed") return "unexpected response";
     // Who gave up a wait has lost nothing.
     const hadIt = this.#state.is === "released" && this.#token !== undefined;
     if (reply.state === "ended" && reply.reason !== undefined && hadIt) {
@@ -287,7 +287,9 @@ export class Hold {
     this.#last = request;
   }
 
-  #note({ node, path }: Open, why: string, weight: number): void {
+  #note({ node, path, lateAt }: Open, why: string, weight: number, now: number): void {
+    // A holder that notices a failure this late was paused, so the node is not at fault.
+    if (this.#state.is === "held" && now >= Math.min(this.#state.until, lateAt + PATIENCE_MAX_MS)) return;
     if (path === "/v1/hold" && weight >= (this.problem?.weight ?? CUT)) this.problem = { node, why, weight };
   }
 

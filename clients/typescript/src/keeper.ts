@@ -84,6 +84,11 @@ export class Keeper {
     return this.#nodes[this.#hold.node] ?? "";
   }
 
+  /** Whether a node has confirmed that the hold is queued. */
+  get isQueued(): boolean {
+    return this.#isQueued;
+  }
+
   /** What is wrong with the nodes, if anything. */
   get problem(): string {
     const { problem } = this.#hold;
@@ -106,7 +111,7 @@ export class Keeper {
   }
 
   readonly #leavePage = (): void => {
-    this.#hold.abandon(this.#clock.now(), "the page was left");
+    this.#hold.abandon(this.#clock.now(), "the page was closed");
     this.#step();
   };
 
@@ -191,6 +196,6 @@ function unref(timer: ReturnType<typeof setTimeout>): void {
 /** What `fetch` says itself is the same for all troubles; the cause is what helps. */
 function inWords(error: unknown): string {
   const { cause, code, message } = error as { cause?: { code?: string; message?: string }; code?: string; message?: string };
-  if (code === "EPROTO") return "it does not speak TLS; without it, the address begins with http://";
+  if (code === "EPROTO") return "TLS handshake failed; if this node does not use TLS, use an http:// address";
   return cause?.message || cause?.code || message || String(error);
 }

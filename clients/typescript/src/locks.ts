@@ -5,27 +5,31 @@ import { Hold } from "./hold.js";
 import { Keeper } from "./keeper.js";
 import { Lock } from "./lock.js";
 import { type Machine, thisMachine } from "./machine.js";
+import { Notices } from "./notices.js";
 import { type LocksOptions, type Settings, settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
 import { type Post, transport } from "./transport.js";
 import { type LockOptions, namesOf, type WaitingOptions, type Wanted, wish } from "./wanted.js";
 
-/** The locks of a cluster, in the shape of `navigator.locks`. Without options, the environment names the cluster. */
+/** A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment. */
 export class Locks {
   readonly #clock = new Clock();
+  readonly #onWait: LocksOptions["onWait"];
+  #notices: Notices | undefined;
   #settings: Settings | undefined;
   #surroundings: Promise<[Machine, Tasks, Post]> | undefined;
   /** The node that answered last. New requests begin there. */
   #node: string | undefined;
 
-  /** A text names the nodes. */
+  /** A string is short for `{ nodes }`. */
   constructor(options?: LocksOptions | string) {
     this.#settings = options === undefined ? undefined : settings(typeof options === "string" ? { nodes: options } : options);
+    this.#onWait = typeof options === "object" ? options.onWait : undefined;
   }
 
   /**
-   * Waits for the lock, or for all of several, calls `work`, and releases them when that has ended, in whatever way. Returns
-   * what `work` returns, or throws a `LockLostError` if a lock was lost before that.
+   * Acquires one lock, or several atomically, calls `work`, and releases them when `work` returns or throws. Resolves to the
+   * result of `work`, or rejects with a `LockLostError` if a lock was lost before `work` finished.
    */
   request<T>(locks: Wanted | readonly Wanted[], work: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(locks: Wanted | readonly Wanted[], options: WaitingOptions, work: (lock: Lock) => T): Promise<Awaited<T>>;
@@ -36,7 +40,7 @@ export class Locks {
     lastWork?: (lock: Lock) => T,
   ): Promise<Awaited<T>> {
     const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, lastWork];
-    if (typeof work !== "function") throw new TypeError("request: a function is missing, to be called while the lock is held");
+    if (typeof work !== "function") throw new TypeError("request: missing the callback to run while the lock is held");
     const lock = await this.acquire(locks, options);
     // Only with `ifAvailable`, for which `work` takes null.
     if (lock === null) return await work(lock as unknown as Lock);
@@ -48,19 +52,19 @@ export class Locks {
     } finally {
       await lock.release();
     }
-    lock.signal.throwIfAborted();
+    lock.throwIfLostInUse();
     return result;
   }
 
   /**
-   * Waits for the lock, or for all of several. They are held until `release`, or to the end of the block of an `await using`,
-   * which throws a `LockLostError` if a lock was lost before that.
+   * Acquires one lock, or several atomically. They are held until you call `release` or an `await using` block ends. Leaving
+   * that block throws a `LockLostError` if a lock was lost.
    */
   acquire(locks: Wanted | readonly Wanted[], options?: WaitingOptions): Promise<Lock>;
   acquire(locks: Wanted | readonly Wanted[], options: LockOptions): Promise<Lock | null>;
   async acquire(locks: Wanted | readonly Wanted[], options: LockOptions = {}): Promise<Lock | null> {
     const { signal } = options;
-    if (signal && !("aborted" in signal)) throw new TypeError("signal: is no AbortSignal; an AbortController has it as its `signal`");
+    if (signal && !("aborted" in signal)) throw new TypeError("signal: is not an AbortSignal; pass `controller.signal`");
     for (;;) {
       signal?.throwIfAborted();
       const keeper = await this.#begin(locks, options);
@@ -74,7 +78,7 @@ export class Locks {
         throw signal.reason;
       }
       this.#node = keeper.node;
-      if (state.is === "held") return new Lock(keeper, state.grants);
+      if (state.is === "held") return new Lock(keeper, state.grants, this.#clock, options);
       if (state.is === "refused" && state.reason === "held") return null;
       // This program was away for so long that its place in line is gone, for example asleep. It stands in line anew.
       const isAway = state.is === "lost" && (state.reason === "expired" || state.reason === "unknown");
@@ -94,6 +98,8 @@ export class Locks {
     const inOrder = [...nodes.slice(first), ...nodes.slice(0, first)];
     const keeper = new Keeper(new Hold(wanted, nodes.length, this.#clock.now()), inOrder, this.#clock, post);
     if (actor !== undefined) tasks.add(actor, keeper);
+    this.#notices ??= new Notices(post, namespace, this.#onWait);
+    if (wanted.waits) this.#notices.watch(keeper, namesOf(locks));
     return keeper;
   }
 }
@@ -103,5 +109,5 @@ async function surroundings(settings: Settings): Promise<[Machine, Tasks, Post]>
   return [machine, new Tasks(machine.client, machine.randomId), post];
 }
 
-/** The locks of the cluster that the environment names. */
+/** The default client, configured from the environment. */
 export const locks = new Locks();

@@ -1,9 +1,9 @@
-/** Why a hold ended, as a node tells it. */
+/** Why a lock was lost. */
 export type LossReason = "released" | "expired" | "forced" | "cancelled" | "lease_closed" | "unknown";
 
 export type Mode = "exclusive" | "shared" | "permits";
 
-/** A lock that is held. */
+/** One held lock, with its fencing token. */
 export interface Grant {
   readonly name: string;
   readonly mode: Mode;
@@ -33,6 +33,8 @@ const FINAL: ReadonlySet<number> = new Set([400, 401, 403, 409, 413, 415, 429]);
 const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expired", "forced", "cancelled", "lease_closed"]);
 /** Of a text that no node wrote. */
 const SHOWN_MAX = 200;
+/** Of many shared holders, only this many are named. */
+const OWNERS_MAX = 3;
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -43,7 +45,13 @@ export function read({ status, text }: Answer): Reply {
   // Without a reason, it is a proxy that said so.
   if (FINAL.has(status) && reason) return { state: "failed", reason, message: message || reason };
   const reply = status === 200 ? meant(body) : undefined;
-  return reply ?? { state: "none", problem: `HTTP ${status}, ${message || `which no Leasehold node says: ${shown(text)}`}` };
+  return reply ?? { state: "none", problem: `HTTP ${status}, ${message || `not a Leasehold response: ${shown(text)}`}` };
+}
+
+/** The owners in a response of `/v1/lock`. Empty if there are none. */
+export function holdersOf({ text }: Answer): string {
+  const owners = listOf(parsed(text), "holders").map((holder) => textOf(holder, "owner"));
+  return owners.slice(0, OWNERS_MAX).join(", ") + (owners.length > OWNERS_MAX ? " and others" : "");
 }
 
 function meant(body: Fields): Reply | undefined {

@@ -1,24 +1,29 @@
-/** Where the locks are, and what each request says of who asks. Everything has a default. */
+/** Connection settings. All of them are optional. */
 export interface LocksOptions {
   /**
-   * The HTTP addresses of the nodes: `"10.0.0.1:7402"`, `"https://locks.example.org"`, several as an array or with commas.
-   * Default: `LEASEHOLD_HTTP`, or `127.0.0.1:7402`; in a browser the address that the page came from.
+   * The HTTP addresses of the nodes: `"10.0.0.1:7402"`, `"https://locks.example.org"`, or several, as an array or comma-separated.
+   * Default: `LEASEHOLD_HTTP`, or `127.0.0.1:7402`; in a browser, the page's origin.
    */
   readonly nodes?: string | readonly string[];
   /** The namespace of the lock names. Default: `LEASEHOLD_NAMESPACE`, or `default`. */
   readonly namespace?: string;
   /**
-   * An access token. It goes only over TLS or to this machine. Default: what is in the file that
-   * `LEASEHOLD_TOKEN_FILE` names, or `LEASEHOLD_TOKEN`, if that begins with `lht_`.
+   * An access token. It is sent only over TLS or to localhost. Default: the contents of the file
+   * `LEASEHOLD_TOKEN_FILE`, or `LEASEHOLD_TOKEN` if that starts with `lht_`.
    */
   readonly token?: string;
   /**
-   * The certificates (PEM) of those who sign for the nodes, as `leasehold secret ca` prints them. Default: the file that
-   * `LEASEHOLD_TLS_CA` names, or those that the system trusts. Browsers trust only what is installed in them.
+   * CA certificates in PEM format, as printed by `leasehold secret ca`. Default: the contents of the file
+   * `LEASEHOLD_TLS_CA`, or the system's trust store. Browsers use only their own trust store.
    */
   readonly ca?: string;
-  /** Says to others who has a lock. Default: the address that the request comes from. */
+  /** The name that other clients see. Default: `user@host:pid`; in a browser, the client's address. */
   readonly owner?: string;
+  /**
+   * Called when a wait has lasted a second, with a message that names the holder or the failing node. It is called at most once
+   * per wait, and at most every 10 s. Default: `console.warn`.
+   */
+  readonly onWait?: (message: string) => void;
 }
 
 /** A text, or the file that has it, with the variable that names the file. */
@@ -49,14 +54,14 @@ export function settings(options: LocksOptions, variable: (name: string) => stri
   const token = text(options.token) ?? inFile("LEASEHOLD_TOKEN_FILE") ?? text(isAccess ? variable("LEASEHOLD_TOKEN") : undefined);
   const given = options.nodes ?? variable("LEASEHOLD_HTTP") ?? page() ?? `127.0.0.1:${PORT}`;
   if (typeof given !== "string" && !(Array.isArray(given) && given.every((text) => typeof text === "string"))) {
-    throw new TypeError(`nodes: ${JSON.stringify(given)} is no text; write for example "127.0.0.1:${PORT}"`);
+    throw new TypeError(`nodes: ${JSON.stringify(given)} is not a string; expected an address such as "127.0.0.1:${PORT}"`);
   }
   const addresses = (typeof given === "string" ? given.split(",") : given).map((text) => text.trim()).filter(Boolean);
-  if (addresses.length === 0) throw new TypeError('nodes: names no node; write for example "127.0.0.1:7402"');
+  if (addresses.length === 0) throw new TypeError('nodes: is empty; expected an address such as "127.0.0.1:7402"');
   const nodes = addresses.map((address) => base(address, ca !== undefined));
   const open = nodes.find((node) => !keepsSecrets(node));
   if (token !== undefined && open !== undefined) {
-    throw new TypeError(`nodes: ${open} is neither https:// nor on this machine, so others could read the token on its way`);
+    throw new TypeError(`nodes: refusing to send the token to ${open} unencrypted; use https://`);
   }
   return { nodes, namespace: options.namespace ?? variable("LEASEHOLD_NAMESPACE"), token, ca, owner: options.owner };
 }
@@ -68,10 +73,12 @@ function base(address: string, encrypted: boolean): string {
   const shown = JSON.stringify(address.slice(address.lastIndexOf("@") + 1));
   const url = parsed(hasScheme ? address : `${encrypted ? "https" : "http"}://${address}`);
   if (url === undefined || !/^https?:$/.test(url.protocol) || url.search !== "" || url.hash !== "") {
-    throw new TypeError(`nodes: ${shown} is no address of a node; write host:port, http://… or https://…`);
+    throw new TypeError(`nodes: ${shown} is not a valid address; use host:port, http://… or https://…`);
   }
   if (url.username !== "" || url.password !== "") {
-    throw new TypeError(`nodes: the address of ${shown} has a password in it; give the access token as token, or in LEASEHOLD_TOKEN`);
+    throw new TypeError(
+      `nodes: the address of ${shown} contains a password; pass the access token in the token option or in LEASEHOLD_TOKEN`,
+    );
   }
   // A URL drops the port that its scheme has by default, also if somebody wrote it.
   if (!hasScheme && !/:\d+$/.test(address)) url.port = String(PORT);

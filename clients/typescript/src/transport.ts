@@ -36,7 +36,7 @@ export async function transport(settings: Settings): Promise<Post> {
 
 async function authorization(token: Source): Promise<string> {
   const text = (await content(token)).trim();
-  if (/[^\t -\xff]/.test(text)) throw new TypeError("token: has line ends or other characters that no token has");
+  if (/[^\t -\xff]/.test(text)) throw new TypeError("token: contains line breaks or other invalid characters");
   return `Bearer ${text}`;
 }
 
@@ -52,6 +52,6 @@ async function content(source: Source): Promise<string> {
   if ("text" in source) return source.text;
   const { readFile } = await builtin("fs");
   return readFile(source.file, "utf8").catch((cause: Error) => {
-    throw new TypeError(`${source.variable} names a file that cannot be read: ${cause.message}`, { cause });
+    throw new TypeError(`cannot read ${source.variable}: ${cause.message}`, { cause });
   });
 }

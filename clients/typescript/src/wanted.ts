@@ -1,36 +1,42 @@
 import type { Wish } from "./hold.js";
 
-/** How a lock is wanted. */
+/** The mode in which to acquire a lock. */
 export interface LockMode {
-  /** Those who have it `shared` have it together. Default: `exclusive`. */
+  /** Any number of clients can hold a `shared` lock at once. Default: `exclusive`. */
   readonly mode?: "exclusive" | "shared" | undefined;
-  /** So many of the permits of a semaphore, which has `limit` of them. */
+  /** How many permits of a semaphore to acquire. */
   readonly permits?: number | undefined;
+  /** The total number of permits of the semaphore. */
   readonly limit?: number | undefined;
 }
 
-/** A lock by its name, or one with a mode of its own. */
+/** A lock name, or a name with its own mode. */
 export type Wanted = string | (LockMode & { readonly name: string });
 
 export interface LockOptions extends LockMode {
-  /** Gives up the wait when it aborts. It does not end a lock that is held. */
+  /** Cancels the wait for the lock, and the wait for `atLeastMs`. It does not release a lock that is in use. */
   readonly signal?: AbortSignal | undefined;
-  /** Does not wait: if the lock is not free, there is `null` in its place. */
+  /** Try-lock: if the lock is not free, you get `null` instead of waiting. */
   readonly ifAvailable?: boolean | undefined;
-  /** How long the lock outlives this program, if that ends without a release. Default: 30,000. */
+  /** The lease TTL: how long the lock stays held after a crash, a pause or loss of contact. Default: 30,000. */
   readonly ttlMs?: number | undefined;
-  /** For how long nobody gets the lock after it was lost. */
+  /**
+   * A release waits until the lock has been held for this long, so that a short cron job does not run again on a host whose
+   * clock is behind.
+   */
+  readonly atLeastMs?: number | undefined;
+  /** How long the lock cannot be acquired after it is lost. */
   readonly lockDelayMs?: number | undefined;
-  /** Shown to others. */
+  /** Free text that other clients see with the holder. */
   readonly metadata?: string | undefined;
   /**
-   * Names the task that waits. If such tasks would wait for each other for ever, one of them gets a `DeadlockError`. A task
-   * waits for one request at a time.
+   * Names the requesting task, for deadlock detection: if named tasks would wait for each other, one of them gets a
+   * `DeadlockError`. An actor may wait for only one request at a time.
    */
   readonly actor?: string | undefined;
 }
 
-/** Options with which there is always a lock in the end. */
+/** Options without `ifAvailable`, so the result is never `null`. */
 export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | undefined };
 
 const TTL_MS = 30_000;
@@ -39,7 +45,8 @@ const TTL_MS = 30_000;
 export function wish(locks: Wanted | readonly Wanted[], options: LockOptions, who: Wish["fields"]): Wish {
   const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = TTL_MS, ifAvailable = false } = options;
   // A node says what else is wrong with a number. This client counts on that one itself.
-  if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is no time in milliseconds`);
+  if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
+  if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
   const fields = {
     ...who,
     locks: listed(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock)),
@@ -56,6 +63,6 @@ export function namesOf(locks: Wanted | readonly Wanted[]): string[] {
 
 function listed(locks: Wanted | readonly Wanted[]): readonly Wanted[] {
   const list: readonly Wanted[] = Array.isArray(locks) ? locks : [locks as Wanted];
-  for (const lock of list) if (lock === undefined || lock === null) throw new TypeError(`${lock} is no name of a lock`);
+  for (const lock of list) if (lock === undefined || lock === null) throw new TypeError(`${lock} is not a valid lock name`);
   return list;
 }

@@ -52,7 +52,7 @@ test("when every node is gone, the holder knows before another one has the lock"
   const successor = await next;
   assert.equal(lock.signal.aborted, true);
   assert(lock.signal.reason instanceof LockLostError);
-  assert.match(lock.signal.reason.message, /not renewed in time \(http:\/\/127\.0\.0\.1:\d+: .+\)/);
+  assert.match(lock.signal.reason.message, /not renewed in time/);
   assert(successor.token > lock.token);
   await successor.release();
 });
@@ -133,7 +133,20 @@ test("when no node is there at all, the error says what was tried", async () => 
   await cluster.until(() => keeper.problem !== "");
   sleep(10_000);
   const { message } = errorOf(await keeper.settled, ["orders"], keeper.problem);
-  assert.match(message, new RegExp(`^orders: no node can grant it \\(http://${address}: .*ECONNREFUSED`));
+  assert.match(message, new RegExp(`^cannot acquire orders: no node is available \\(http://${address}: .*ECONNREFUSED`));
+});
+
+test("an expiry is blamed on a node only if the client was running", () => {
+  const messageAfterFailure = (failedAt: number) => {
+    const hold = new Hold({ fields: { id: "1" }, ttlMs: 30_000, waits: true }, 1, 0);
+    const text = '{"state": "held", "ttl_ms": 30000, "locks": [{"name": "orders", "token": "1"}]}';
+    hold.answered(hold.next(0)?.number ?? 0, { status: 200, text }, 0);
+    hold.failed(hold.next(1_000)?.number ?? 0, "ECONNRESET", failedAt);
+    hold.look(60_000);
+    return errorOf(hold.state, ["orders"], hold.problem?.why ?? "").message;
+  };
+  assert.equal(messageAfterFailure(2_000), "lost orders: the lease was not renewed in time (ECONNRESET)");
+  for (const late of [29_900, 60_000]) assert.match(messageAfterFailure(late), /may have been paused/);
 });
 
 test("what a node says is told before what is wrong with the others, also if it comes late", () => {
@@ -141,11 +154,11 @@ test("what a node says is told before what is wrong with the others, also if it 
   const [first, second] = [hold.next(0), hold.next(3_000)];
   assert(first && second);
   hold.failed(second.number, "ECONNREFUSED", 3_000);
-  assert.equal(hold.problem?.why, "it does not answer");
+  assert.equal(hold.problem?.why, "request timed out");
   hold.answered(first.number, { status: 503, text: '{"reason": "NO_LEADER", "message": "no majority"}' }, 5_000);
   hold.look(13_000);
   const { message } = errorOf(hold.state, ["orders"], hold.problem?.why ?? "");
-  assert.equal(message, "orders: no node can grant it (HTTP 503, no majority)");
+  assert.equal(message, "cannot acquire orders: no node is available (HTTP 503, no majority)");
 });
 
 test("who only tries hears sooner that no node answers", () => {
@@ -169,7 +182,7 @@ test("a deadlock says who waits for which lock", () => {
   const text = JSON.stringify({ state: "refused", reason: "deadlock", cycle: waiters });
   hold.answered(hold.next(0)?.number ?? 0, { status: 200, text }, 0);
   const { message } = errorOf(hold.state, ["orders"], "");
-  assert.equal(message, "orders: to wait would be a deadlock: ann@web-1:7 in w1 waits for orders, bob waits for stock");
+  assert.equal(message, "waiting for orders would deadlock: ann@web-1:7 in w1 waits for orders, bob waits for stock");
 });
 
 test("a release that finds no node does not hold up its program", async () => {

@@ -9,7 +9,11 @@ import { text } from "node:stream/consumers";
 /** The built client, from the place where the compiled tests are. */
 const CLIENT = new URL("../../dist/esm/", import.meta.url);
 
+/** How often waiting requests look for expired holds, at most. */
+const PASS_INTERVAL_MS = 10;
+
 interface HoldRequest {
+  owner?: string;
   id: string;
   locks: { name: string }[];
   ttl_ms: number;
@@ -35,6 +39,7 @@ export class FakeCluster {
   readonly nodes: FakeNode[] = [];
   readonly #watchers = new Set<() => void>();
   #tokens = 0;
+  #passedAt = 0;
 
   static async start(nodes: number): Promise<FakeCluster> {
     const cluster = new FakeCluster();
@@ -89,7 +94,8 @@ export class FakeCluster {
       const wake = () => {
         clearTimeout(timer);
         this.#watchers.delete(wake);
-        this.#pass();
+        // One pass for each waiting request would take quadratic time, and starve the client in the same process.
+        if (performance.now() - this.#passedAt > PASS_INTERVAL_MS) this.#pass();
         resolve();
       };
       const timer = setTimeout(wake, Math.min(waitMs, 50));
@@ -135,6 +141,7 @@ export class FakeCluster {
       for (const { name } of hold.locks) taken.add(name);
     }
     const after = JSON.stringify([...this.holds.values()].map(({ state }) => state));
+    this.#passedAt = performance.now();
     if (before !== after) for (const wake of [...this.#watchers]) wake();
   }
 }
@@ -179,7 +186,11 @@ class FakeNode {
 
   async #serve(cluster: FakeCluster, request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (request.method === "GET") return show(request.url ?? "", response);
-    const said = JSON.parse(await text(request)) as HoldRequest & { lock?: string };
+    const said = JSON.parse(await text(request)) as HoldRequest & { lock?: string; name?: string };
+    if (request.url === "/v1/lock") {
+      const holder = cluster.holder(said.name ?? "");
+      return void response.end(JSON.stringify({ holders: holder ? [{ owner: holder.owner }] : [] }));
+    }
     const body = said.lock === undefined ? said : { ...said, locks: [{ name: said.lock }] };
     this.asked.push(body);
     if (this.manner === "hangs") return;

@@ -169,7 +169,7 @@ test("a forced release reaches the code that runs, with what was said", async ()
     assert.equal(signal.reason.reason, "forced");
     return "work that ends as if nothing had happened";
   });
-  await assert.rejects(working, /^LockLostError: orders: the lock is lost, .*host-3 burnt down/);
+  await assert.rejects(working, /^LockLostError: lost orders: force-released .*host-3 burnt down/);
 });
 
 test("the end of a block tells of the loss, once", async () => {
@@ -181,7 +181,7 @@ test("the end of a block tells of the loss, once", async () => {
     await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
     if (isChecked) lock.check();
   };
-  for (const isChecked of [false, true]) await assert.rejects(work(isChecked), /^LockLostError: orders: .*host-3 burnt down/);
+  for (const isChecked of [false, true]) await assert.rejects(work(isChecked), /^LockLostError: lost orders: .*host-3 burnt down/);
 });
 
 test("a call that ends with the signal is not what went wrong", async () => {
@@ -212,11 +212,11 @@ test("an error of the cluster names the cause", async () => {
   const locks = new Locks({ nodes: cluster.addresses });
   await assert.rejects(locks.acquire("orders", { ttlMs: Number.NaN }), /ttlMs: NaN/);
   // @ts-expect-error: JavaScript lets one forget it.
-  await assert.rejects(locks.request("orders", {}), /a function is missing/);
+  await assert.rejects(locks.request("orders", {}), /missing the callback/);
   // @ts-expect-error
-  await assert.rejects(locks.acquire(undefined), /undefined is no name of a lock/);
+  await assert.rejects(locks.acquire(undefined), /undefined is not a valid lock name/);
   // @ts-expect-error
-  await assert.rejects(locks.acquire("orders", { signal: new AbortController() }), /signal: is no AbortSignal/);
+  await assert.rejects(locks.acquire("orders", { signal: new AbortController() }), /signal: is not an AbortSignal/);
   // @ts-expect-error
-  assert.throws(() => new Locks({ nodes: 7402 }), /nodes: 7402 is no text/);
+  assert.throws(() => new Locks({ nodes: 7402 }), /nodes: 7402 is not a string/);
 });

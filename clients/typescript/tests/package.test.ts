@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -27,10 +27,11 @@ const run = (program: string, args: string[], cwd: string) =>
 test("the built package works for ES modules, CommonJS and TypeScript", async () => {
   const folder = mkdtempSync(join(tmpdir(), "leasehold-package-"));
   try {
-    await run("npm", ["pack", "--ignore-scripts", "--pack-destination", folder], PACKAGE);
+    await run(process.execPath, ["tarball.mjs", folder], PACKAGE);
     const [built = ""] = readdirSync(folder);
     writeFileSync(join(folder, "package.json"), '{ "private": true }');
     await run("npm", ["install", ...QUIET, `./${built}`], folder);
+    assert.equal(JSON.parse(readFileSync(join(folder, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);
 
     const show = "console.log(typeof Locks, typeof locks.request)";
     const asModule = await run(

@@ -22,7 +22,7 @@ test("addresses are read as people write them", () => {
 
 test("an address that is none is refused, without the password in it", () => {
   for (const written of ["", " , ", "ftp://10.0.0.1", "http://", "http://a b", "a:7402?x"]) {
-    assert.throws(() => read({ nodes: written }), /^TypeError: nodes: .*write/, written);
+    assert.throws(() => read({ nodes: written }), /^TypeError: nodes: .*(use|expected) /, written);
   }
   for (const written of ["http://me:secret@10.0.0.1:7402", "http://me:secret@10.0.0.1:x"]) {
     assert.throws(
@@ -43,7 +43,7 @@ test("a token goes only where nobody reads it on its way", () => {
   }
   for (const open of ["10.0.0.1:7402", "http://127.0.0.1.example.org:7402", "127.0.0.1:7402,10.0.0.1:7402"]) {
     for (const variable of ["LEASEHOLD_TOKEN", "LEASEHOLD_TOKEN_FILE"]) {
-      assert.throws(() => read({ nodes: open }, { [variable]: "lht_t" }), /others could read the token/, open);
+      assert.throws(() => read({ nodes: open }, { [variable]: "lht_t" }), /refusing to send the token/, open);
     }
   }
 });

@@ -70,6 +70,6 @@ test("a token is read again after its rotation", async (context) => {
 test("a file that is not there is an error at once", async () => {
   for (const variable of ["LEASEHOLD_TLS_CA", "LEASEHOLD_TOKEN_FILE"]) {
     const missing = transport(settings({}, (name) => (name === variable ? "no-such-file" : undefined)));
-    await assert.rejects(missing, ({ message }: Error) => message.startsWith(`${variable} names a file that cannot be read`));
+    await assert.rejects(missing, ({ message }: Error) => message.startsWith(`cannot read ${variable}`));
   }
 });
