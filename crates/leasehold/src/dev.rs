@@ -1,6 +1,5 @@
 //! `leasehold dev`: runs one node with temporary data, to try things out.
 
-use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -77,7 +76,6 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let dapr = dapr.map_err(|error| Failure::usage(error.to_string()))?;
     let listeners = Listeners { client, peer, http, dapr, redis: Some(redis) };
     let [client, _, http, redis_address] = addresses;
-    let is_elsewhere = args.port.is_none() && client.to_string() != LISTEN_DEFAULT;
     let mut running = Running::start(settings, listeners, Signals::listen()?).await?;
     let node = running.node.clone();
     let ready = async {
@@ -88,9 +86,9 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
     let told = async {
         let state = match tokio::time::timeout(READY_MAX, ready).await {
             Ok(()) => "is ready",
-            Err(_) => "is not ready yet (its log may tell why: LEASEHOLD_LOG=info)",
+            Err(_) => "is not ready yet (set LEASEHOLD_LOG=info to see why)",
         };
-        let text = how_to(state, is_elsewhere, [client, http, redis_address], &password);
+        let text = how_to(state, args.port.is_some(), [client, http, redis_address], &password);
         // The reader of stdout may have gone. The node still runs.
         let _unread = std::io::stdout().write_all(text.as_bytes());
         std::future::pending::<()>().await;
@@ -115,40 +113,62 @@ async fn bind_near(field: &str, usual: &str, asked: Option<u16>) -> Result<TcpLi
     }
 }
 
-fn how_to(state: &str, is_elsewhere: bool, [client, http, redis]: [SocketAddr; 3], password: &str) -> String {
-    let leasehold = output::program();
-    let mut text = format!(
-        "A Leasehold node {state}. Its data is temporary: it goes when the node stops (Ctrl-C).\n\n\
-         \x20 gRPC     {client}\n\
-         \x20 HTTP     http://{http}/readyz\n\
-         \x20 Redis    {redis}\n\
-         \x20 Console  http://{http}/\n\
-         \x20 Password {password}\n\nTry, in another terminal:\n\n"
-    );
-    if is_elsewhere {
-        text.insert_str(
-            0,
-            &format!("{LISTEN_DEFAULT} is in use, perhaps by another node: this one has other ports.\n"),
+fn how_to(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
+    let [client, http, redis] = addresses;
+    let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_USUAL].into_iter().zip(addresses);
+    let moved: Vec<_> = defaults.filter(|(default, own)| own.to_string() != *default).map(|(it, _)| it).collect();
+    let (mut warning, mut export) = (String::new(), String::new());
+    if !moved.is_empty() {
+        export = format!("  export LEASEHOLD_ENDPOINTS={client} LEASEHOLD_HTTP={http}\n");
+    }
+    if !moved.is_empty() && !is_port_chosen {
+        warning = format!(
+            "Warning: another process, perhaps a demo or another node, is listening on {}.\n\
+             Clients and examples that use those default addresses will reach that process. Use the addresses above.\n\n",
+            moved.join(", ")
         );
     }
-    if client.to_string() != LISTEN_DEFAULT {
-        // Writing to a String cannot fail.
-        let _always = writeln!(text, "  export LEASEHOLD_ENDPOINTS={client}");
+    let (leasehold, redis_port) = (output::program(), redis.port());
+    format!(
+        r#"A Leasehold node {state}. Its data is temporary and is deleted when the node stops (Ctrl-C).
+
+  gRPC     {client}
+  HTTP     http://{http}/readyz
+  Redis    {redis}
+  Console  http://{http}/
+  Password {password}
+
+{warning}Try, in another terminal:
+
+{export}  {leasehold} acquire my-lock --ttl 1m
+  {leasehold} get my-lock
+  {leasehold} lock other-lock -- sh -c 'echo "token $LEASEHOLD_TOKEN"; sleep 5'
+  curl -d '{{"name": "my-lock"}}' http://{http}/v1/lock
+  grpcurl -plaintext {client} list
+  redis-cli -p {redis_port} SET a-lock me NX PX 60000
+
+Or use it as a Dapr sidecar (lock store {STORE_READY}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):
+
+  curl http://{http}/v1.0-alpha1/lock/{STORE_READY} \
+    -d '{{"resourceId":"my-lock","lockOwner":"me","expiryInSeconds":60}}'
+  {leasehold} get 'lock||default||my-lock'
+"#
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_client_is_pointed_at_a_node_that_had_to_move() {
+        let text = |http: &str| {
+            let addresses = [LISTEN_DEFAULT, http, REDIS_LISTEN_USUAL].map(|address| address.parse().unwrap());
+            how_to("is ready", false, addresses, "password")
+        };
+        let (usual, moved) = (text(HTTP_LISTEN_DEFAULT), text("127.0.0.1:9"));
+        assert!(!usual.contains("export") && !usual.contains("Warning"), "{usual}");
+        assert!(moved.contains("export LEASEHOLD_ENDPOINTS=127.0.0.1:7400 LEASEHOLD_HTTP=127.0.0.1:9\n"), "{moved}");
+        assert!(moved.contains("is listening on 127.0.0.1:7402."), "{moved}");
     }
-    let _always = write!(
-        text,
-        "  {leasehold} acquire my-lock --ttl 1m\n\
-         \x20 {leasehold} get my-lock\n\
-         \x20 {leasehold} lock other-lock -- sh -c 'echo \"token $LEASEHOLD_TOKEN\"; sleep 5'\n",
-    );
-    let _always = writeln!(text, "  grpcurl -plaintext {client} list");
-    let _always = writeln!(text, "  redis-cli -p {} SET a-lock me NX PX 60000", redis.port());
-    let _always = writeln!(
-        text,
-        "\nOr as an application of Dapr, whose sidecar this is (lock store {STORE_READY}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):\n\n\
-         \x20 curl http://{http}/v1.0-alpha1/lock/{STORE_READY} \\\n\
-         \x20   -d '{{\"resourceId\":\"my-lock\",\"lockOwner\":\"me\",\"expiryInSeconds\":60}}'\n\
-         \x20 {leasehold} get 'lock||default||my-lock'"
-    );
-    text
 }

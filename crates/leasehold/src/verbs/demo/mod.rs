@@ -87,6 +87,9 @@ async fn play(nodes: &mut Nodes, exit: bool, secured: Option<&Secured>) -> Resul
     data("The cluster goes on running until Ctrl-C. Try, in another terminal:");
     data("");
     data(&format!("  export LEASEHOLD_ENDPOINTS={}", nodes.endpoints().join(",")));
+    let scheme = if secured.is_some() { "https://" } else { "" };
+    let http: Vec<_> = nodes.addresses().map(|node| format!("{scheme}{}", node.http)).collect();
+    data(&format!("  export LEASEHOLD_HTTP={}", http.join(",")));
     if let Some(secured) = secured {
         data(&format!("  export LEASEHOLD_SECRET_FILE={}", secured.path()));
     }
