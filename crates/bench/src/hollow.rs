@@ -93,6 +93,10 @@ impl LockService for Hollow {
         not_here()
     }
 
+    async fn history(&self, _: Request<v1::HistoryRequest>) -> Answered<v1::HistoryResponse> {
+        not_here()
+    }
+
     async fn check_token(&self, _: Request<v1::CheckTokenRequest>) -> Answered<v1::CheckTokenResponse> {
         not_here()
     }

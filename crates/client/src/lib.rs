@@ -76,13 +76,14 @@ mod wire;
 
 pub use acquire::request::Wait;
 pub use actor::Actor;
-pub use api::access::{access, change_access};
+pub use api::access::{access, change_access, principal_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{cluster_backup, cluster_status, limits, raise_level, remove_node, set_limits, transfer_leader};
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
+pub use api::history::history;
 pub use api::multi_guard::MultiGuard;
 pub use api::observe::Observe;
 pub use api::raw::RawAcquire;
@@ -100,10 +101,10 @@ pub use leasehold_proto::v1::change_access_request::Change as AccessChange;
 /// Messages of the cluster about locks, sessions and itself. The client returns them as they are.
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
-    GetSessionResponse, GrantAccess, Holder, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,
-    LockInfo, LossReason, Mode, NodeStatus, RaiseLevelResponse, RequireAccess, Revision, RevokeAccess, Role,
-    RotateAccess, SessionInfo, SetLimitsResponse, StatusResponse, TransferLeaderResponse, UnnamedCalls, UnnamedUse,
-    Waiter, WatchEvent,
+    GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange, LimitChanged, LimitInfo,
+    LimitUnit, ListAccessResponse, LockInfo, LossReason, Mode, NodeStatus, PrincipalLock, RaiseLevelResponse,
+    RequireAccess, Revision, RevokeAccess, Role, RotateAccess, SessionInfo, SetLimitsResponse, StatusResponse,
+    TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

@@ -13,11 +13,11 @@ use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
 use crate::serve::ServeArgs;
 use crate::verbs::{
-    AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CheckArgs, CompletionsArgs, ConvertArgs,
-    DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs, KeepAliveArgs, LimitsGetArgs,
-    LimitsSetArgs, LockArgs, LsArgs, ManArgs, ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs, RenewArgs,
-    RequireArgs, RevokeArgs, RotateArgs, SecretArgs, SessionArgs, SessionLsArgs, SessionOpenArgs, SetValueArgs,
-    StatusArgs, TransferLeaderArgs, WatchArgs,
+    AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CheckArgs, CompletionsArgs,
+    ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs, HistoryArgs, KeepAliveArgs,
+    LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs, ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs,
+    RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs, SessionArgs, SessionLsArgs, SessionOpenArgs,
+    SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
 };
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
@@ -72,6 +72,8 @@ pub(crate) enum Verb {
     ForceRelease(ForceReleaseArgs),
     /// Show who holds a lock, who waits for it, and how it was last lost
     Get(GetArgs),
+    /// Show the recent holders of a lock, and the requests that gave up waiting for it
+    History(HistoryArgs),
     /// List locks
     #[command(alias = "list")]
     Ls(LsArgs),
@@ -144,6 +146,8 @@ pub(crate) enum AccessVerb {
     /// List who has a token or a configured password
     #[command(alias = "list")]
     Ls(AccessLsArgs),
+    /// List the locks that a principal holds, for example before you revoke it
+    Locks(AccessLocksArgs),
     /// End all tokens of a caller
     Revoke(RevokeArgs),
     /// Print another token for a caller; the one before works until --finish

@@ -58,6 +58,21 @@ pub struct AwaitedLock {
     pub waiter: u64,
     /// Name. A request can wait for several locks.
     pub name: String,
+    /// Namespace. All locks of a request share it, so it never decides the order.
+    pub namespace: Arc<str>,
+}
+
+/// A grant together with its lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GrantView {
+    /// Namespace of the lock.
+    pub namespace: String,
+    /// Name of the lock.
+    pub name: String,
+    /// The grant.
+    pub holder: HolderView,
+    /// Length of the lock's queue.
+    pub waiter_count: usize,
 }
 
 /// Who has a lock, in short: what an unlock by owner compares.

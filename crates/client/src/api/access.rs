@@ -2,7 +2,9 @@
 
 use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;
-use leasehold_proto::v1::{AccessEntry, ChangeAccessRequest, ListAccessRequest, ListAccessResponse};
+use leasehold_proto::v1::{
+    AccessEntry, ChangeAccessRequest, ListAccessRequest, ListAccessResponse, ListPrincipalLocksRequest, PrincipalLock,
+};
 
 use super::cluster::{in_turn, of_a_read};
 use crate::error::Error;
@@ -27,6 +29,24 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
         if all.next_page_token.is_empty() {
             return Ok(all);
         }
+    }
+}
+
+/// Returns the locks that a principal holds in all namespaces, oldest first. Older nodes do not support this call.
+pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result<Vec<PrincipalLock>, Error> {
+    let (mut locks, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let request = ListPrincipalLocksRequest { principal: principal.to_owned(), page_size: PAGE_SIZE, page_token };
+        let asked = in_turn(options, true, |channel| {
+            let request = request.clone();
+            async move { AccessServiceClient::new(channel).list_locks(request).await }
+        });
+        let page = asked.await.map_err(of_a_read)?;
+        locks.extend(page.locks);
+        if page.next_page_token.is_empty() {
+            return Ok(locks);
+        }
+        page_token = page.next_page_token;
     }
 }
 

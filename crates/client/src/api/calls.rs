@@ -162,13 +162,14 @@ impl Client {
     /// Returns one page of the locks whose names begin with `prefix`, ordered by name. For the first page, `page_token`
     /// is empty.
     pub async fn list_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
-        self.ask_for_page(prefix, page_token, false).await
+        self.ask_for_page(self.page_request(prefix, page_token)).await
     }
 
     /// Returns one page of the locks that somebody waits for and whose names begin with `prefix`. The lock with the
     /// longest wait comes first. For the first page, `page_token` is empty. Nodes of older versions cannot answer this.
     pub async fn list_awaited_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
-        let page = self.ask_for_page(prefix, page_token, true).await?;
+        let request = v1::ListRequest { longest_wait_first: true, ..self.page_request(prefix, page_token) };
+        let page = self.ask_for_page(request).await?;
         if page.longest_wait_first {
             return Ok(page);
         }
@@ -176,20 +177,32 @@ impl Client {
         Err(Error::Server { message: message.to_owned() })
     }
 
-    async fn ask_for_page(
+    /// Like [`Client::list_awaited_page`], but for every namespace that this client may read.
+    pub async fn list_awaited_page_in_all_namespaces(
         &self,
         prefix: &str,
         page_token: &str,
-        longest_wait_first: bool,
     ) -> Result<v1::ListResponse, Error> {
-        let request = v1::ListRequest {
+        let request = self.page_request(prefix, page_token);
+        let page =
+            self.ask_for_page(v1::ListRequest { longest_wait_first: true, all_namespaces: true, ..request }).await?;
+        if page.all_namespaces {
+            return Ok(page);
+        }
+        Err(Error::Server { message: "the node does not support listing all namespaces: upgrade it".to_owned() })
+    }
+
+    fn page_request(&self, prefix: &str, page_token: &str) -> v1::ListRequest {
+        v1::ListRequest {
             namespace: self.namespace().to_owned(),
             prefix: prefix.to_owned(),
             page_size: PAGE_SIZE,
             page_token: page_token.to_owned(),
-            stale: false,
-            longest_wait_first,
-        };
+            ..Default::default()
+        }
+    }
+
+    async fn ask_for_page(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
         match self.ask(Operation::List(request)).await? {
             (Answer::List(page), _) => Ok(page),
             (other, _) => Err(Error::unexpected(&other)),

@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod convert;
 pub(crate) mod election;
 pub(crate) mod guard;
+pub(crate) mod history;
 pub(crate) mod multi_guard;
 pub(crate) mod observe;
 pub(crate) mod raw;

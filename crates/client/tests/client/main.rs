@@ -8,6 +8,7 @@ mod discovery;
 mod guard;
 mod names;
 mod observing;
+mod older_nodes;
 mod session;
 mod shutdown;
 mod single_losses;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{AwaitedLock, LISTED_MAX};
+use leasehold_state_machine::{AwaitedLock, LISTED_MAX, Role, StateMachine};
 
 use super::pages::{self, Page};
 use super::read::{CHUNK, passed, revision};
@@ -12,7 +12,7 @@ use crate::caller::Caller;
 use crate::{CallError, convert, validate};
 
 impl Calls {
-    /// A page of the locks of a namespace that somebody waits for.
+    /// A page of the contended locks of one namespace, or of all that the client may read.
     pub(super) async fn list_awaited(
         &self,
         message: v1::ListRequest,
@@ -24,14 +24,17 @@ impl Calls {
         let size = validate::page_size(message.page_size)?;
         let after = start(&message.page_token)?;
         let clock = self.ready_to_read(message.stale, time, &caller, &namespace).await?;
-        let found = self.first_awaited(&caller, &namespace, &message.prefix, after.as_ref(), size + 1).await?;
+        let scope = Scope { caller, only: (!message.all_namespaces).then_some(&namespace) };
+        let found = self.first_awaited(scope, &message.prefix, after.as_ref(), size + 1).await?;
         let mut page = Page::new(size);
         let mut left = found.as_slice();
         while let Some(wanted) = page.wanted(CHUNK) {
             let (chunk, rest) = left.split_at(wanted.min(left.len()));
             let (views, passed, revision) = {
-                let state = self.readable(&caller, &namespace)?;
-                let views = chunk.iter().filter_map(|lock| state.lock_head(&namespace, &lock.name, LISTED_MAX));
+                let state = self.node.state();
+                scope.check(&state)?;
+                let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
+                let views = readable.filter_map(|lock| state.lock_head(&lock.namespace, &lock.name, LISTED_MAX));
                 (views.collect::<Vec<_>>(), passed(&state, clock), revision(&state))
             };
             // The last waiter may have gone since.
@@ -42,38 +45,76 @@ impl Calls {
         }
         let (mut locks, more) = page.into_parts();
         self.mask_locks(&caller, &mut locks);
-        let last = locks.last().map_or(found.last(), |last| found.iter().find(|lock| lock.name == last.name));
+        let is_same =
+            |lock: &AwaitedLock, info: &v1::LockInfo| lock.name == info.name && *lock.namespace == info.namespace;
+        let last = locks.last().map_or(found.last(), |last| found.iter().find(|lock| is_same(lock, last)));
         let next = last.filter(|_| more || found.len() > size).map(token);
-        Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), longest_wait_first: true })
+        Ok(v1::ListResponse {
+            locks,
+            next_page_token: next.unwrap_or_default(),
+            longest_wait_first: true,
+            all_namespaces: message.all_namespaces,
+        })
     }
 
     /// The first `most` of the locks after `after`.
     async fn first_awaited(
         &self,
-        caller: &Caller,
-        namespace: &str,
+        scope: Scope<'_>,
         prefix: &str,
         after: Option<&AwaitedLock>,
         most: usize,
     ) -> Result<Vec<AwaitedLock>, CallError> {
         let mut first = Vec::new();
+        // Once the page is full, a later waiter cannot get into it.
+        let mut waiter_max = u64::MAX;
         for part in 0.. {
-            let Some(found) = self.readable(caller, namespace)?.awaited_in_part(namespace, prefix, after, part) else {
-                break;
+            let found = {
+                let state = self.node.state();
+                scope.check(&state)?;
+                state.awaited_in_part(|namespace| scope.includes(&state, namespace), prefix, after, waiter_max, part)
             };
+            let Some(found) = found else { break };
             first.extend(found);
-            keep_first(&mut first, most);
+            if first.len() >= 2 * most {
+                keep_first(&mut first, most);
+                waiter_max = first.get(most - 1).map_or(waiter_max, |last| last.waiter);
+            }
             tokio::task::consume_budget().await;
         }
+        keep_first(&mut first, most);
         Ok(first)
+    }
+}
+
+/// The namespaces that a listing covers.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    caller: Caller,
+    /// None: all that the client may read.
+    only: Option<&'a str>,
+}
+
+impl Scope<'_> {
+    fn check(&self, state: &StateMachine) -> Result<(), CallError> {
+        match self.only {
+            Some(namespace) => self.caller.check(state, Role::Read, namespace),
+            None => self.caller.check_known(state),
+        }
+    }
+
+    fn includes(&self, state: &StateMachine, namespace: &str) -> bool {
+        self.only.map_or_else(|| self.caller.check(state, Role::Read, namespace).is_ok(), |only| only == namespace)
     }
 }
 
 /// Leaves each lock once, and no more than `most`.
 fn keep_first(found: &mut Vec<AwaitedLock>, most: usize) {
     // While the tables are read in parts, a waiter can go. Then the next one counts, which has a greater number.
-    found.sort_unstable_by(|one, other| (&one.name, Reverse(one.waiter)).cmp(&(&other.name, Reverse(other.waiter))));
-    found.dedup_by(|next, kept| next.name == kept.name);
+    found.sort_unstable_by(|one, other| {
+        (&one.namespace, &one.name, Reverse(one.waiter)).cmp(&(&other.namespace, &other.name, Reverse(other.waiter)))
+    });
+    found.dedup_by(|next, kept| next.name == kept.name && next.namespace == kept.namespace);
     found.sort_unstable();
     found.truncate(most);
 }
@@ -94,7 +135,7 @@ fn start(token: &str) -> Result<Option<AwaitedLock>, CallError> {
     let last = pages::start(token.strip_prefix(BY_WAIT).ok_or_else(pages::foreign)?)?;
     let last = last.as_deref().and_then(|last| last.split_once(' ')).ok_or_else(pages::foreign)?;
     let waiter = last.0.parse().map_err(|_| pages::foreign())?;
-    Ok(Some(AwaitedLock { waiter, name: last.1.to_owned() }))
+    Ok(Some(AwaitedLock { waiter, name: last.1.to_owned(), namespace: "".into() }))
 }
 
 #[cfg(test)]
@@ -102,7 +143,7 @@ mod tests {
     use super::*;
 
     fn lock(waiter: u64, name: &str) -> AwaitedLock {
-        AwaitedLock { waiter, name: name.into() }
+        AwaitedLock { waiter, name: name.into(), namespace: "".into() }
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod followers;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod generated_ids;
+mod history;
 mod hold;
 mod lease;
 mod limits;
@@ -21,6 +22,7 @@ mod masks;
 mod memory;
 mod orphans;
 mod pages;
+mod principal_locks;
 mod read;
 mod release;
 mod renewals;
@@ -50,6 +52,8 @@ use self::cancel::Cancels;
 pub(crate) use self::followers::Followers;
 use self::generated_ids::RequestIds;
 use self::memory::MemoryLimit;
+#[cfg(test)]
+pub(crate) use self::read::free;
 pub(crate) use self::release::PendingRelease;
 use self::renewals::Renewals;
 pub(crate) use self::time::CallTime;

@@ -44,6 +44,9 @@ impl Calls {
         if message.longest_wait_first {
             return self.list_awaited(message, time, caller).await;
         }
+        if message.all_namespaces {
+            return Err(CallError::invalid("all_namespaces", "requires longest_wait_first"));
+        }
         let namespace = validate::namespace(message.namespace)?;
         validate::prefix(&message.prefix)?;
         let size = validate::page_size(message.page_size)?;
@@ -65,7 +68,7 @@ impl Calls {
         let (mut locks, more) = page.into_parts();
         self.mask_locks(&caller, &mut locks);
         let next = locks.last().filter(|_| more).map(|lock: &v1::LockInfo| pages::token(&lock.name));
-        Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), longest_wait_first: false })
+        Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), ..Default::default() })
     }
 
     /// Whether a token is the current one of a lock.
@@ -128,7 +131,7 @@ pub(super) fn revision(state: &StateMachine) -> u64 {
 }
 
 /// A lock without holder, waiter or record.
-fn free(namespace: String, name: String) -> LockView {
+pub(crate) fn free(namespace: String, name: String) -> LockView {
     LockView {
         namespace,
         name,

@@ -1,7 +1,7 @@
 //! Locks and tokens, for reads.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{HolderView, LockView, TokenView, WaiterView};
+use leasehold_state_machine::{GrantView, HolderView, LockView, TokenView, WaiterView};
 use prost::Message;
 
 use super::{WireMode, count, loss, loss_reason, wire_mode};
@@ -39,6 +39,13 @@ pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
         delay_left_ms: view.delay_left_ms,
         loss: view.last_lost.map(loss),
     }
+}
+
+/// A lock that a principal holds, `passed_ms` after the view was taken.
+pub(crate) fn principal_lock(view: GrantView, passed_ms: u64) -> v1::PrincipalLock {
+    let GrantView { namespace, name, holder: mut grant, waiter_count } = view;
+    (grant.held_ms, grant.left_ms) = (grant.held_ms + passed_ms, grant.left_ms.saturating_sub(passed_ms));
+    v1::PrincipalLock { namespace, name, holder: Some(holder(grant)), waiter_count: count(waiter_count) }
 }
 
 pub(super) fn holder(view: HolderView) -> v1::Holder {

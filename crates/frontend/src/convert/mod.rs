@@ -4,6 +4,7 @@ mod access;
 mod acquire;
 mod cluster;
 mod event;
+mod history;
 mod limits;
 mod lock;
 mod session;
@@ -17,8 +18,9 @@ pub(crate) use self::acquire::{
 };
 pub(crate) use self::cluster::{cluster_status, raised};
 pub(crate) use self::event::push_watch_events;
+pub(crate) use self::history::history_entry;
 pub(crate) use self::limits::{cluster_limit, namespace_limit};
-pub(crate) use self::lock::{lock, token};
+pub(crate) use self::lock::{lock, principal_lock, token};
 pub(crate) use self::session::session;
 
 /// A mode as messages have it. Only [`Mode::Permits`] has permits and a limit.

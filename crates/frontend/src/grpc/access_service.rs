@@ -31,6 +31,17 @@ impl AccessService for AccessHandler {
         listed.map(Response::new).map_err(|error| status::status(&error))
     }
 
+    async fn list_locks(
+        &self,
+        request: Request<v1::ListPrincipalLocksRequest>,
+    ) -> Result<Response<v1::ListPrincipalLocksResponse>, Status> {
+        let time = CallTime::of_unary(request.metadata(), self.calls.options());
+        let caller = Caller::of(Door::Grpc, &request, &self.calls);
+        let listed = self.calls.list_principal_locks(request.into_inner(), time, caller).await;
+        let listed = listed.inspect_err(|error| caller.note(error, "list_principal_locks"));
+        listed.map(Response::new).map_err(|error| status::status(&error))
+    }
+
     async fn change(
         &self,
         request: Request<v1::ChangeAccessRequest>,

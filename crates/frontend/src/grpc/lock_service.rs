@@ -100,6 +100,11 @@ impl LockService for LockHandler {
         finish(call, &caller, self.calls.get(message, time, caller).await)
     }
 
+    async fn history(&self, request: Request<v1::HistoryRequest>) -> Result<Response<v1::HistoryResponse>, Status> {
+        let (call, time, caller, message) = begin(&self.calls, "history", request);
+        finish(call, &caller, self.calls.history(message, time, caller).await)
+    }
+
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListResponse>, Status> {
         let (call, time, caller, message) = begin(&self.calls, "list", request);
         finish(call, &caller, self.calls.list(message, time, caller).await)

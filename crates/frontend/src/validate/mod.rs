@@ -85,10 +85,15 @@ pub(crate) fn prefix(value: &str) -> Result<(), CallError> {
 
 /// The size of a page.
 pub(crate) fn page_size(value: u32) -> Result<usize, CallError> {
+    list_length("page_size", value)
+}
+
+/// The number of items that a client requests in `field`.
+pub(crate) fn list_length(field: &str, value: u32) -> Result<usize, CallError> {
     match value as usize {
         0 => Ok(PAGE_SIZE_DEFAULT),
         size if size <= PAGE_SIZE_MAX => Ok(size),
-        size => Err(CallError::invalid("page_size", format!("{size} is above the highest of {PAGE_SIZE_MAX}"))),
+        size => Err(CallError::invalid(field, format!("{size} is above the highest of {PAGE_SIZE_MAX}"))),
     }
 }
 

@@ -14,6 +14,7 @@ use super::filter::Filter;
 use super::index::{Signal, WatchIndex};
 use super::loss_reasons::LossReasonCache;
 use super::ring::{Chunk, Gone, Ring, RingBounds, all_of};
+use super::wall_times::WallTimes;
 use crate::{CallError, FrontendOptions};
 
 /// Entries that are read from the ring while it is locked. Apply waits meanwhile.
@@ -34,6 +35,9 @@ pub(crate) struct EventHub {
     /// Ends the watches. Notified again and again while no leader is known.
     no_leader: Notify,
     pub(super) loss_reasons: LossReasonCache,
+    pub(super) wall_times: Mutex<WallTimes>,
+    /// Held during a scan for the history of a lock, so that all such scans together use one core at most.
+    pub(super) history_scan: tokio::sync::Mutex<()>,
     /// See [`EventHub::access`].
     access: watch::Sender<u64>,
     stop: CancellationToken,
@@ -60,6 +64,8 @@ impl EventHub {
             notified_through: AtomicU64::new(0),
             no_leader: Notify::new(),
             loss_reasons: LossReasonCache::default(),
+            wall_times: Mutex::new(WallTimes::after(0)),
+            history_scan: tokio::sync::Mutex::default(),
             access: watch::Sender::default(),
             stop: CancellationToken::new(),
         })
@@ -177,6 +183,7 @@ impl ApplyObserver for EventHub {
     fn applied(&self, events: Vec<Event>, state: &StateMachine) {
         self.note_access(state);
         let index = state.applied().map_or(0, |entry| entry.index);
+        self.wall_times.lock().applied(&events);
         let watched = self.watches.load(Ordering::SeqCst) > 0;
         let events = EntryEvents::new(events, watched);
         self.ring.lock().push(index, events);
@@ -189,6 +196,7 @@ impl ApplyObserver for EventHub {
     fn reset(&self, state: &StateMachine) {
         self.note_access(state);
         self.ring.lock().begin_after(state.applied().map_or(0, |entry| entry.index), state.newest_event());
+        *self.wall_times.lock() = WallTimes::after(state.applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
     }
 }

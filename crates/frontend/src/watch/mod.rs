@@ -14,10 +14,12 @@
 
 mod entry_events;
 mod filter;
+mod history;
 mod hub;
 mod index;
 mod loss_reasons;
 mod ring;
+mod wall_times;
 mod watcher;
 
 pub(crate) use self::filter::{Filter, Target};

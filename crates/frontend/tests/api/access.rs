@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::server::{
-    Server, acquire, granted, open_session, release, renewal, request_id, session_id, soon, under, verdict,
+    Server, acquire, eventually, granted, open_session, release, renewal, request_id, session_id, soon, under, verdict,
 };
 
 /// Sends a token with each call.
@@ -61,6 +61,10 @@ async fn a_token_opens_its_namespaces_and_nothing_else() {
     assert_eq!(verdict(Err::<(), _>(elsewhere)), denied);
     assert_eq!(verdict(billing.get(get("default", "a")).await), denied);
 
+    let history = |namespace: &str| v1::HistoryRequest { namespace: namespace.into(), name: "a".into(), limit: 0 };
+    assert_eq!(verdict(billing.history(history("default")).await), denied);
+    assert_eq!(billing.history(history("billing")).await.unwrap().into_inner().entries.len(), 1);
+
     // A fencing token is a public number, and no right to the lock.
     let give_up = v1::ReleaseRequest { namespace: "billing".into(), ..release("a", held.grants[0].token) };
     assert_eq!(verdict(rival.release(give_up.clone()).await), denied);
@@ -73,6 +77,34 @@ async fn a_token_opens_its_namespaces_and_nothing_else() {
     assert_eq!(verdict(with_token(&server, "lht_other").acquire(in_billing("b")).await), unknown);
     // What a proxy on the way asks for is none of ours.
     granted(with_token(&server, "eyJhbGciOiJub25lIn0.e30.").acquire(in_billing("b")).await.unwrap().into_inner());
+}
+
+#[tokio::test]
+async fn contended_locks_are_listed_in_all_namespaces_that_a_token_may_read() {
+    let server = Server::start().await;
+    server.grant("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
+    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    // The locks have the same name, so only the namespace tells them apart.
+    for namespace in ["billing-us", "stock", "billing-eu", "billing-ap"] {
+        let mut worker = with_token(&server, "lht_worker");
+        let request = |wait_ms| v1::AcquireRequest { namespace: namespace.into(), ..acquire("a", wait_ms) };
+        granted(worker.acquire(request(None)).await.unwrap().into_inner());
+        let wait = request(Some(30_000));
+        leasehold_consensus::runtime::spawn(async move { worker.acquire(wait).await });
+        eventually("queued", || server.node.state().waiter_count(namespace, "a") == 1).await;
+    }
+    let all = v1::ListRequest { all_namespaces: true, longest_wait_first: true, page_size: 2, ..Default::default() };
+    let mut viewer = with_token(&server, "lht_viewer");
+    let first = viewer.list(all.clone()).await.unwrap().into_inner();
+    let next = v1::ListRequest { page_token: first.next_page_token.clone(), ..all.clone() };
+    let last = viewer.list(next).await.unwrap().into_inner();
+    let listed: Vec<_> = first.locks.iter().chain(&last.locks).map(|lock| lock.namespace.as_str()).collect();
+    assert_eq!((listed, &*last.next_page_token), (vec!["billing-us", "billing-eu", "billing-ap"], ""));
+
+    assert_eq!(verdict(server.locks().list(all.clone()).await), refused(Code::Unauthenticated, "TOKEN_NEEDED"));
+    let by_name = viewer.list(v1::ListRequest { longest_wait_first: false, ..all }).await;
+    assert_eq!(verdict(by_name), refused(Code::InvalidArgument, "INVALID_FIELD"));
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ mod converts;
 mod dapr;
 mod encryption;
 mod health;
+mod history;
 mod holds;
 mod http;
 mod levels;

@@ -17,6 +17,9 @@ pub(crate) struct LsArgs {
     /// Only locks that somebody waits for, the longest wait first
     #[arg(long)]
     longest_wait: bool,
+    /// List contended locks in every namespace that you may read; implies --longest-wait
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
     /// Only the first N
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -28,11 +31,12 @@ pub(crate) struct LsArgs {
 
 pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
     let client = reaching::connect(&args.client).await?;
-    let mut printer = Printer::new(args.output.output, args.longest_wait);
+    let mut printer = Printer::new(&args);
     let (mut left, mut page_token) = (args.limit.unwrap_or(usize::MAX), String::new());
     // One page after another: a million locks need much memory, and the user sees the first ones sooner.
     loop {
         let mut page = match args.longest_wait {
+            _ if args.all_namespaces => client.list_awaited_page_in_all_namespaces(&args.prefix, &page_token).await?,
             true => client.list_awaited_page(&args.prefix, &page_token).await?,
             false => client.list_page(&args.prefix, &page_token).await?,
         };
@@ -55,14 +59,26 @@ enum Printer {
     Table(Columns),
     /// A table with the longest wait for each lock.
     Waits(Columns),
+    /// The same, with the namespace of each lock.
+    Namespaces(Columns),
     /// Whether a lock was printed before.
     Json(bool),
 }
 
 impl Printer {
-    fn new(format: Format, longest_wait: bool) -> Self {
-        match format {
-            Format::Table if longest_wait => {
+    fn new(args: &LsArgs) -> Self {
+        match args.output.output {
+            Format::Table if args.all_namespaces => Self::Namespaces(Columns::under([
+                "NAMESPACE",
+                "LOCK",
+                "MODE",
+                "OWNER",
+                "TOKEN",
+                "LEFT",
+                "WAITERS",
+                "LONGEST WAIT",
+            ])),
+            Format::Table if args.longest_wait => {
                 Self::Waits(Columns::under(["LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT"]))
             }
             Format::Table => Self::Table(Columns::under(["LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"])),
@@ -75,6 +91,7 @@ impl Printer {
         let is_continued = match self {
             Self::Table(columns) => return Ok(columns.print(locks.iter().map(row))),
             Self::Waits(columns) => return Ok(columns.print(locks.iter().map(row_with_wait))),
+            Self::Namespaces(columns) => return Ok(columns.print(locks.iter().map(row_with_namespace))),
             Self::Json(is_continued) => is_continued,
         };
         // All pages make one array on one line.
@@ -89,6 +106,11 @@ impl Printer {
         }
         Ok(output::bytes(text.as_bytes()))
     }
+}
+
+fn row_with_namespace(lock: &LockInfo) -> [String; 8] {
+    let [name, mode, owner, token, left, waiters, longest] = row_with_wait(lock);
+    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest]
 }
 
 fn row_with_wait(lock: &LockInfo) -> [String; 7] {

@@ -22,6 +22,7 @@ mod demo;
 mod elect;
 mod force_release;
 mod get;
+mod history;
 mod limits;
 mod listening;
 mod lock;
@@ -39,7 +40,7 @@ mod transfer_leader;
 mod waiting;
 mod watch;
 
-pub(crate) use access::{AccessLsArgs, GrantArgs, RequireArgs, RevokeArgs, RotateArgs};
+pub(crate) use access::{AccessLocksArgs, AccessLsArgs, GrantArgs, RequireArgs, RevokeArgs, RotateArgs};
 pub(crate) use acquire::AcquireArgs;
 pub(crate) use backup::BackupArgs;
 pub(crate) use bundle::{BundleArgs, HELP as BUNDLE_HELP};
@@ -51,6 +52,7 @@ pub(crate) use demo::DemoArgs;
 pub(crate) use elect::ElectArgs;
 pub(crate) use force_release::ForceReleaseArgs;
 pub(crate) use get::GetArgs;
+pub(crate) use history::HistoryArgs;
 pub(crate) use limits::{LimitsGetArgs, LimitsSetArgs};
 pub(crate) use lock::LockArgs;
 pub(crate) use ls::LsArgs;
@@ -105,6 +107,7 @@ async fn run_to_its_end(verb: Verb) -> Result<Exit, Failure> {
         Verb::Release(args) => release::run(args).await,
         Verb::ForceRelease(args) => force_release::run(args).await,
         Verb::Get(args) => get::run(args).await,
+        Verb::History(args) => history::run(args).await,
         Verb::Ls(args) => ls::run(args).await,
         Verb::Check(args) => check::run(args).await,
         Verb::SetValue(args) => set_value::run(args).await,
@@ -124,6 +127,7 @@ async fn run_to_its_end(verb: Verb) -> Result<Exit, Failure> {
         Verb::Limits(LimitsVerb::Set(args)) => limits::set(args).await,
         Verb::Access(AccessVerb::Grant(args)) => access::grant(args).await,
         Verb::Access(AccessVerb::Ls(args)) => access::ls(args).await,
+        Verb::Access(AccessVerb::Locks(args)) => access::locks(args).await,
         Verb::Access(AccessVerb::Revoke(args)) => access::revoke(args).await,
         Verb::Access(AccessVerb::Rotate(args)) => access::rotate(args).await,
         Verb::Access(AccessVerb::Require(args)) => access::require(args).await,

@@ -93,6 +93,19 @@ fn a_token_opens_its_namespaces_until_it_is_revoked() {
 }
 
 #[test]
+fn the_locks_of_a_principal_are_listed_in_all_namespaces() {
+    let shop = Shop::open();
+    let (billing, other) = (shop.grant("billing", "*"), shop.grant("other", "*"));
+    for (token, namespace, name) in [(&billing, "eu", "b"), (&other, "eu", "c"), (&billing, "us", "a")] {
+        assert_eq!(shop.run(Some(token), &["acquire", name, "--namespace", namespace, "--ttl", "10m"]).code, 0);
+    }
+    let listed = shop.server.run(["access", "locks", "billing"]);
+    let rows: Vec<Vec<&str>> = listed.stdout.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
+    assert_eq!(rows, [["NAMESPACE", "LOCK"], ["eu", "b"], ["us", "a"]], "{listed:?}");
+    assert_eq!(shop.server.run(["access", "locks", "other", "-o", "json"]).json()[0]["name"], "c");
+}
+
+#[test]
 fn a_command_under_a_lock_is_ended_when_its_caller_is_revoked() {
     let shop = Shop::open();
     let token = shop.grant("night", "*");

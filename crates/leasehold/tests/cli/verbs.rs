@@ -268,10 +268,28 @@ fn the_lock_that_is_waited_for_longest_comes_first() {
     assert!(lines[1].starts_with("c ") && lines[2].starts_with("a "), "{table:?}");
     let first = server.run(["ls", "--longest-wait", "--limit", "1", "-o", "json"]).json();
     assert_eq!((first.as_array().unwrap().len(), &first[0]["name"]), (1, &json!("c")));
+    let all = server.run(["ls", "--all-namespaces", "--namespace", "another"]);
+    let rows: Vec<Vec<&str>> = all.stdout.lines().map(|line| line.split_whitespace().take(2).collect()).collect();
+    assert_eq!(rows, [["NAMESPACE", "LOCK"], ["default", "c"], ["default", "a"]], "{all:?}");
     for (name, token) in held {
         server.run(["release", name, &token]);
     }
     assert_eq!(waits.map(|waiting| waiting.end().code), [0, 0]);
+}
+
+#[test]
+fn history_shows_who_held_a_lock_and_how_that_ended() {
+    let server = Server::start();
+    let (first, _) = server.acquire("a");
+    assert_eq!(server.run(["force-release", "a", &first, "--reason", "stuck"]).code, 0);
+    let (second, _) = server.acquire("a");
+    let table = server.run(["history", "a"]);
+    let [_header, newer, older] = table.stdout.lines().collect::<Vec<_>>()[..] else { panic!("{table:?}") };
+    assert!(newer.contains(&second) && newer.ends_with("still held"), "{table:?}");
+    assert!(older.contains(&first) && older.ends_with("force-released: stuck"), "{table:?}");
+    assert!(table.stderr.contains("history starts at 20"), "{table:?}");
+    let newest = server.run(["history", "a", "--limit", "1", "-o", "json"]).json();
+    assert_eq!((&newest["entries"][0]["token"], &newest["truncated"]), (&json!(second), &json!(true)));
 }
 
 #[test]

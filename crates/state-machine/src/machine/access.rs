@@ -318,7 +318,7 @@ impl StateMachine {
         if has_room { Ok(()) } else { Err(limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64)) }
     }
 
-    fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
+    pub(super) fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
         let found = self.tables.access.by_name.get(name).copied();
         found.ok_or_else(|| invalid("name", format!("there is no caller {name:?}: `leasehold access ls` lists them")))
     }

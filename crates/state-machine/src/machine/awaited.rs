@@ -5,7 +5,6 @@
 //! 0, and after the last one comes None.
 
 use super::StateMachine;
-use super::keys::LockKey;
 use crate::AwaitedLock;
 
 impl StateMachine {
@@ -16,23 +15,27 @@ impl StateMachine {
         Some(waiters.map(|(_, waiter)| waiter.since.ms_until(self.now())).max().unwrap_or_default())
     }
 
-    /// The locks that the requests of this part wait for, if their names begin with `prefix` and they come after
-    /// `after`. A lock can be in several parts, and in one part several times.
+    /// The locks that the requests of this part wait for, if their namespace is `wanted`, their names begin with
+    /// `prefix` and they come after `after`. A lock can be in several parts, and in one part several times.
+    /// Requests with a number above `waiter_max` are skipped at almost no cost.
     #[must_use]
     pub fn awaited_in_part(
         &self,
-        namespace: &str,
+        wanted: impl Fn(&str) -> bool,
         prefix: &str,
         after: Option<&AwaitedLock>,
+        waiter_max: u64,
         part: usize,
     ) -> Option<Vec<AwaitedLock>> {
-        let first = LockKey::new(namespace, prefix);
-        let waiters = self.tables.waiters.part(part)?;
-        let wanted = waiters.flat_map(|(_, waiter)| &waiter.claim.wanted).map(|wanted| &wanted.lock);
-        let awaited = wanted.filter(|lock| lock.text().starts_with(first.text())).filter_map(|lock| {
+        let numbers = after.map_or(0, |after| after.waiter)..=waiter_max;
+        let waiters = self.tables.waiters.part(part)?.filter(|(id, _)| numbers.contains(&id.0));
+        let claims = waiters.map(|(_, waiter)| &waiter.claim).filter(|claim| wanted(&claim.namespace));
+        let locks = claims.flat_map(|claim| claim.wanted.iter().map(|wanted| (&claim.namespace, &wanted.lock)));
+        let awaited = locks.filter(|(_, lock)| lock.name().starts_with(prefix)).filter_map(|(namespace, lock)| {
             let waiter = self.tables.locks.get(lock)?.oldest_waiter()?;
-            Some(AwaitedLock { waiter: waiter.0, name: lock.name().to_owned() })
+            Some(AwaitedLock { waiter: waiter.0, name: lock.name().to_owned(), namespace: namespace.clone() })
         });
-        Some(awaited.filter(|lock| after.is_none_or(|after| lock > after)).collect())
+        let follows = |lock: &AwaitedLock, after: &AwaitedLock| (lock.waiter, &lock.name) > (after.waiter, &after.name);
+        Some(awaited.filter(|lock| after.is_none_or(|after| follows(lock, after))).collect())
     }
 }

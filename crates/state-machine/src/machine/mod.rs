@@ -35,6 +35,7 @@ mod open_session;
 mod origin;
 mod own_limits;
 mod owners;
+mod principal_grants;
 mod queue;
 mod raise_counters;
 mod rebuild;

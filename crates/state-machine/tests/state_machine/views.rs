@@ -66,7 +66,8 @@ fn the_longest_wait_is_found_in_parts() {
     assert_eq!(parts().max(), Some(LOCKS - 1), "since 1 ms of log time");
 
     let awaited = |prefix: &str, after: Option<&AwaitedLock>| {
-        let parts = (0..).map_while(|part| machine.awaited_in_part(NS, prefix, after, part));
+        let parts =
+            (0..).map_while(|part| machine.awaited_in_part(|namespace| namespace == NS, prefix, after, u64::MAX, part));
         parts.flatten().collect::<std::collections::BTreeSet<_>>()
     };
     let all = awaited("", None);
@@ -76,6 +77,8 @@ fn the_longest_wait_is_found_in_parts() {
     let seventh = all.iter().nth(6).unwrap();
     assert_eq!(awaited("", Some(seventh)).len() as u64, LOCKS - 7, "its younger waiter does not list it again");
     assert_eq!(awaited("job/200", None).len(), 2, "job/200 and job/2000");
+    let page = |part| machine.awaited_in_part(|_| true, "", Some(seventh), seventh.waiter + 10, part);
+    assert_eq!((0..).map_while(page).flatten().count(), 10, "only the waiters of one page are looked up");
 }
 
 #[test]

@@ -436,6 +436,7 @@ unimplemented_calls! {
     set_value(v1::SetValueRequest) -> v1::SetValueResponse,
     force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse,
     get(v1::GetRequest) -> v1::GetResponse,
+    history(v1::HistoryRequest) -> v1::HistoryResponse,
     list(v1::ListRequest) -> v1::ListResponse,
     check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse,
     get_session(v1::GetSessionRequest) -> v1::GetSessionResponse,

@@ -1,6 +1,6 @@
 //! Reads of locks, sessions and the cluster. The answers are what the command line prints with `-o json`.
 
-use leasehold_json::{LockJson, SessionJson, StatusJson, some_text};
+use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, some_text};
 use leasehold_proto::v1;
 use serde::Serialize;
 
@@ -33,6 +33,7 @@ impl Api {
             namespace: fields.text("namespace")?,
             prefix: fields.text("prefix")?,
             longest_wait_first: fields.flag("longest_wait_first")?,
+            all_namespaces: fields.flag("all_namespaces")?,
             page_size: fields.small("page_size")?,
             page_token: fields.text("page_token")?,
             stale: false,
@@ -53,6 +54,18 @@ impl Api {
         fields.end()?;
         let found = self.calls.get(v1::GetRequest { namespace, name, stale: false }, time, caller.who).await?;
         Ok(Answer::ok(&LockJson::from(&found.lock.unwrap_or_default())))
+    }
+
+    pub(super) async fn history(
+        &self,
+        mut fields: Fields,
+        time: CallTime,
+        caller: &HttpCaller,
+    ) -> Result<Answer, HttpError> {
+        let (namespace, name, limit) = (fields.text("namespace")?, fields.text("name")?, fields.small("limit")?);
+        fields.end()?;
+        let history = self.calls.history(v1::HistoryRequest { namespace, name, limit }, time, caller.who).await?;
+        Ok(Answer::ok(&HistoryJson::from(&history)))
     }
 
     pub(super) async fn sessions(

@@ -39,11 +39,12 @@ const DESCRIPTION: &str = include_str!("openapi.json");
 const DESCRIPTION_NAME: &str = "openapi.json";
 
 /// The calls, by their names behind `/v1/`.
-const CALLS: [(&str, Asked); 9] = [
+const CALLS: [(&str, Asked); 10] = [
     ("hold", Asked::Hold),
     ("release", Asked::Release),
     ("locks", Asked::Locks),
     ("lock", Asked::Lock),
+    ("history", Asked::History),
     ("sessions", Asked::Sessions),
     ("events", Asked::Events),
     ("cluster", Asked::Cluster),
@@ -57,6 +58,7 @@ enum Asked {
     Release,
     Locks,
     Lock,
+    History,
     Sessions,
     Events,
     Cluster,
@@ -148,6 +150,7 @@ impl Api {
             Asked::Release => self.release(fields, time, caller).await,
             Asked::Locks => self.locks(fields, time, caller).await,
             Asked::Lock => self.lock(fields, time, caller).await,
+            Asked::History => self.history(fields, time, caller).await,
             Asked::Sessions => self.sessions(fields, time, caller).await,
             Asked::Events => self.events(fields, time, caller).await,
             Asked::Cluster => self.cluster(fields).await,
@@ -167,6 +170,7 @@ impl Asked {
             Self::Release => "end_hold",
             Self::Locks => "list",
             Self::Lock => "get",
+            Self::History => "history",
             Self::Sessions => "list_sessions",
             Self::Events => "watch",
             Self::Cluster => "status",

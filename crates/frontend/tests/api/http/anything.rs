@@ -23,8 +23,19 @@ const BODIES: [&str; 8] = [
     r#"{"name":"a","token":12,"reason":"test","namespace":""}"#,
     r#"{"session":"00000000000000010000000000000001"}"#,
 ];
-const CALLS: [&str; 10] =
-    ["hold", "hold", "release", "locks", "lock", "sessions", "events", "cluster", "force-release", "session/close"];
+const CALLS: [&str; 11] = [
+    "hold",
+    "hold",
+    "release",
+    "locks",
+    "lock",
+    "history",
+    "sessions",
+    "events",
+    "cluster",
+    "force-release",
+    "session/close",
+];
 const WORDS: [&str; 14] = [
     "null",
     "-1",

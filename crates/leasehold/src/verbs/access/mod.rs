@@ -1,5 +1,6 @@
 //! `leasehold access …`: who may use the cluster, and what for.
 
+mod locks;
 mod require;
 mod text;
 
@@ -15,6 +16,8 @@ use leasehold_json::short_name;
 use leasehold_platform::token::AccessToken;
 use serde::Serialize;
 
+pub(crate) use self::locks::AccessLocksArgs;
+pub(super) use self::locks::run as locks;
 pub(crate) use self::require::RequireArgs;
 pub(super) use self::require::run as require;
 use self::text::{Patterns, Role, choice};

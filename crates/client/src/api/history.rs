@@ -1,0 +1,19 @@
+//! The history of a lock.
+
+use leasehold_proto::v1::lock_service_client::LockServiceClient;
+use leasehold_proto::v1::{HistoryRequest, HistoryResponse};
+
+use super::cluster::{in_turn, of_a_read};
+use crate::error::Error;
+use crate::options::ClientOptions;
+
+/// Returns the current and recent holders of the lock `name`: at most `limit` entries, up to 1,000. The first endpoint
+/// that responds builds them from the events that it keeps in memory. Older nodes do not support this call.
+pub async fn history(options: &ClientOptions, name: &str, limit: u32) -> Result<HistoryResponse, Error> {
+    let request = HistoryRequest { namespace: options.namespace.clone(), name: name.to_owned(), limit };
+    let asked = in_turn(options, true, |channel| {
+        let request = request.clone();
+        async move { LockServiceClient::new(channel).history(request).await }
+    });
+    asked.await.map_err(of_a_read)
+}

@@ -1,0 +1,16 @@
+//! Calls that a node of an older version does not support.
+
+use leasehold_client::Error;
+use leasehold_proto::v1::{self, answer::Answer};
+
+use crate::support::FakeCluster;
+
+#[tokio::test]
+async fn a_list_of_one_namespace_is_not_accepted_for_all() {
+    let (mut cluster, client) = FakeCluster::connected(1).await;
+    let (listed, ()) = tokio::join!(client.list_awaited_page_in_all_namespaces("", ""), async {
+        let page = v1::ListResponse { longest_wait_first: true, ..Default::default() };
+        cluster.next().await.answer(Answer::List(page)).await;
+    });
+    assert!(matches!(&listed, Err(Error::Server { message }) if message.contains("upgrade")), "{listed:?}");
+}

@@ -1,0 +1,160 @@
+//! The history of a lock, built from the recent events.
+//!
+//! Each call scans the whole ring, which `watch_events_max` bounds. An index by lock would slow down every apply.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use leasehold_proto::v1;
+use leasehold_state_machine::{Event, EventKind, FencingToken, LockView, LogTime, LossReason, Mode, RequestId};
+
+use super::EventHub;
+use super::ring::all_of;
+use crate::convert::{history_entry, loss_reason};
+
+impl EventHub {
+    /// The history of `lock`, which was read at the log entry `through`. The hub must have that entry.
+    pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
+        let _turn = self.history_scan.lock().await;
+        let (after_index, mut since) = self.wall_times.lock().start();
+        let mut read = all_of(after_index);
+        let mut timeline = Timeline::new(lock, limit);
+        while read < all_of(through) {
+            let chunk = match self.after(read) {
+                Ok(chunk) => chunk,
+                // The ring has dropped events, so start again behind the gap.
+                Err(gone) => {
+                    (read, since, timeline) = (gone.oldest, None, Timeline::new(lock, limit));
+                    continue;
+                }
+            };
+            {
+                let unix_ms = |event: &Event| self.wall_times.lock().unix_ms(event);
+                let events = chunk.entries.iter().flat_map(|events| events.iter());
+                let events = events.filter(|event| event.revision > read && event.revision.index <= through);
+                since = since.into_iter().chain(events.clone().next().map(unix_ms)).min();
+                events.filter(|event| concerns(lock, event)).for_each(|event| timeline.add(event, unix_ms(event)));
+            }
+            if !chunk.more {
+                break;
+            }
+            read = chunk.through;
+            tokio::task::yield_now().await;
+        }
+        let now = self.wall_times.lock().now_unix_ms();
+        timeline.finish(since.unwrap_or(now), now)
+    }
+}
+
+fn concerns(lock: &LockView, event: &Event) -> bool {
+    *event.namespace == *lock.namespace && event.kind.names_any(|name| name == lock.name)
+}
+
+/// Pairs the events of one lock into entries.
+struct Timeline<'a> {
+    lock: &'a LockView,
+    limit: usize,
+    queued: BTreeMap<RequestId, (LogTime, Mode)>,
+    granted: BTreeMap<FencingToken, (LogTime, v1::HistoryEntry)>,
+    /// Newest first. One more than `limit` shows that entries were left out.
+    ended: VecDeque<v1::HistoryEntry>,
+}
+
+impl<'a> Timeline<'a> {
+    fn new(lock: &'a LockView, limit: usize) -> Self {
+        Self { lock, limit, queued: BTreeMap::new(), granted: BTreeMap::new(), ended: VecDeque::new() }
+    }
+
+    fn add(&mut self, event: &Event, unix_ms: u64) {
+        let (name, now) = (&self.lock.name, event.at);
+        match &event.kind {
+            EventKind::Queued { request, locks, .. } => {
+                // The event is repeated whenever the wait is extended.
+                if let Some(lock) = locks.iter().find(|lock| lock.name == *name) {
+                    self.queued.entry(*request).or_insert((now, lock.mode));
+                }
+            }
+            EventKind::Granted { request, granted, owner, .. } => {
+                let Some(grant) = granted.grants.iter().find(|grant| grant.name == *name) else { return };
+                let entry = v1::HistoryEntry {
+                    waited_ms: Some(self.queued.remove(request).map_or(0, |(since, _)| since.ms_until(now))),
+                    acquired_unix_ms: Some(unix_ms),
+                    ..history_entry(Some(grant.token), owner, Some(grant.mode))
+                };
+                self.granted.insert(grant.token, (now, entry));
+            }
+            EventKind::WaitEnded { request, reason, owner, .. } => {
+                let (since, mode) = self.queued.remove(request).unzip();
+                let waited_ms = since.map(|since| since.ms_until(now));
+                self.end(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
+            }
+            EventKind::Lost { token, mode, owner, reason, note, .. } => {
+                let entry = self.take_grant(*token, now);
+                let entry = entry.unwrap_or_else(|| history_entry(Some(*token), owner, Some(*mode)));
+                self.end(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
+            }
+            EventKind::Converted { replaced, owner, .. } => {
+                let entry = self.take_grant(*replaced, now);
+                let entry = entry.unwrap_or_else(|| history_entry(Some(*replaced), owner, None));
+                self.end(entry, LossReason::Converted, unix_ms);
+            }
+            EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
+        }
+    }
+
+    /// None: the grant is older than the events.
+    fn take_grant(&mut self, token: FencingToken, now: LogTime) -> Option<v1::HistoryEntry> {
+        let (since, entry) = self.granted.remove(&token)?;
+        Some(v1::HistoryEntry { held_ms: Some(since.ms_until(now)), ..entry })
+    }
+
+    fn end(&mut self, entry: v1::HistoryEntry, reason: LossReason, unix_ms: u64) {
+        let reason = loss_reason(Some(reason)).into();
+        self.ended.truncate(self.limit);
+        self.ended.push_front(v1::HistoryEntry { ended_unix_ms: Some(unix_ms), reason, ..entry });
+    }
+
+    /// The current holders come from the lock itself, because their grants can be older than the events.
+    fn finish(mut self, since_unix_ms: u64, now_unix_ms: u64) -> v1::HistoryResponse {
+        let truncated = self.lock.holder_count + self.ended.len() > self.limit;
+        let current = self.lock.holders.iter().rev().map(|holder| {
+            let older = || v1::HistoryEntry {
+                acquired_unix_ms: Some(now_unix_ms.saturating_sub(holder.held_ms)),
+                ..history_entry(Some(holder.token), &holder.owner, Some(holder.mode))
+            };
+            let entry = self.granted.remove(&holder.token).map_or_else(older, |(_, entry)| entry);
+            v1::HistoryEntry { held_ms: Some(holder.held_ms), ..entry }
+        });
+        let entries = current.chain(self.ended).take(self.limit).collect();
+        v1::HistoryResponse { entries, since_unix_ms, now_unix_ms, truncated }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{Granted, GrantedLock, LeaseId, LockRequest, Revision};
+
+    use super::*;
+
+    #[test]
+    fn a_wait_counts_from_when_it_was_first_queued() {
+        let (request, name, mode) = (RequestId { client: 1, counter: 1 }, "a".to_owned(), Mode::Shared);
+        let (token, lease) = (FencingToken(7), LeaseId(1));
+        let locks = vec![LockRequest { name: name.clone(), mode }];
+        let queued = EventKind::Queued { request, attempt: 1, locks, owner: "bob".into(), lease: None };
+        let grants = [GrantedLock { name: name.clone(), mode, token }].into_iter().collect();
+        let granted = Granted { lease, grants, left_ms: 0, confirm: true, forced: 0 };
+        let granted = EventKind::Granted { request, attempt: 2, granted, owner: "bob".into() };
+        let (reason, note) = (LossReason::Expired, String::new());
+        let lost = EventKind::Lost { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
+
+        let lock = crate::calls::free("default".into(), name);
+        let mut timeline = Timeline::new(&lock, 10);
+        for (at, kind) in [(100, queued.clone()), (300, queued), (500, granted), (2_500, lost)] {
+            let event = Event { revision: Revision::default(), at: LogTime(at), namespace: "default".into(), kind };
+            timeline.add(&event, 10_000 + at);
+        }
+        let entry = timeline.finish(0, 0).entries.remove(0);
+        assert_eq!((entry.waited_ms, entry.held_ms), (Some(400), Some(2_000)));
+        assert_eq!((entry.acquired_unix_ms, entry.ended_unix_ms), (Some(10_500), Some(12_500)));
+    }
+}

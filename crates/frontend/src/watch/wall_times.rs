@@ -1,0 +1,114 @@
+//! Maps log time to wall-clock time, for the history of a lock.
+//!
+//! Log time stands still while a cluster is idle or down (M45, M46), so it cannot tell when last night's job ran. A
+//! node therefore records the offset between the two clocks whenever that offset changes. The result is only displayed:
+//! no decision depends on it.
+
+use std::collections::VecDeque;
+
+use leasehold_consensus::clock::Clock;
+use leasehold_state_machine::Event;
+
+/// An offset that has grown by no more than this is not recorded.
+const TOLERANCE_MS: u64 = 250;
+/// Takes 1 MiB. The history ends at the oldest offset that is kept.
+const OFFSETS_MAX: usize = 65_536;
+
+/// Wall-clock time minus log time, from one log entry on.
+#[derive(Debug, Clone, Copy)]
+struct Offset {
+    from_index: u64,
+    ms: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct WallTimes {
+    clock: Clock,
+    /// Ascending in both fields.
+    offsets: VecDeque<Offset>,
+    /// The events after this log entry can be dated.
+    after_index: u64,
+    /// When the recording started. None once an offset has been dropped.
+    started_unix_ms: Option<u64>,
+}
+
+impl WallTimes {
+    /// Starts recording after a log entry.
+    pub(super) fn after(after_index: u64) -> Self {
+        let mut times = Self { clock: Clock::system(), offsets: VecDeque::new(), after_index, started_unix_ms: None };
+        times.started_unix_ms = Some(times.now_unix_ms());
+        times
+    }
+
+    pub(super) fn now_unix_ms(&self) -> u64 {
+        u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// The log entry after which events can be dated, and the time when it was reached, if known.
+    pub(super) fn start(&self) -> (u64, Option<u64>) {
+        (self.after_index, self.started_unix_ms)
+    }
+
+    /// Records that the entry with these events is being applied.
+    pub(super) fn applied(&mut self, events: &[Event]) {
+        if let Some(event) = events.first() {
+            self.record(event.revision.index, self.now_unix_ms().saturating_sub(event.at.0));
+        }
+    }
+
+    pub(super) fn unix_ms(&self, event: &Event) -> u64 {
+        self.offset_ms(event.revision.index).saturating_add(event.at.0)
+    }
+
+    fn record(&mut self, mut from_index: u64, ms: u64) {
+        // Log time never runs faster than real time. So a greater offset belongs to an entry that was applied late.
+        while let Some(late) = self.offsets.back().filter(|last| last.ms > ms) {
+            from_index = late.from_index;
+            self.offsets.pop_back();
+        }
+        if self.offsets.back().is_some_and(|last| ms - last.ms <= TOLERANCE_MS) {
+            return;
+        }
+        if self.offsets.len() == OFFSETS_MAX {
+            self.offsets.pop_front();
+            (self.after_index, self.started_unix_ms) = (self.offsets[0].from_index - 1, None);
+        }
+        self.offsets.push_back(Offset { from_index, ms });
+    }
+
+    fn offset_ms(&self, index: u64) -> u64 {
+        let next = self.offsets.partition_point(|offset| offset.from_index <= index);
+        self.offsets.get(next.saturating_sub(1)).map_or(0, |offset| offset.ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn recorded(offsets: impl IntoIterator<Item = u64>) -> WallTimes {
+        let mut times = WallTimes::after(0);
+        (1..).zip(offsets).for_each(|(index, ms)| times.record(index, ms));
+        times
+    }
+
+    #[test]
+    fn an_idle_period_does_not_move_earlier_events() {
+        let times = recorded([1_000, 1_000 + TOLERANCE_MS, 6 * HOUR_MS]);
+        assert_eq!([1, 2, 3].map(|index| times.offset_ms(index)), [1_000, 1_000, 6 * HOUR_MS]);
+    }
+
+    #[test]
+    fn entries_that_were_applied_late_are_backdated() {
+        let times = recorded([1_000, 90_000, 60_000, 5_000]);
+        assert_eq!([1, 2, 3, 4].map(|index| times.offset_ms(index)), [1_000, 5_000, 5_000, 5_000]);
+    }
+
+    #[test]
+    fn the_history_ends_at_the_oldest_offset() {
+        let times = recorded((0..).step_by(1_000).take(OFFSETS_MAX + 2));
+        assert_eq!((times.offsets.len(), times.start()), (OFFSETS_MAX, (2, None)));
+    }
+}

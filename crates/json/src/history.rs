@@ -1,0 +1,52 @@
+//! The history of a lock.
+
+use leasehold_proto::v1::{HistoryEntry, HistoryResponse, Mode};
+use serde::Serialize;
+
+use crate::{ModeJson, reason_name, some_text};
+
+/// The current and recent holders of a lock.
+#[derive(Debug, Serialize)]
+pub struct HistoryJson<'a> {
+    entries: Vec<EntryJson<'a>>,
+    since_unix_ms: u64,
+    now_unix_ms: u64,
+    truncated: bool,
+}
+
+impl<'a> From<&'a HistoryResponse> for HistoryJson<'a> {
+    fn from(history: &'a HistoryResponse) -> Self {
+        let &HistoryResponse { ref entries, since_unix_ms, now_unix_ms, truncated } = history;
+        Self { entries: entries.iter().map(Into::into).collect(), since_unix_ms, now_unix_ms, truncated }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct EntryJson<'a> {
+    token: Option<String>,
+    owner: &'a str,
+    #[serde(flatten)]
+    mode: Option<ModeJson>,
+    waited_ms: Option<u64>,
+    acquired_unix_ms: Option<u64>,
+    held_ms: Option<u64>,
+    ended_unix_ms: Option<u64>,
+    reason: Option<String>,
+    note: Option<&'a str>,
+}
+
+impl<'a> From<&'a HistoryEntry> for EntryJson<'a> {
+    fn from(entry: &'a HistoryEntry) -> Self {
+        Self {
+            token: (entry.token != 0).then(|| entry.token.to_string()),
+            owner: &entry.owner,
+            mode: (entry.mode() != Mode::Unspecified).then(|| ModeJson::of(entry.mode(), entry.permits, entry.limit)),
+            waited_ms: entry.waited_ms,
+            acquired_unix_ms: entry.acquired_unix_ms,
+            held_ms: entry.held_ms,
+            ended_unix_ms: entry.ended_unix_ms,
+            reason: reason_name(entry.reason()),
+            note: some_text(&entry.note),
+        }
+    }
+}

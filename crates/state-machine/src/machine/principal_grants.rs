@@ -1,0 +1,31 @@
+//! The grants of one principal.
+//!
+//! No index leads from a principal to its leases, because every acquire would pay for it. So a reader scans the owned
+//! leases in parts, as in [`super::awaited`].
+
+use super::StateMachine;
+use crate::{FencingToken, GrantView};
+
+impl StateMachine {
+    /// The tokens of a principal's grants in this part, unordered. None: the last part was read, or there is no such
+    /// principal.
+    #[must_use]
+    pub fn tokens_of_in_part(&self, principal: &str, part: usize) -> Option<Vec<FencingToken>> {
+        let caller = self.known_caller(principal).ok()?;
+        let owned = self.tables.owners.leases.part(part)?.filter(|(_, owner)| owner.caller == caller);
+        let leases = owned.filter_map(|(lease, _)| self.tables.leases.get(lease));
+        Some(leases.flat_map(|lease| lease.grants.as_slice()).copied().collect())
+    }
+
+    /// The grant with this token, unless it has ended.
+    #[must_use]
+    pub fn grant_view(&self, token: FencingToken) -> Option<GrantView> {
+        let lock = self.tables.lock_of(self.tables.grants.get(&token)?);
+        Some(GrantView {
+            namespace: lock.namespace().to_owned(),
+            name: lock.name().to_owned(),
+            holder: self.holder_view(token)?,
+            waiter_count: self.waiter_count(lock.namespace(), lock.name()),
+        })
+    }
+}
