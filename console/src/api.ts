@@ -31,6 +31,7 @@ export interface Waiter extends Mode {
 }
 
 export interface Lock {
+  namespace: string;
   name: string;
   holders: Holder[];
   holder_count: number;
@@ -43,6 +44,25 @@ export interface Lock {
 export interface Locks {
   locks: Lock[];
   next_page_token: string | null;
+}
+
+/** A grant, or a wait that ended without one. */
+export interface HistoryEntry extends Partial<Mode> {
+  token: string | null;
+  owner: string;
+  waited_ms: number | null;
+  acquired_unix_ms: number | null;
+  held_ms: number | null;
+  ended_unix_ms: number | null;
+  reason: string | null;
+  note: string | null;
+}
+
+export interface History {
+  entries: HistoryEntry[];
+  since_unix_ms: number;
+  now_unix_ms: number;
+  truncated: boolean;
 }
 
 export interface Session {
@@ -59,6 +79,7 @@ export interface Session {
 export interface Node {
   id: number;
   address: string;
+  peer_address?: string | null;
   role: string;
   applied: number;
   up: boolean;
@@ -133,7 +154,7 @@ export async function send(path: string, body: object, credential: string, signa
   const answer = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
   if (answer.ok) return answer;
   const text = await answer.text();
-  let said = { reason: "", message: text.trim() || `the node answered with status ${answer.status}` };
+  let said = { reason: "", message: text.trim() || `the node returned HTTP status ${answer.status}` };
   try {
     said = { ...said, ...JSON.parse(text) };
   } catch {
@@ -144,7 +165,7 @@ export async function send(path: string, body: object, credential: string, signa
 
 export async function call<T>(path: string, body: object, credential = reader.value, signal?: AbortSignal): Promise<T> {
   const late = new AbortController();
-  const timer = setTimeout(() => late.abort(new Error("the node does not answer")), ANSWER_MS);
+  const timer = setTimeout(() => late.abort(new Error("request timed out")), ANSWER_MS);
   const end = () => late.abort();
   signal?.addEventListener("abort", end);
   try {

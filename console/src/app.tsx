@@ -7,7 +7,7 @@ import { LockPanel } from "./lock.js";
 import { h, render } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
 import { Roots } from "./root.js";
-import { go, href, replace, route } from "./route.js";
+import { go, href, isAllNamespaces, namespacesOf, replace, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
 import { plain } from "./words.js";
 
@@ -23,13 +23,13 @@ function Gate({ why }: { why: string }) {
   };
   return (
     <form class="gate" onSubmit={open}>
-      <h2>Your token, please</h2>
+      <h2>Access token required</h2>
       <p class="dim">{why}</p>
       <label>
-        <span>Token. This tab keeps it until you close it</span>
+        <span>Access token (kept until you close this tab)</span>
         <input type="password" required autofocus autocomplete="off" value={token} onInput={(e) => setToken(e.currentTarget.value)} />
       </label>
-      <button>Look at the locks</button>
+      <button>Sign in</button>
     </form>
   );
 }
@@ -54,7 +54,7 @@ function Find() {
         id="find"
         type="search"
         placeholder="Find a lock"
-        aria-label="Find locks by how their names begin"
+        aria-label="Find locks by name prefix"
         autocomplete="off"
         spellcheck={false}
         maxLength={512}
@@ -73,11 +73,11 @@ function Namespace() {
   const change = (typed: string) => {
     const name = typed.trim() || "default";
     setText(name);
-    if (name !== namespace) go({ namespace: name, lock: "", find: "" });
+    if (name !== namespace) go({ namespace: name, scope: "", lock: "", find: "" });
   };
   return (
     <label class="namespace">
-      <span>namespace</span>
+      <span>Namespace</span>
       <input
         value={text}
         maxLength={128}
@@ -95,11 +95,13 @@ const keyOf = (...parts: string[]) => JSON.stringify(parts);
 
 /** What a token lets see. It is not there while another one is asked for, so nothing stays that the one before let see. */
 function Seen({ cluster }: { cluster: Poll<Cluster> }) {
-  const { view, namespace, find, lock } = route.use();
+  const shown = route.use();
+  const { view, namespace, find, lock } = shown;
+  const listed = isAllNamespaces(shown) ? "" : namespace;
   const isOfLocks = view === "waits" || view === "locks";
   const top = usePoll<Locks>(
     "locks",
-    isOfLocks || lock ? { namespace, longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
+    isOfLocks || lock ? { ...namespacesOf(shown), longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
     POLL_MS,
   );
   return (
@@ -109,12 +111,12 @@ function Seen({ cluster }: { cluster: Poll<Cluster> }) {
       ) : view === "sessions" ? (
         <SessionsView key={namespace} />
       ) : (
-        <List key={keyOf(view, namespace, find)} top={top} />
+        <List key={keyOf(view, listed, find)} top={top} />
       )}
       {lock ? (
         <LockPanel key={keyOf(namespace, lock)} namespace={namespace} name={lock} top={top} />
       ) : (
-        isOfLocks && <Roots key={keyOf(namespace, find)} top={top} />
+        isOfLocks && <Roots key={keyOf(listed, find)} top={top} />
       )}
     </main>
   );

@@ -1,4 +1,4 @@
-// Who keeps whom waiting: a holder may itself wait for a lock that another one holds.
+// Blocking chains: a holder may itself be waiting for a lock that another client holds.
 
 import type { Holder, Lock, Waiter } from "./api.js";
 
@@ -40,6 +40,9 @@ const SETTLED_MS = 10_000;
 /** Of waits with the same owner only so many are looked at: hundreds of workers may have one name. */
 const SAME_OWNER_MAX = 20;
 
+/** Identifies a lock across namespaces. */
+export const lockId = ({ namespace, name }: Pick<Lock, "namespace" | "name">) => `${namespace}\n${name}`;
+
 function party(lease: string | null, actor: string | null): string {
   return lease ? `${lease}\n${actor ?? ""}` : "";
 }
@@ -54,8 +57,8 @@ export class Waits {
     const seen = new Set<string>();
     for (const { locks, at } of answers) {
       for (const lock of locks) {
-        if (!seen.has(lock.name)) for (const waiter of lock.waiters) this.add({ lock, at, waiter });
-        seen.add(lock.name);
+        if (!seen.has(lockId(lock))) for (const waiter of lock.waiters) this.add({ lock, at, waiter });
+        seen.add(lockId(lock));
       }
     }
   }
@@ -73,10 +76,10 @@ export class Waits {
   private next(holder: Holder, passed: Set<string>): Next | undefined {
     const exact = this.byParty.get(party(holder.lease, holder.actor));
     const isSettled = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > SETTLED_MS;
-    if (exact && (isSettled || !passed.has(exact.lock.name))) return { place: exact, isByName: false };
+    if (exact && (isSettled || !passed.has(lockId(exact.lock)))) return { place: exact, isByName: false };
     // Two actors are two parties, whatever their owner.
     const isOther = (waiter: Waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
-    const place = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !passed.has(lock.name) && !isOther(waiter));
+    const place = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !passed.has(lockId(lock)) && !isOther(waiter));
     return place && { place, isByName: !holder.actor || place.waiter.actor !== holder.actor };
   }
 
@@ -86,12 +89,12 @@ export class Waits {
     const passed = new Set<string>();
     let at: Awaited | undefined = start;
     while (at) {
-      passed.add(at.lock.name);
+      passed.add(lockId(at.lock));
       const holders: Held[] = at.lock.holders.map((holder) => ({ holder, next: this.next(holder, passed) }));
       const held: Held | undefined = holders.find(({ next }) => next) ?? holders[0];
       links.push({ ...at, holder: held?.holder, isByName: held?.next?.isByName ?? false });
       at = held?.next?.place;
-      if (at && passed.has(at.lock.name)) return { links, isCircle: true };
+      if (at && passed.has(lockId(at.lock))) return { links, isCircle: true };
     }
     return { links, isCircle: false };
   }

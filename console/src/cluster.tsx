@@ -3,6 +3,7 @@ import { Fragment, h } from "./preact.js";
 import { SILENT, type Poll } from "./poll.js";
 import { href } from "./route.js";
 import { Age, Command, Text } from "./text.js";
+import { counted } from "./words.js";
 
 interface Verdict {
   tone: "good" | "warn" | "bad" | "dim";
@@ -12,17 +13,17 @@ interface Verdict {
 /** Whether the cluster is well, in a few words. */
 function verdict({ data, error }: Poll<Cluster>): Verdict {
   if (error) return { tone: "bad", text: error };
-  if (!data) return { tone: "dim", text: "Asking the node …" };
+  if (!data) return { tone: "dim", text: "Loading…" };
   const { nodes, leader, trouble, failures_tolerated: left } = data;
   // What to do about it stands in the view of the cluster.
-  if (trouble || leader === null) return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader is known" };
+  if (trouble || leader === null) return { tone: "bad", text: trouble?.split(". ")[0] ?? "No leader" };
   const differs = nodes.find((node) => node.differs_at !== null);
-  if (differs) return { tone: "bad", text: `The tables of node ${differs.id} differ` };
-  const more = `${left || "no"} more node${left === 1 ? "" : "s"} may fail`;
+  if (differs) return { tone: "bad", text: `Node ${differs.id} has diverged` };
+  const more = left ? `tolerates ${counted(left, "node failure")}` : "cannot tolerate another node failure";
   const silent = nodes.filter((node) => !node.up).map((node) => node.id);
-  if (silent.length) return { tone: "warn", text: `Node ${silent.join(", ")} does not answer: ${more}` };
-  if (nodes.length === 1) return { tone: "good", text: "Well, with one node" };
-  return left ? { tone: "good", text: `Well: ${more}` } : { tone: "warn", text: `Works, but ${more}` };
+  if (silent.length) return { tone: "warn", text: `${silent.length > 1 ? "Nodes" : "Node"} ${silent.join(", ")} unreachable: ${more}` };
+  if (nodes.length === 1) return { tone: "good", text: "Healthy (single node, no redundancy)" };
+  return left ? { tone: "good", text: `Healthy: ${more}` } : { tone: "warn", text: `Degraded: ${more}` };
 }
 
 /** The consoles of other machines, for when this node is gone or cut off: they are likely at the same port. */
@@ -47,7 +48,7 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
     <div class={`health ${tone}`}>
       <a href={href({ view: "cluster", lock: "" })}>
         {cluster.data?.nodes.map(({ id, role, up }) => (
-          <i key={id} class={up ? role : "down"} title={`node ${id}: ${up ? role : "does not answer"}`}>
+          <i key={id} class={up ? role : "down"} title={`node ${id}: ${up ? role : "unreachable"}`}>
             {id}
           </i>
         ))}
@@ -65,7 +66,7 @@ function remarks({ nodes, level, advice }: Cluster): string[] {
   const highest = Math.min(...up.map((node) => node.level_max ?? level));
   const said = [];
   if (advice) said.push(advice);
-  if (versions.size > 1) said.push("The nodes run different versions. Finish the upgrade.");
+  if (versions.size > 1) said.push("The nodes are running different versions. Finish the upgrade.");
   else if (up.length === nodes.length && highest > level)
     said.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
   return said;
@@ -73,7 +74,7 @@ function remarks({ nodes, level, advice }: Cluster): string[] {
 
 function NodeRow({ node, lead }: { node: Node; lead: number }) {
   const lag = node.up ? Math.max(0, lead - node.applied) : null;
-  const role = node.catching_up === null ? node.role : `joining (${node.catching_up} %)`;
+  const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
   return (
     <tr>
       <th scope="row" class="n">
@@ -82,11 +83,14 @@ function NodeRow({ node, lead }: { node: Node; lead: number }) {
       <td>
         <Text of={node.address} />
       </td>
-      <td class={node.up ? "" : "bad"}>{node.up ? role : "does not answer"}</td>
+      <td>
+        <Text of={node.peer_address ?? ""} />
+      </td>
+      <td class={node.up ? "" : "bad"}>{node.up ? role : "unreachable"}</td>
       <td class="n">{node.up && node.applied}</td>
       <td class="n">{lag}</td>
       <td class={node.differs_at === null ? "" : "bad"}>
-        {node.differs_at !== null ? `differ at ${node.differs_at}` : node.agreed_at !== null && "same"}
+        {node.differs_at !== null ? `diverged at ${node.differs_at}` : node.agreed_at !== null && "consistent"}
       </td>
       <td>{node.version}</td>
       <td>{node.encryption}</td>
@@ -97,7 +101,7 @@ function NodeRow({ node, lead }: { node: Node; lead: number }) {
 export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
   const { data, at, error } = cluster;
   const lead = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
-  const heads = ["Node", "Address", "Role", "Applied", "Behind", "Tables", "Version", "TLS"];
+  const heads = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
   return (
     <section class="list" aria-label="Cluster">
       <header>
@@ -117,7 +121,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
             <thead>
               <tr>
                 {heads.map((head) => (
-                  <th key={head} scope="col" class={/Node|Applied|Behind/.test(head) ? "n" : ""}>
+                  <th key={head} scope="col" class={/Node|Applied|Lag/.test(head) ? "n" : ""}>
                     {head}
                   </th>
                 ))}
@@ -136,7 +140,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
           Format level {data.level}, term {data.term}, cluster {data.cluster_id}
         </p>
       )}
-      <Command verb="cluster status" />
+      <Command verb="cluster status" isClusterWide />
     </section>
   );
 }

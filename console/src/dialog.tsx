@@ -44,7 +44,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
     } catch (error) {
       const isRefused = error instanceof Refusal;
       if (isRefused && [401, 403].includes(error.status)) setAsked(true);
-      setError(isRefused ? error.message : "No answer, so it may have happened. To send it again does no harm.");
+      setError(isRefused ? error.message : "No response: it may have taken effect. Retrying is safe.");
     }
     setBusy(false);
   };
@@ -56,7 +56,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
         {children}
         {toldTo && (
           <label>
-            <span>Why? This is recorded, and told to {toldTo}</span>
+            <span>Reason (logged, and shown to {toldTo})</span>
             <input
               name="reason"
               required
@@ -71,7 +71,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
         )}
         {isAsked && (
           <label>
-            <span>Token of an admin, or the console's password. This tab keeps it until you close it</span>
+            <span>Admin token or console password (kept until you close this tab)</span>
             <input
               name="secret"
               type="password"
@@ -82,14 +82,14 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
             />
           </label>
         )}
-        {isAsked && isInClear && <p class="warn">This connection is not encrypted: others may read what you type.</p>}
+        {isAsked && isInClear && <p class="warn">This connection is not encrypted: anyone on the network path can read what you enter.</p>}
         {command(reason.trim())}
         <p class="bad" role="alert">
           {error}
         </p>
         <footer>
           <button type="button" onClick={() => dialog.current!.close()}>
-            Leave it
+            Cancel
           </button>
           <button class="act" disabled={isBusy}>
             {label}

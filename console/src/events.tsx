@@ -12,17 +12,17 @@ const PAUSE_MS_MAX = 30_000;
 
 /** What stands before and after the lock. */
 const WORDS: Record<string, [string, string?]> = {
-  queued: ["is in line for"],
-  granted: ["has got"],
-  released: ["gave back"],
-  expired: ["did not renew", "in time"],
-  force_released: ["lost", "by force"],
+  queued: ["queued for"],
+  granted: ["acquired"],
+  released: ["released"],
+  expired: ["lost", "(expired)"],
+  force_released: ["lost", "(force-released)"],
   lost: ["lost"],
-  converted: ["changed its mode of"],
-  wait_ended: ["no longer waits for"],
+  converted: ["converted"],
+  wait_ended: ["stopped waiting for"],
   value_set: ["set the value of"],
   session_opened: ["opened a session"],
-  session_lost: ["is gone"],
+  session_lost: ["– session ended"],
 };
 
 interface Line extends WatchEvent {
@@ -65,13 +65,13 @@ function EventLine({ line, isNamed }: { line: Line; isNamed: boolean }) {
         <Text of={line.name} />
       </a>
     ) : (
-      "it"
+      "the lock"
     ));
   return (
     <li>
       <time>{line.time}</time>
       <span>
-        <Text of={line.owner ?? "somebody"} /> {before} {lock} {after}
+        <Text of={line.owner ?? "The holder"} /> {before} {lock} {after}
         {/lost/.test(line.type) && `(${ending(line.reason)})`}
         {line.note && (
           <q>
@@ -141,26 +141,26 @@ export function Events({ namespace, name, prefix, onNews }: Followed) {
   }, [namespace, name, prefix, isFlood]);
   return (
     <section>
-      <h3>What happens{read && read !== lines && <small> goes on when you have read it</small>}</h3>
+      <h3>Recent events{read && read !== lines && <small> paused while you read</small>}</h3>
       <ol
         class="events"
         tabIndex={0}
-        aria-label="What happens"
+        aria-label="Recent events"
         onPointerEnter={() => setRead(lines)}
         onPointerLeave={() => setRead(undefined)}
       >
         {isFlood && (
           <li>
-            More than {RATE_MAX} events a second.{" "}
+            More than {RATE_MAX} events/s, paused.{" "}
             <button type="button" onClick={() => setFlood(false)}>
-              Go on
+              Resume
             </button>
           </li>
         )}
         {(read ?? lines).map((line) => (
           <EventLine key={line.revision + line.type + line.token} line={line} isNamed={!name} />
         ))}
-        {!lines.length && !isFlood && <li class="dim">Nothing since you opened it</li>}
+        {!lines.length && !isFlood && <li class="dim">No events yet</li>}
       </ol>
     </section>
   );

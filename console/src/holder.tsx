@@ -36,24 +36,24 @@ interface Shown {
 /** Who has the lock, since when, and whether it is alive. */
 export function HolderCard({ holder, at, renewed, onTake }: Shown) {
   const { token, lease, actor, metadata, value, value_hex } = holder;
-  const details = { token, lease, actor, about: metadata, value: value_hex ? `0x${value_hex}` : value };
+  const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
   return (
     <li class="holder">
       <p>
         <strong>
           <Text of={holder.owner} />
         </strong>
-        {modeText(holder)} has held it for <Span ms={holder.held_ms} at={at} />
+        {modeText(holder)} has held this lock for <Span ms={holder.held_ms} at={at} />
       </p>
       {renewed ? (
         // Clients renew three times as often as they must.
         <p class={holder.left_ms > renewed.ttl / 3 ? "good" : "bad"}>
-          {holder.left_ms > renewed.ttl / 3 ? "Alive" : "Silent"}: renewed <Span ms={0} at={renewed.at} isOwn /> ago, ends in{" "}
+          {holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing"}: last renewed <Span ms={0} at={renewed.at} isOwn /> ago, expires in{" "}
           <Span ms={holder.left_ms} at={at} isLeft />
         </p>
       ) : (
         <p class="dim">
-          Ends in <Span ms={holder.left_ms} at={at} isLeft /> unless renewed
+          Expires in <Span ms={holder.left_ms} at={at} isLeft /> unless renewed
         </p>
       )}
       <dl>
@@ -68,7 +68,7 @@ export function HolderCard({ holder, at, renewed, onTake }: Shown) {
         )}
       </dl>
       <button type="button" class="act" data-take onClick={onTake}>
-        Take it away …
+        Force release…
       </button>
     </li>
   );

@@ -3,20 +3,20 @@ import { h } from "./preact.js";
 import { go, route, type View } from "./route.js";
 
 export const VIEWS: [View, string][] = [
-  ["waits", "Waited for"],
+  ["waits", "Contended"],
   ["locks", "All locks"],
   ["sessions", "Sessions"],
   ["cluster", "Cluster"],
 ];
 
 const KEYS = [
-  ["/", "find a lock"],
-  ["↓ ↑  or  j k", "go through the list"],
-  ["Enter", "open"],
-  ["Esc", "close"],
-  ["t", "take the open lock away"],
-  ["1 2 3 4", "change the view"],
-  ["?", "these keys"],
+  ["/", "Find a lock"],
+  ["↓ ↑  or  j k", "Move through the list"],
+  ["Enter", "Open"],
+  ["Esc", "Close"],
+  ["t", "Force-release the open lock"],
+  ["1 2 3 4", "Switch tabs"],
+  ["?", "Show this help"],
 ];
 
 /** The row of the open lock. */
@@ -68,7 +68,7 @@ export function Keys() {
   return (
     <dialog ref={dialog} onClose={() => show(false)} aria-labelledby="keys">
       <form method="dialog">
-        <h2 id="keys">Keys</h2>
+        <h2 id="keys">Keyboard shortcuts</h2>
         <dl class="keys">{KEYS.map(([key, what]) => [<dt>{key}</dt>, <dd>{what}</dd>])}</dl>
         <footer>
           <button>Close</button>

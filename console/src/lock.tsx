@@ -1,6 +1,7 @@
 import { call, type Holder, type Lock, type Locks, type Waiter } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Events } from "./events.js";
+import { HistoryOf } from "./history.js";
 import { HolderCard, useRenewals } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { modeText } from "./list.js";
@@ -46,7 +47,7 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
         <Text of={waiter.owner} />
         <small>
           {modeText(waiter)}
-          {waiter.converts && " has a part of it, and wants it alone"}
+          {waiter.converts && " upgrading to exclusive"}
         </small>
       </span>
       <Span ms={waiter.waited_ms} at={at} />
@@ -54,7 +55,7 @@ function Queue({ lock, at }: { lock: Lock; at: number }) {
   );
   return (
     <>
-      <h3>{lock.waiter_count ? `In line: ${lock.waiter_count}` : "Nobody waits"}</h3>
+      <h3>{lock.waiter_count ? `Queue (${lock.waiter_count})` : "Queue (empty)"}</h3>
       <Few of={lock.waiters} count={lock.waiter_count}>
         {line}
       </Few>
@@ -76,18 +77,18 @@ function Outcome({ taken: { from, isDone }, lock, at }: { taken: Taken; lock: Lo
   const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
   return (
     <p class="outcome" role="status" tabIndex={-1} ref={words}>
-      {isDone ? "Taken from " : "It was no longer held by "}
+      {isDone ? "Released from " : "The lock was no longer held by "}
       <Text of={from.owner} />.{" "}
       {next ? (
         <>
-          <Text of={next.owner} /> has it now.
+          <Text of={next.owner} /> now holds it.
         </>
       ) : lock.delay_left_ms ? (
         <>
-          Nobody gets it for another <Span ms={lock.delay_left_ms} at={at} isLeft />: the holder had asked for a lock-delay.
+          It cannot be acquired for another <Span ms={lock.delay_left_ms} at={at} isLeft /> (lock delay).
         </>
       ) : (
-        !lock.holders.length && "It is free."
+        !lock.holders.length && "It is now free."
       )}
     </p>
   );
@@ -108,24 +109,24 @@ function Take({ lock, holder, onDone, onEnd }: { lock: Lock; holder: Holder; onD
     <Dialog
       title={
         <>
-          Take <Text of={lock.name} /> from {who}?
+          Force-release <Text of={lock.name} />, held by {who}?
         </>
       }
-      label="Take it away"
+      label="Force release"
       toldTo={who}
       command={command}
       run={run}
       onEnd={onEnd}
     >
       <ul>
-        <li>{who} loses the lock at once. Its program is told when it next asks the cluster, and may go on writing until then.</li>
+        <li>{who} loses the lock immediately. Its process learns of this at its next request and may keep writing until then.</li>
         <li>
           {next ? (
             <>
-              Next in line is <Text of={next.owner} />.
+              <Text of={next.owner} /> is next in the queue.
             </>
           ) : (
-            "Nobody waits for it: the lock will be free."
+            "The queue is empty, so the lock will be free."
           )}
         </li>
       </ul>
@@ -150,10 +151,10 @@ function Answered({ lock, at, top }: { lock: Lock; at: number; top: Poll<Locks> 
         <Still>
           {lock.delay_left_ms > 0 && (
             <p class="warn">
-              Nobody gets it for another <Span ms={lock.delay_left_ms} at={at} isLeft />: lock-delay.
+              Cannot be acquired for another <Span ms={lock.delay_left_ms} at={at} isLeft /> (lock delay).
             </p>
           )}
-          {!lock.holders.length && !lock.delay_left_ms && <p>Nobody holds it.</p>}
+          {!lock.holders.length && !lock.delay_left_ms && <p>Not held.</p>}
           <Few of={lock.holders} count={lock.holder_count}>
             {(holder) => <HolderCard key={holder.token} holder={holder} at={at} renewed={renewed(holder)} onTake={() => ask(holder)} />}
           </Few>
@@ -164,7 +165,7 @@ function Answered({ lock, at, top }: { lock: Lock; at: number; top: Poll<Locks> 
         </Still>
         {lost && (
           <p class="dim before">
-            Before: token {lost.token}, until <Span ms={lost.ago_ms} at={at} /> ago: {ending(lost.reason)}
+            Previous holder: token {lost.token}, {ending(lost.reason)} <Span ms={lost.ago_ms} at={at} /> ago
             {lost.note && (
               <q>
                 <Text of={lost.note} />
@@ -182,7 +183,7 @@ function Answered({ lock, at, top }: { lock: Lock; at: number; top: Poll<Locks> 
 export function LockPanel({ namespace, name, top }: { namespace: string; name: string; top: Poll<Locks> }) {
   const { data, at, error, again } = usePoll<Lock>("lock", { namespace, name }, POLL_MS);
   // What the list says is shown until the first answer.
-  const [listed] = useState({ lock: top.data?.locks.find((lock) => lock.name === name), at: top.at });
+  const [listed] = useState({ lock: top.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name), at: top.at });
   const shown = data ? { lock: data, at } : listed;
   const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current!.focus({ preventScroll: true }), []);
@@ -198,6 +199,7 @@ export function LockPanel({ namespace, name, top }: { namespace: string; name: s
       </header>
       <Age at={shown.lock ? shown.at : 0} error={error} />
       {shown.lock ? <Answered lock={shown.lock} at={shown.at} top={top} /> : <NoAnswer error={error} />}
+      {shown.lock && <HistoryOf namespace={namespace} name={name} />}
       {shown.lock && <Events namespace={namespace} name={name} onNews={again} />}
       <Command verb="get" rest={operands(name)} />
     </aside>

@@ -14,8 +14,8 @@ export interface Poll<T> {
   again: () => void;
 }
 
-export const SILENT = "this node does not answer";
-const NO_RIGHT = "your token is not for this namespace: name another one in the field above";
+export const SILENT = "node unreachable";
+const NO_RIGHT = "your token has no access to this namespace: choose another one above";
 const PAUSE_MS_MAX = 30_000;
 /** Between an answer and the next question, if something has happened meanwhile. */
 const SOON_MS = 500;
@@ -78,7 +78,7 @@ export function usePoll<T>(path: string, body: object | undefined, everyMs: numb
         if (isOver()) return;
         const isLocked = error instanceof Refusal && error.status === 401;
         if (isLocked) locked.value = error.message;
-        const message = isLocked ? "locked" : inWords(error);
+        const message = isLocked ? "sign-in required" : inWords(error);
         set((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
         pause = Math.min(PAUSE_MS_MAX, everyMs * 2 ** ++failures);
       } finally {

@@ -1,20 +1,26 @@
 import type { Locks } from "./api.js";
-import { Waits, type Awaited, type Link } from "./chain.js";
+import { lockId, Waits, type Awaited, type Link } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";
+import { LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import type { Poll } from "./poll.js";
-import { href, route } from "./route.js";
+import { href, isAllNamespaces, route } from "./route.js";
 import { useChain } from "./search.js";
 import { useSteady } from "./steady.js";
 import { Span, Text } from "./text.js";
+import { counted } from "./words.js";
 
 /** So many of those who keep others waiting are shown. */
 const ROOTS_MAX = 10;
 
-function Holds({ link: { lock }, isOpen }: { link: Link; isOpen?: boolean }) {
-  const name = <Text of={lock.name} />;
-  return <>holds {isOpen ? name : <a href={href({ lock: lock.name })}>{name}</a>}</>;
+function Holds({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boolean }) {
+  const name = <LockName lock={lock} />;
+  return (
+    <>
+      {holder ? "holds" : "on"} {isOpen ? name : <a href={href({ namespace: lock.namespace, lock: lock.name })}>{name}</a>}
+    </>
+  );
 }
 
 /** From those who wait for a lock to the one that keeps them all waiting. */
@@ -24,18 +30,18 @@ export function ChainOf({ start, top }: { start: Awaited; top: Poll<Locks> }) {
   const count = start.lock.waiter_count;
   return (
     <>
-      <h3>Who keeps whom waiting</h3>
+      <h3>Blocking chain</h3>
       <ol class="chain">
         <li>
           {first && <Text of={first.owner} />}
-          <small>{count > 1 ? ` and ${count - 1} more wait for` : " waits for"}</small>
+          <small>{count > 1 ? ` and ${count - 1} more are blocked by` : " is blocked by"}</small>
         </li>
         {links.map((link, index) => {
           const isRoot = index === links.length - 1 && !isCircle;
           return (
-            <li key={link.lock.name} class={isRoot ? "at-root" : ""}>
-              {link.holder ? <Text of={link.holder.owner} /> : "Nobody"}
-              {isRoot && link.holder && <mark>root</mark>}{" "}
+            <li key={lockId(link.lock)} class={isRoot ? "at-root" : ""}>
+              {link.holder ? <Text of={link.holder.owner} /> : link.lock.delay_left_ms ? "a lock delay" : "the queue"}
+              {isRoot && link.holder && <mark>root blocker</mark>}{" "}
               <small>
                 <Holds link={link} isOpen={!index} />
                 {isRoot && link.holder && (
@@ -44,22 +50,22 @@ export function ChainOf({ start, top }: { start: Awaited; top: Poll<Locks> }) {
                     <Span ms={link.holder.held_ms} at={link.at} />
                   </>
                 )}
-                {!isRoot && (link.isByName ? ", and one of the same name waits for" : " and waits for")}
+                {!isRoot && (link.isByName ? "; a client with the same owner name is blocked by" : " and is blocked by")}
               </small>
             </li>
           );
         })}
       </ol>
-      {isCircle && <p class="bad">They wait for each other, for ever. Take a lock from one of them.</p>}
-      {isAll === undefined && <p class="dim">Looking through the other locks …</p>}
-      {isAll === false && <p class="dim">As far as the 20,000 longest waits tell.</p>}
+      {isCircle && <p class="bad">Deadlock. Force-release one of these locks to break it.</p>}
+      {isAll === undefined && <p class="dim">Checking the remaining locks…</p>}
+      {isAll === false && <p class="dim">Based on the 20,000 longest waits.</p>}
     </>
   );
 }
 
 /** The holders whom nobody keeps waiting, and who keep the most others waiting. */
 export function Roots({ top }: { top: Poll<Locks> }) {
-  const { namespace, find } = route.use();
+  const shown = route.use();
   const roots = useMemo(() => {
     const pages = [{ locks: top.data?.locks ?? [], at: top.at }];
     const waits = new Waits(pages);
@@ -76,7 +82,7 @@ export function Roots({ top }: { top: Poll<Locks> }) {
   const { rows, reading } = useSteady(roots, ({ link }) => link.holder!.token, top.of);
   return (
     <aside class="panel roots" aria-labelledby="roots">
-      <h2 id="roots">{rows.length || !top.data ? "Who keeps the most waiting" : "Nobody keeps others waiting"}</h2>
+      <h2 id="roots">{rows.length || !top.data ? "Top blockers" : "Nothing is blocked"}</h2>
       <ol class="chain" {...reading}>
         {rows.map(({ item: { link, waiting }, isGone }) => (
           <li key={link.holder!.token} class={isGone ? "at-root gone" : "at-root"}>
@@ -86,16 +92,14 @@ export function Roots({ top }: { top: Poll<Locks> }) {
                 <Holds link={link} />
               </small>
             </span>
-            <small>
-              {waiting} wait{waiting === 1 && "s"}
-            </small>
+            <small>{counted(waiting, "waiter")}</small>
           </li>
         ))}
       </ol>
       <p class="dim">
-        Open a lock to see who is in line, or to take it from its holder. <span class="of-keys">Press ? for the keys.</span>
+        Open a lock to see its queue and history, or to force-release it. <span class="of-keys">Press ? for keyboard shortcuts.</span>
       </p>
-      {top.data && <Events namespace={namespace} prefix={find} />}
+      {top.data && !isAllNamespaces(shown) && <Events namespace={shown.namespace} prefix={shown.find} />}
     </aside>
   );
 }

@@ -6,13 +6,15 @@ export type View = "waits" | "locks" | "sessions" | "cluster";
 export interface Route {
   view: View;
   namespace: string;
+  /** `all`: the contended locks of every namespace are listed. `namespace` then only locates the open lock. */
+  scope: "" | "all";
   /** How the names of the listed locks begin. */
   find: string;
   /** The lock that is open. */
   lock: string;
 }
 
-const START: Route = { view: "waits", namespace: "default", find: "", lock: "" };
+const START: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
 const KEYS = Object.keys(START) as (keyof Route)[];
 
 function read(): Route {
@@ -39,6 +41,11 @@ export function href(change: Partial<Route>): string {
   const said = KEYS.filter((key) => next[key] !== START[key]).map((key) => [key, next[key]]);
   return `#${new URLSearchParams(said)}`;
 }
+
+export const isAllNamespaces = ({ view, scope }: Route) => view === "waits" && scope === "all";
+
+/** The fields of a list request that select its namespaces. */
+export const namespacesOf = (shown: Route) => (isAllNamespaces(shown) ? { all_namespaces: true } : { namespace: shown.namespace });
 
 export function go(change: Partial<Route>): void {
   location.hash = href(change);

@@ -1,8 +1,8 @@
 import { call, reader, type Locks } from "./api.js";
-import { Waits, type Awaited, type Chain } from "./chain.js";
+import { lockId, Waits, type Awaited, type Chain } from "./chain.js";
 import { useEffect, useMemo, useRef, useState } from "./hooks.js";
 import type { Poll } from "./poll.js";
-import { route } from "./route.js";
+import { namespacesOf, route } from "./route.js";
 
 const PAGE_SIZE = 1_000;
 /** So many pages are looked through for one chain. */
@@ -21,11 +21,11 @@ interface Found {
  * through.
  */
 export function useChain(start: Awaited, top: Poll<Locks>): Chain & { isAll: boolean | undefined } {
-  const { namespace } = route.use();
+  const namespaces = namespacesOf(route.use());
   const [found, setFound] = useState<Found>();
   const latest = useRef(start);
   latest.current = start;
-  const of = start.lock.name;
+  const of = lockId(start.lock);
   const hasMore = !!top.data?.next_page_token;
   useEffect(() => {
     if (!hasMore) return;
@@ -36,7 +36,7 @@ export function useChain(start: Awaited, top: Poll<Locks>): Chain & { isAll: boo
       const pages: Found["pages"] = [];
       let token: string | null = "";
       while (token !== null && pages.length < PAGES_MAX) {
-        const wanted = { namespace, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
+        const wanted = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
         const page: Locks = await call<Locks>("locks", wanted, reader.value, ended.signal);
         pages.push({ locks: page.locks, at: performance.now() });
         token = page.next_page_token || null;
@@ -58,7 +58,7 @@ export function useChain(start: Awaited, top: Poll<Locks>): Chain & { isAll: boo
       clearTimeout(timer);
       ended.abort();
     };
-  }, [namespace, of, hasMore]);
+  }, [namespaces.namespace, of, hasMore]);
   const deep = hasMore && found?.of === of ? found : undefined;
   const waits = useMemo(() => {
     const first = { locks: top.data?.locks ?? [], at: top.at };

@@ -7,6 +7,7 @@ import { usePoll } from "./poll.js";
 import { href, route } from "./route.js";
 import { useSteady } from "./steady.js";
 import { Age, Command, NoAnswer, Span, Text } from "./text.js";
+import { counted } from "./words.js";
 
 const POLL_MS = 5_000;
 /** Of the locks of a session, so many are named at first. */
@@ -43,15 +44,15 @@ function SessionRow({ session, at, isGone, onClose }: { session: Session; at: nu
           </a>
         ))}
         {more > 0 && (isAll ? <small>and {more} more</small> : <button onClick={() => setAll(true)}>and {more} more</button>)}
-        {wait_count > 0 && <small>in line for {wait_count}</small>}
+        {wait_count > 0 && <small>{counted(wait_count, "queued request")}</small>}
       </td>
       <td class="n for">
         <Span ms={session.open_ms} at={at} />
       </td>
-      <td class="n for">{isGone ? "over" : <Span ms={session.left_ms} at={at} isLeft />}</td>
+      <td class="n for">{isGone ? "ended" : <Span ms={session.left_ms} at={at} isLeft />}</td>
       <td class="n">
         <button type="button" data-row disabled={isGone} onClick={onClose}>
-          Close …
+          Close…
         </button>
       </td>
     </tr>
@@ -69,7 +70,7 @@ export function SessionsView() {
   const close = (session: Session) => {
     // Its id is shown only to who may use it.
     if (session.session) ask(session);
-    else locked.value = "to close the sessions of others, you need the token of an admin";
+    else locked.value = "closing another client's session requires an admin token";
   };
   const run = async (credential: string) => {
     const answer = await call<{ grants_ended: number }>("session/close", { session: asked!.session }, credential);
@@ -79,13 +80,13 @@ export function SessionsView() {
   return (
     <section class="list" aria-label="Sessions">
       <header>
-        <h2>Sessions, and what each holds</h2>
+        <h2>Sessions and their locks</h2>
         <Age at={at} error={error} />
       </header>
       <p class="outcome" role="status">
         {closed && (
           <>
-            The session of <Text of={closed.owner} /> is closed. Locks that it gave up: {closed.ended}.
+            Closed the session of <Text of={closed.owner} /> and released {counted(closed.ended, "lock")}.
           </>
         )}
       </p>
@@ -93,12 +94,12 @@ export function SessionsView() {
         <thead>
           <tr>
             <th scope="col">Owner</th>
-            <th scope="col">Holds</th>
+            <th scope="col">Locks</th>
             <th scope="col" class="n for">
               Open for
             </th>
             <th scope="col" class="n for">
-              Ends unless renewed
+              Expires in
             </th>
             <td />
           </tr>
@@ -110,7 +111,7 @@ export function SessionsView() {
         </tbody>
       </table>
       {!data && <NoAnswer error={error} />}
-      {data && !rows.length && <p class="empty">No session is open. Locks that were taken over HTTP or by Redis clients have none.</p>}
+      {data && !rows.length && <p class="empty">No open sessions. HTTP and Redis clients hold locks without one.</p>}
       <Pages pages={pages} next={data?.next_page_token} onTurn={setPages} />
       <Command verb="session ls" />
       {asked && (
@@ -120,16 +121,16 @@ export function SessionsView() {
               Close the session of <Text of={asked.owner} />?
             </>
           }
-          label="Close it"
+          label="Close session"
           command={() => <Command verb="session close" rest={asked.session} />}
           run={run}
           onEnd={() => ask(undefined)}
         >
           <ul>
             <li>
-              It loses its locks ({asked.grant_count}) and its places in line ({asked.wait_count}) at once.
+              This releases {counted(asked.grant_count, "lock")} and cancels {counted(asked.wait_count, "queued request")} immediately.
             </li>
-            <li>Its program is told when it next asks the cluster, and may go on writing until then.</li>
+            <li>Its process learns of this at its next request and may keep writing until then.</li>
           </ul>
         </Dialog>
       )}

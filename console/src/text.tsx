@@ -50,16 +50,16 @@ export function Age({ at, error }: { at: number; error?: string | undefined }) {
   }, []);
   const age = performance.now() - at;
   const isOld = at > 0 && (error || age > 2 * UNCONFIRMED_MS_MAX);
-  return <span class="age">{isOld ? `${span(age)} old${error ? `: ${error}` : ""}` : ""}</span>;
+  return <span class="age">{isOld ? `Last updated ${span(age)} ago${error ? `: ${error}` : ""}` : ""}</span>;
 }
 
 /** Stands in place of an answer that has not come. */
 export function NoAnswer({ error }: { error: string | undefined }) {
-  return <p class={error ? "empty" : "empty asking"}>{error ?? "Asking the node …"}</p>;
+  return <p class={error ? "empty" : "empty asking"}>{error ?? "Loading…"}</p>;
 }
 
 /** The command that says or does the same, to be copied. */
-export function Command({ verb, rest = "" }: { verb: string; rest?: string }) {
+export function Command({ verb, rest = "", isClusterWide }: { verb: string; rest?: string; isClusterWide?: boolean }) {
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
   const namespace = route.use().namespace;
@@ -70,7 +70,7 @@ export function Command({ verb, rest = "" }: { verb: string; rest?: string }) {
     setCopied(true);
     setTimeout(() => setCopied(false), 1_500);
   };
-  const where = verb.startsWith("cluster") || namespace === "default" ? "" : ` --namespace ${quoted(namespace)}`;
+  const where = isClusterWide || namespace === "default" ? "" : ` --namespace ${quoted(namespace)}`;
   return (
     <p class="command">
       <code ref={code}>{`leasehold ${verb}${where}${rest && ` ${rest}`}`}</code>

@@ -45,14 +45,17 @@ export function quoted(text: string): string {
   return `$'${Array.from(text, (letter) => (/[\w ]/.test(letter) ? letter : code(letter))).join("")}'`;
 }
 
+/** `1 lock`, `2 locks`. */
+export const counted = (count: number, noun: string) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+
 /** How a lock or a wait ended. */
 const ENDS: Record<string, string> = {
-  released: "given back",
-  expired: "not renewed in time",
-  forced: "taken away by force",
-  cancelled: "given up",
+  released: "released",
+  expired: "expired",
+  forced: "force-released",
+  cancelled: "cancelled",
   lease_closed: "session closed",
-  converted: "changed to another mode",
+  converted: "converted",
 };
 
-export const ending = (reason: string | null | undefined) => (reason ? (ENDS[reason] ?? plain(reason)) : "nobody remembers why");
+export const ending = (reason: string | null | undefined) => (reason ? (ENDS[reason] ?? plain(reason)) : "reason no longer recorded");

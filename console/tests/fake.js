@@ -81,7 +81,7 @@ function grant(hold) {
 function end(hold, reason, note = "") {
   if (hold.state === "ended") return;
   const wasHeld = hold.state === "held";
-  Object.assign(hold, { state: "ended", reason, note });
+  Object.assign(hold, { state: "ended", ended: Date.now(), reason, note });
   for (const lock of hold.locks) {
     lock.holders = lock.holders.filter((other) => other !== hold);
     lock.waiters = lock.waiters.filter((other) => other !== hold);
@@ -182,14 +182,15 @@ function page(items, { page_size = 100, page_token = "" }) {
 }
 
 const CALLS = {
-  hold,
+  hold: (wanted) => hold(wanted),
   release({ id }) {
     if (holds.has(id)) end(holds.get(id), "released");
     return { released: true };
   },
-  locks({ namespace = "default", prefix = "", longest_wait_first, ...paging }) {
+  locks({ namespace = "default", all_namespaces, prefix = "", longest_wait_first, ...paging }, readable) {
+    const isListed = (lock) => (all_namespaces ? lock.namespace.startsWith(readable) : lock.namespace === namespace);
     let found = [...locks.values()].filter(
-      (lock) => lock.namespace === namespace && lock.name.startsWith(prefix) && (lock.holders.length || lock.waiters.length),
+      (lock) => isListed(lock) && lock.name.startsWith(prefix) && (lock.holders.length || lock.waiters.length),
     );
     if (longest_wait_first) found = found.filter((lock) => lock.waiters.length).sort((a, b) => a.waiters[0].since - b.waiters[0].since);
     else found.sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -197,6 +198,15 @@ const CALLS = {
     return { locks: shown.map(lockJson), next_page_token };
   },
   lock: ({ namespace = "default", name }) => lockJson(lockOf(namespace, name)),
+  history({ namespace = "default", name, limit = 100 }) {
+    const [lock, now] = [lockOf(namespace, name), Date.now()];
+    const entry = ({ tokens, owner, mode, opened, since, ended = null, reason = null, note = null }) => {
+      const times = { waited_ms: since - opened, acquired_unix_ms: since, held_ms: (ended ?? now) - since, ended_unix_ms: ended };
+      return { token: tokens.get(lock), owner, mode, ...times, reason, note };
+    };
+    const entries = [...holds.values()].filter((hold) => hold.tokens.has(lock)).map(entry);
+    return { entries: entries.reverse().slice(0, limit), since_unix_ms: now - 60 * MIN, now_unix_ms: now, truncated: entries.length > limit };
+  },
   sessions({ namespace = "default", ...paging }) {
     const open = [...holds.values()].filter((hold) => hold.namespace === namespace && hold.state !== "ended");
     const [shown, next_page_token] = page(open, paging);
@@ -227,6 +237,7 @@ const CALLS = {
       return {
         id,
         address: `10.0.0.${id}:7400`,
+        peer_address: `10.0.0.${id}:7401`,
         role: id === leader ? "leader" : "follower",
         applied: up ? revision - (id === 3 ? 4 : 0) : 41,
         up,
@@ -277,16 +288,18 @@ function stream({ namespace = "default", name, prefix = "" }, answer) {
   answer.on("close", () => followers.delete(send));
 }
 
-function check(call, bearer, { namespace = "default" }) {
+/** Returns the prefix of the namespaces that the client may read. */
+function check(call, bearer, { namespace = "default", all_namespaces }) {
   const isAct = call === "force-release" || call === "session/close";
   const begin = TOKENS[bearer?.replace("Bearer ", "")];
   if (bearer && begin === undefined) throw new Refused(401, "TOKEN_UNKNOWN", "the cluster does not know this token");
   if (isAct && !bearer) throw new Refused(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
   if (state.required && !bearer)
     throw new Refused(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
-  if (bearer && call !== "cluster" && !namespace.startsWith(begin))
+  if (bearer && call !== "cluster" && !all_namespaces && !namespace.startsWith(begin))
     throw new Refused(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
   if (state.trouble && call !== "cluster") throw new Refused(503, "NO_LEADER", state.trouble);
+  return begin ?? "";
 }
 
 function forward(request, answer) {
@@ -309,9 +322,9 @@ async function serve(request, answer) {
   let text = "";
   for await (const part of request.setEncoding("utf8")) text += part;
   const [call, body] = [path.slice(4), JSON.parse(text)];
-  check(call, request.headers.authorization, body);
+  const readable = check(call, request.headers.authorization, body);
   if (call === "events") return stream(body, answer);
-  return answer.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(CALLS[call](body)));
+  return answer.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(CALLS[call](body, readable)));
 }
 
 const MIN = 60_000;

@@ -20,7 +20,7 @@ function chromium() {
 const program = chromium();
 /** The page has drawn what it knows. */
 const DRAWN = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
-const NO_RIGHT = "our token is not for this namespace: name another one in the field above";
+const NO_RIGHT = "our token has no access to this namespace: choose another one above";
 
 describe("the page", { skip: program ? false : "there is no chromium" }, () => {
   const profile = mkdtempSync(join(tmpdir(), "leasehold-console-"));
@@ -48,7 +48,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
   }
 
   async function give(page, token) {
-    await page.until(".gate", "Your token, please");
+    await page.until(".gate", "Access token required");
     await page.evaluate(`document.querySelector(".gate input").focus()`);
     await page.type(token);
     await page.press("Enter");
@@ -72,7 +72,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
     await write(page, ".namespace input", "billing-eu");
     await page.until(".locks tbody", "invoices", "clerk@bill-1:12");
     await page.evaluate(`document.querySelector("[data-row]").click()`);
-    await page.until(".holder", "clerk@bill-1:12", "Take it away");
+    await page.until(".holder", "clerk@bill-1:12", "Force release");
     await write(page, ".namespace input", "stock");
     await page.until(".list .command", "--namespace stock");
     await showsNoLock(page);
@@ -96,6 +96,19 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
     assert.equal(await page.evaluate(`document.querySelector(".namespace input").value`), "billing-eu");
   });
 
+  test("a contended lock is found and opened without knowing its namespace", async () => {
+    const page = await open("night");
+    await page.until(".locks tbody", "payments");
+    await page.evaluate(`document.querySelector(".scope input").click()`);
+    await page.until(".locks tbody", "alice@db-1", "billing-eu", "clerk@bill-1:12");
+    // Two namespaces have a lock named "invoices".
+    await page.evaluate(`[...document.querySelectorAll("[data-row]")].find((row) => row.innerText.includes("billing-eu")).click()`);
+    await page.until(".holder", "clerk@bill-1:12");
+    await page.until(".history", "clerk@bill-1:12", "still held", "--namespace billing-eu");
+    assert.equal(await page.evaluate(`document.querySelectorAll('tr[aria-current="true"]').length`), 1);
+    assert.doesNotMatch(await page.text(".list .command"), /--namespace/);
+  });
+
   test("a late answer changes nothing", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
@@ -112,7 +125,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
       };
     }`);
     await write(page, ".namespace input", "billing-eu");
-    await page.until(".list .empty", "Asking the node");
+    await page.until(".list .empty", "Loading");
     await showsNoLock(page);
     await write(page, ".namespace input", "default");
     await page.until(".locks tbody", "payments");
@@ -133,7 +146,7 @@ describe("the page", { skip: program ? false : "there is no chromium" }, () => {
     await page.evaluate(`document.querySelector("#find").focus()`);
     await page.type("pay");
     await page.until(".list .command", "pay");
-    await page.until(".list .empty", "does not answer");
+    await page.until(".list .empty", "unreachable");
     assert.equal(await page.text(".locks tbody"), "");
   });
 

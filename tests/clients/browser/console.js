@@ -76,7 +76,7 @@ async function fill() {
 }
 
 async function findTheRoot(page) {
-  await page.until(".health", "Well");
+  await page.until(".health", "Healthy");
   await page.until(".locks tbody tr:first-child", "payments", "bob@web-2");
   saw("the lock that hurts most");
   await page.press("j");
@@ -99,6 +99,8 @@ async function takeItAway(page, alice) {
   await page.until(".holder", "bob@web-2");
   saw("that the next in line has the lock");
   await page.until(".events", "bob@web-2", "alice@db-1", REASON);
+  await page.until(".history", "bob@web-2", "still held", "waited", "alice@db-1", "force-released", REASON);
+  saw("both holders in the history");
   const told = await again(alice);
   if (told.state !== "lost" || told.note !== REASON) throw new Error(`alice was told ${JSON.stringify(told)}`);
   saw("that the holder was told why");
@@ -122,10 +124,10 @@ async function readHostileTexts(page) {
 
 async function loseTheNode(page) {
   await page.cutOff(true);
-  await page.until(".health", "does not answer");
-  await page.until(".list .age", "old");
+  await page.until(".health", "unreachable");
+  await page.until(".list .age", "Last updated");
   await page.cutOff(false);
-  await page.until(".health", "Well");
+  await page.until(".health", "Healthy");
   saw("how old everything is when the node does not answer");
 }
 

@@ -27,9 +27,9 @@ const PAGE: &str = include_str!("console/index.html");
 
 /// What the page loads, by name.
 const FILES: &[(&str, &str)] = files! {
-    "api.js" "app.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "holder.js" "hooks.js" "icon.svg" "keys.js"
-    "list.js" "lock.js" "poll.js" "preact.js" "root.js" "route.js" "search.js" "sessions.js" "steady.js" "style.css"
-    "text.js" "words.js"
+    "api.js" "app.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "history.js" "holder.js" "hooks.js"
+    "icon.svg" "keys.js" "list.js" "lock.js" "poll.js" "preact.js" "root.js" "route.js" "search.js" "sessions.js"
+    "steady.js" "style.css" "text.js" "words.js"
 };
 
 /// `/`, and the files of the page under `/console/`.

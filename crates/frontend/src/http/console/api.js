@@ -32,7 +32,7 @@ export async function send(path, body, credential, signal) {
  if (answer.ok)
   return answer;
  const text = await answer.text();
- let said = { reason: "", message: text.trim() || `the node answered with status ${answer.status}` };
+ let said = { reason: "", message: text.trim() || `the node returned HTTP status ${answer.status}` };
  try {
   said = { ...said, ...JSON.parse(text) };
  }
@@ -42,7 +42,7 @@ export async function send(path, body, credential, signal) {
 }
 export async function call(path, body, credential = reader.value, signal) {
  const late = new AbortController();
- const timer = setTimeout(() => late.abort(new Error("the node does not answer")), ANSWER_MS);
+ const timer = setTimeout(() => late.abort(new Error("request timed out")), ANSWER_MS);
  const end = () => late.abort();
  signal?.addEventListener("abort", end);
  try {

@@ -7,7 +7,7 @@ import { LockPanel } from "./lock.js";
 import { h, render } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { Roots } from "./root.js";
-import { go, href, replace, route } from "./route.js";
+import { go, href, isAllNamespaces, namespacesOf, replace, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
 import { plain } from "./words.js";
 const POLL_MS = 3_000;
@@ -19,12 +19,12 @@ function Gate({ why }) {
   locked.value = "";
  };
  return (h("form", { class: "gate", onSubmit: open },
-  h("h2", null, "Your token, please"),
+  h("h2", null, "Access token required"),
   h("p", { class: "dim" }, why),
   h("label", null,
-   h("span", null, "Token. This tab keeps it until you close it"),
+   h("span", null, "Access token (kept until you close this tab)"),
    h("input", { type: "password", required: true, autofocus: true, autocomplete: "off", value: token, onInput: (e) => setToken(e.currentTarget.value) })),
-  h("button", null, "Look at the locks")));
+  h("button", null, "Sign in")));
 }
 function Find() {
  const { view, find } = route.use();
@@ -42,7 +42,7 @@ function Find() {
    go({ lock: text });
  };
  return (h("form", { role: "search", onSubmit: open },
-  h("input", { id: "find", type: "search", placeholder: "Find a lock", "aria-label": "Find locks by how their names begin", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
+  h("input", { id: "find", type: "search", placeholder: "Find a lock", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
   h("kbd", null, "/")));
 }
 function Namespace() {
@@ -53,20 +53,22 @@ function Namespace() {
   const name = typed.trim() || "default";
   setText(name);
   if (name !== namespace)
-   go({ namespace: name, lock: "", find: "" });
+   go({ namespace: name, scope: "", lock: "", find: "" });
  };
  return (h("label", { class: "namespace" },
-  h("span", null, "namespace"),
+  h("span", null, "Namespace"),
   h("input", { value: text, maxLength: 128, autocomplete: "off", spellcheck: false, onInput: (e) => setText(e.currentTarget.value), onChange: (e) => change(e.currentTarget.value) })));
 }
 const keyOf = (...parts) => JSON.stringify(parts);
 function Seen({ cluster }) {
- const { view, namespace, find, lock } = route.use();
+ const shown = route.use();
+ const { view, namespace, find, lock } = shown;
+ const listed = isAllNamespaces(shown) ? "" : namespace;
  const isOfLocks = view === "waits" || view === "locks";
- const top = usePoll("locks", isOfLocks || lock ? { namespace, longest_wait_first: true, page_size: PAGE_SIZE } : undefined, POLL_MS);
+ const top = usePoll("locks", isOfLocks || lock ? { ...namespacesOf(shown), longest_wait_first: true, page_size: PAGE_SIZE } : undefined, POLL_MS);
  return (h("main", { class: isOfLocks || lock ? "two" : "" },
-  view === "cluster" ? (h(ClusterView, { cluster: cluster })) : view === "sessions" ? (h(SessionsView, { key: namespace })) : (h(List, { key: keyOf(view, namespace, find), top: top })),
-  lock ? (h(LockPanel, { key: keyOf(namespace, lock), namespace: namespace, name: lock, top: top })) : (isOfLocks && h(Roots, { key: keyOf(namespace, find), top: top }))));
+  view === "cluster" ? (h(ClusterView, { cluster: cluster })) : view === "sessions" ? (h(SessionsView, { key: namespace })) : (h(List, { key: keyOf(view, listed, find), top: top })),
+  lock ? (h(LockPanel, { key: keyOf(namespace, lock), namespace: namespace, name: lock, top: top })) : (isOfLocks && h(Roots, { key: keyOf(listed, find), top: top }))));
 }
 function App() {
  const { view, lock } = route.use();

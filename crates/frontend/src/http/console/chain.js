@@ -1,5 +1,6 @@
 const SETTLED_MS = 10_000;
 const SAME_OWNER_MAX = 20;
+export const lockId = ({ namespace, name }) => `${namespace}\n${name}`;
 function party(lease, actor) {
  return lease ? `${lease}\n${actor ?? ""}` : "";
 }
@@ -10,10 +11,10 @@ export class Waits {
   const seen = new Set();
   for (const { locks, at } of answers) {
    for (const lock of locks) {
-    if (!seen.has(lock.name))
+    if (!seen.has(lockId(lock)))
      for (const waiter of lock.waiters)
       this.add({ lock, at, waiter });
-    seen.add(lock.name);
+    seen.add(lockId(lock));
    }
   }
  }
@@ -31,10 +32,10 @@ export class Waits {
  next(holder, passed) {
   const exact = this.byParty.get(party(holder.lease, holder.actor));
   const isSettled = exact && Math.min(exact.waiter.waited_ms, holder.held_ms) > SETTLED_MS;
-  if (exact && (isSettled || !passed.has(exact.lock.name)))
+  if (exact && (isSettled || !passed.has(lockId(exact.lock))))
    return { place: exact, isByName: false };
   const isOther = (waiter) => waiter.actor && holder.actor && waiter.actor !== holder.actor;
-  const place = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !passed.has(lock.name) && !isOther(waiter));
+  const place = this.byOwner.get(holder.owner)?.find(({ lock, waiter }) => !passed.has(lockId(lock)) && !isOther(waiter));
   return place && { place, isByName: !holder.actor || place.waiter.actor !== holder.actor };
  }
  chain(start) {
@@ -42,12 +43,12 @@ export class Waits {
   const passed = new Set();
   let at = start;
   while (at) {
-   passed.add(at.lock.name);
+   passed.add(lockId(at.lock));
    const holders = at.lock.holders.map((holder) => ({ holder, next: this.next(holder, passed) }));
    const held = holders.find(({ next }) => next) ?? holders[0];
    links.push({ ...at, holder: held?.holder, isByName: held?.next?.isByName ?? false });
    at = held?.next?.place;
-   if (at && passed.has(at.lock.name))
+   if (at && passed.has(lockId(at.lock)))
     return { links, isCircle: true };
   }
   return { links, isCircle: false };

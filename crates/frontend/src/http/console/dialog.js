@@ -32,7 +32,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }) 
    const isRefused = error instanceof Refusal;
    if (isRefused && [401, 403].includes(error.status))
     setAsked(true);
-   setError(isRefused ? error.message : "No answer, so it may have happened. To send it again does no harm.");
+   setError(isRefused ? error.message : "No response: it may have taken effect. Retrying is safe.");
   }
   setBusy(false);
  };
@@ -43,16 +43,17 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }) 
    children,
    toldTo && (h("label", null,
     h("span", null,
-     "Why? This is recorded, and told to ",
-     toldTo),
+     "Reason (logged, and shown to ",
+     toldTo,
+     ")"),
     h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", maxLength: 500, autocomplete: "off", value: reason, onInput: (e) => setReason(e.currentTarget.value) }))),
    isAsked && (h("label", null,
-    h("span", null, "Token of an admin, or the console's password. This tab keeps it until you close it"),
+    h("span", null, "Admin token or console password (kept until you close this tab)"),
     h("input", { name: "secret", type: "password", required: true, autocomplete: "off", value: secret, onInput: (e) => setSecret(e.currentTarget.value) }))),
-   isAsked && isInClear && h("p", { class: "warn" }, "This connection is not encrypted: others may read what you type."),
+   isAsked && isInClear && h("p", { class: "warn" }, "This connection is not encrypted: anyone on the network path can read what you enter."),
    command(reason.trim()),
    h("p", { class: "bad", role: "alert" }, error),
    h("footer", null,
-    h("button", { type: "button", onClick: () => dialog.current.close() }, "Leave it"),
+    h("button", { type: "button", onClick: () => dialog.current.close() }, "Cancel"),
     h("button", { class: "act", disabled: isBusy }, label)))));
 }

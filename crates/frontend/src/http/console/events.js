@@ -8,17 +8,17 @@ const SHOWN_MAX = 100;
 const RATE_MAX = 500;
 const PAUSE_MS_MAX = 30_000;
 const WORDS = {
- queued: ["is in line for"],
- granted: ["has got"],
- released: ["gave back"],
- expired: ["did not renew", "in time"],
- force_released: ["lost", "by force"],
+ queued: ["queued for"],
+ granted: ["acquired"],
+ released: ["released"],
+ expired: ["lost", "(expired)"],
+ force_released: ["lost", "(force-released)"],
  lost: ["lost"],
- converted: ["changed its mode of"],
- wait_ended: ["no longer waits for"],
+ converted: ["converted"],
+ wait_ended: ["stopped waiting for"],
  value_set: ["set the value of"],
  session_opened: ["opened a session"],
- session_lost: ["is gone"],
+ session_lost: ["– session ended"],
 };
 async function follow(target, on, signal) {
  const answer = await send("events", target, reader.value, signal);
@@ -48,11 +48,11 @@ function EventLine({ line, isNamed }) {
  const [before, after] = WORDS[line.type];
  const lock = line.name &&
   (isNamed ? (h("a", { href: href({ lock: line.name }) },
-   h(Text, { of: line.name }))) : ("it"));
+   h(Text, { of: line.name }))) : ("the lock"));
  return (h("li", null,
   h("time", null, line.time),
   h("span", null,
-   h(Text, { of: line.owner ?? "somebody" }),
+   h(Text, { of: line.owner ?? "The holder" }),
    " ",
    before,
    " ",
@@ -114,15 +114,15 @@ export function Events({ namespace, name, prefix, onNews }) {
  }, [namespace, name, prefix, isFlood]);
  return (h("section", null,
   h("h3", null,
-   "What happens",
-   read && read !== lines && h("small", null, " goes on when you have read it")),
-  h("ol", { class: "events", tabIndex: 0, "aria-label": "What happens", onPointerEnter: () => setRead(lines), onPointerLeave: () => setRead(undefined) },
+   "Recent events",
+   read && read !== lines && h("small", null, " paused while you read")),
+  h("ol", { class: "events", tabIndex: 0, "aria-label": "Recent events", onPointerEnter: () => setRead(lines), onPointerLeave: () => setRead(undefined) },
    isFlood && (h("li", null,
     "More than ",
     RATE_MAX,
-    " events a second.",
+    " events/s, paused.",
     " ",
-    h("button", { type: "button", onClick: () => setFlood(false) }, "Go on"))),
+    h("button", { type: "button", onClick: () => setFlood(false) }, "Resume"))),
    (read ?? lines).map((line) => (h(EventLine, { key: line.revision + line.type + line.token, line: line, isNamed: !name }))),
-   !lines.length && !isFlood && h("li", { class: "dim" }, "Nothing since you opened it"))));
+   !lines.length && !isFlood && h("li", { class: "dim" }, "No events yet"))));
 }

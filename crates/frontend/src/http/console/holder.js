@@ -17,22 +17,22 @@ export function useRenewals(holders, at) {
 }
 export function HolderCard({ holder, at, renewed, onTake }) {
  const { token, lease, actor, metadata, value, value_hex } = holder;
- const details = { token, lease, actor, about: metadata, value: value_hex ? `0x${value_hex}` : value };
+ const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
  return (h("li", { class: "holder" },
   h("p", null,
    h("strong", null,
     h(Text, { of: holder.owner })),
    modeText(holder),
-   " has held it for ",
+   " has held this lock for ",
    h(Span, { ms: holder.held_ms, at: at })),
   renewed ? (h("p", { class: holder.left_ms > renewed.ttl / 3 ? "good" : "bad" },
-   holder.left_ms > renewed.ttl / 3 ? "Alive" : "Silent",
-   ": renewed ",
+   holder.left_ms > renewed.ttl / 3 ? "Active" : "Not renewing",
+   ": last renewed ",
    h(Span, { ms: 0, at: renewed.at, isOwn: true }),
-   " ago, ends in",
+   " ago, expires in",
    " ",
    h(Span, { ms: holder.left_ms, at: at, isLeft: true }))) : (h("p", { class: "dim" },
-   "Ends in ",
+   "Expires in ",
    h(Span, { ms: holder.left_ms, at: at, isLeft: true }),
    " unless renewed")),
   h("dl", null, Object.entries(details).map(([name, text]) => text && [
@@ -40,5 +40,5 @@ export function HolderCard({ holder, at, renewed, onTake }) {
    h("dd", null,
     h(Text, { of: text })),
   ])),
-  h("button", { type: "button", class: "act", "data-take": true, onClick: onTake }, "Take it away \u2026")));
+  h("button", { type: "button", class: "act", "data-take": true, onClick: onTake }, "Force release\u2026")));
 }

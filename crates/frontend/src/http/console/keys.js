@@ -2,19 +2,19 @@ import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { go, route } from "./route.js";
 export const VIEWS = [
- ["waits", "Waited for"],
+ ["waits", "Contended"],
  ["locks", "All locks"],
  ["sessions", "Sessions"],
  ["cluster", "Cluster"],
 ];
 const KEYS = [
- ["/", "find a lock"],
- ["↓ ↑  or  j k", "go through the list"],
- ["Enter", "open"],
- ["Esc", "close"],
- ["t", "take the open lock away"],
- ["1 2 3 4", "change the view"],
- ["?", "these keys"],
+ ["/", "Find a lock"],
+ ["↓ ↑  or  j k", "Move through the list"],
+ ["Enter", "Open"],
+ ["Esc", "Close"],
+ ["t", "Force-release the open lock"],
+ ["1 2 3 4", "Switch tabs"],
+ ["?", "Show this help"],
 ];
 const openRow = () => document.querySelector('tr[aria-current="true"] [data-row]');
 function move(by) {
@@ -65,7 +65,7 @@ export function Keys() {
  }, []);
  return (h("dialog", { ref: dialog, onClose: () => show(false), "aria-labelledby": "keys" },
   h("form", { method: "dialog" },
-   h("h2", { id: "keys" }, "Keys"),
+   h("h2", { id: "keys" }, "Keyboard shortcuts"),
    h("dl", { class: "keys" }, KEYS.map(([key, what]) => [h("dt", null, key), h("dd", null, what)])),
    h("footer", null,
     h("button", null, "Close")))));

@@ -1,6 +1,7 @@
 import { call } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Events } from "./events.js";
+import { HistoryOf } from "./history.js";
 import { HolderCard, useRenewals } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { modeText } from "./list.js";
@@ -37,10 +38,10 @@ function Queue({ lock, at }) {
    h(Text, { of: waiter.owner }),
    h("small", null,
     modeText(waiter),
-    waiter.converts && " has a part of it, and wants it alone")),
+    waiter.converts && " upgrading to exclusive")),
   h(Span, { ms: waiter.waited_ms, at: at })));
  return (h(Fragment, null,
-  h("h3", null, lock.waiter_count ? `In line: ${lock.waiter_count}` : "Nobody waits"),
+  h("h3", null, lock.waiter_count ? `Queue (${lock.waiter_count})` : "Queue (empty)"),
   h(Few, { of: lock.waiters, count: lock.waiter_count }, line)));
 }
 function Outcome({ taken: { from, isDone }, lock, at }) {
@@ -48,16 +49,16 @@ function Outcome({ taken: { from, isDone }, lock, at }) {
  useLayoutEffect(() => words.current.focus(), []);
  const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(from.token));
  return (h("p", { class: "outcome", role: "status", tabIndex: -1, ref: words },
-  isDone ? "Taken from " : "It was no longer held by ",
+  isDone ? "Released from " : "The lock was no longer held by ",
   h(Text, { of: from.owner }),
   ".",
   " ",
   next ? (h(Fragment, null,
    h(Text, { of: next.owner }),
-   " has it now.")) : lock.delay_left_ms ? (h(Fragment, null,
-   "Nobody gets it for another ",
+   " now holds it.")) : lock.delay_left_ms ? (h(Fragment, null,
+   "It cannot be acquired for another ",
    h(Span, { ms: lock.delay_left_ms, at: at, isLeft: true }),
-   ": the holder had asked for a lock-delay.")) : (!lock.holders.length && "It is free.")));
+   " (lock delay).")) : (!lock.holders.length && "It is now free.")));
 }
 function Take({ lock, holder, onDone, onEnd }) {
  const { namespace } = route.value;
@@ -69,19 +70,18 @@ function Take({ lock, holder, onDone, onEnd }) {
  const who = h(Text, { of: holder.owner });
  const command = (reason) => (h(Command, { verb: "force-release", rest: `--reason ${quoted(reason || "…")} ${operands(lock.name, holder.token)}` }));
  return (h(Dialog, { title: h(Fragment, null,
-   "Take ",
+   "Force-release ",
    h(Text, { of: lock.name }),
-   " from ",
+   ", held by ",
    who,
-   "?"), label: "Take it away", toldTo: who, command: command, run: run, onEnd: onEnd },
+   "?"), label: "Force release", toldTo: who, command: command, run: run, onEnd: onEnd },
   h("ul", null,
    h("li", null,
     who,
-    " loses the lock at once. Its program is told when it next asks the cluster, and may go on writing until then."),
+    " loses the lock immediately. Its process learns of this at its next request and may keep writing until then."),
    h("li", null, next ? (h(Fragment, null,
-    "Next in line is ",
     h(Text, { of: next.owner }),
-    ".")) : ("Nobody waits for it: the lock will be free.")))));
+    " is next in the queue.")) : ("The queue is empty, so the lock will be free.")))));
 }
 function Answered({ lock, at, top }) {
  const [asked, ask] = useState();
@@ -97,28 +97,29 @@ function Answered({ lock, at, top }) {
   h("div", { key: taken && lock.holders[0]?.token },
    h(Still, null,
     lock.delay_left_ms > 0 && (h("p", { class: "warn" },
-     "Nobody gets it for another ",
+     "Cannot be acquired for another ",
      h(Span, { ms: lock.delay_left_ms, at: at, isLeft: true }),
-     ": lock-delay.")),
-    !lock.holders.length && !lock.delay_left_ms && h("p", null, "Nobody holds it."),
+     " (lock delay).")),
+    !lock.holders.length && !lock.delay_left_ms && h("p", null, "Not held."),
     h(Few, { of: lock.holders, count: lock.holder_count }, (holder) => h(HolderCard, { key: holder.token, holder: holder, at: at, renewed: renewed(holder), onTake: () => ask(holder) }))),
    h(Still, null, lock.waiter_count > 0 && h(ChainOf, { start: { lock, at }, top: top })),
    h(Still, null,
     h(Queue, { lock: lock, at: at })),
    lost && (h("p", { class: "dim before" },
-    "Before: token ",
+    "Previous holder: token ",
     lost.token,
-    ", until ",
-    h(Span, { ms: lost.ago_ms, at: at }),
-    " ago: ",
+    ", ",
     ending(lost.reason),
+    " ",
+    h(Span, { ms: lost.ago_ms, at: at }),
+    " ago",
     lost.note && (h("q", null,
      h(Text, { of: lost.note })))))),
   asked && h(Take, { lock: lock, holder: asked, onDone: done, onEnd: () => ask(undefined) })));
 }
 export function LockPanel({ namespace, name, top }) {
  const { data, at, error, again } = usePoll("lock", { namespace, name }, POLL_MS);
- const [listed] = useState({ lock: top.data?.locks.find((lock) => lock.name === name), at: top.at });
+ const [listed] = useState({ lock: top.data?.locks.find((lock) => lock.namespace === namespace && lock.name === name), at: top.at });
  const shown = data ? { lock: data, at } : listed;
  const title = useRef(null);
  useLayoutEffect(() => title.current.focus({ preventScroll: true }), []);
@@ -129,6 +130,7 @@ export function LockPanel({ namespace, name, top }) {
    h("a", { class: "close", href: href({ lock: "" }), "aria-label": "Close" }, "\u00D7")),
   h(Age, { at: shown.lock ? shown.at : 0, error: error }),
   shown.lock ? h(Answered, { lock: shown.lock, at: shown.at, top: top }) : h(NoAnswer, { error: error }),
+  shown.lock && h(HistoryOf, { namespace: namespace, name: name }),
   shown.lock && h(Events, { namespace: namespace, name: name, onNews: again }),
   h(Command, { verb: "get", rest: operands(name) })));
 }

@@ -1,8 +1,8 @@
 import { call, locked, reader, Refusal } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { keepNamespace } from "./route.js";
-export const SILENT = "this node does not answer";
-const NO_RIGHT = "your token is not for this namespace: name another one in the field above";
+export const SILENT = "node unreachable";
+const NO_RIGHT = "your token has no access to this namespace: choose another one above";
 const PAUSE_MS_MAX = 30_000;
 const SOON_MS = 500;
 const wake = new EventTarget();
@@ -55,7 +55,7 @@ export function usePoll(path, body, everyMs) {
     const isLocked = error instanceof Refusal && error.status === 401;
     if (isLocked)
      locked.value = error.message;
-    const message = isLocked ? "locked" : inWords(error);
+    const message = isLocked ? "sign-in required" : inWords(error);
     set((before) => ({ ...(before.key === key ? before : { key, at: 0 }), error: message }));
     pause = Math.min(PAUSE_MS_MAX, everyMs * 2 ** ++failures);
    }

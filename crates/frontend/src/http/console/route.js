@@ -1,5 +1,5 @@
 import { Cell } from "./cell.js";
-const START = { view: "waits", namespace: "default", find: "", lock: "" };
+const START = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
 const KEYS = Object.keys(START);
 function read() {
  const said = new URLSearchParams(location.hash.slice(1));
@@ -19,6 +19,8 @@ export function href(change) {
  const said = KEYS.filter((key) => next[key] !== START[key]).map((key) => [key, next[key]]);
  return `#${new URLSearchParams(said)}`;
 }
+export const isAllNamespaces = ({ view, scope }) => view === "waits" && scope === "all";
+export const namespacesOf = (shown) => (isAllNamespaces(shown) ? { all_namespaces: true } : { namespace: shown.namespace });
 export function go(change) {
  location.hash = href(change);
  route.value = read();

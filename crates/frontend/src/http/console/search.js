@@ -1,16 +1,16 @@
 import { call, reader } from "./api.js";
-import { Waits } from "./chain.js";
+import { lockId, Waits } from "./chain.js";
 import { useEffect, useMemo, useRef, useState } from "./hooks.js";
-import { route } from "./route.js";
+import { namespacesOf, route } from "./route.js";
 const PAGE_SIZE = 1_000;
 const PAGES_MAX = 20;
 const PAUSE_MS = 10_000;
 export function useChain(start, top) {
- const { namespace } = route.use();
+ const namespaces = namespacesOf(route.use());
  const [found, setFound] = useState();
  const latest = useRef(start);
  latest.current = start;
- const of = start.lock.name;
+ const of = lockId(start.lock);
  const hasMore = !!top.data?.next_page_token;
  useEffect(() => {
   if (!hasMore)
@@ -22,7 +22,7 @@ export function useChain(start, top) {
    const pages = [];
    let token = "";
    while (token !== null && pages.length < PAGES_MAX) {
-    const wanted = { namespace, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
+    const wanted = { ...namespaces, longest_wait_first: true, page_size: PAGE_SIZE, page_token: token };
     const page = await call("locks", wanted, reader.value, ended.signal);
     pages.push({ locks: page.locks, at: performance.now() });
     token = page.next_page_token || null;
@@ -45,7 +45,7 @@ export function useChain(start, top) {
    clearTimeout(timer);
    ended.abort();
   };
- }, [namespace, of, hasMore]);
+ }, [namespaces.namespace, of, hasMore]);
  const deep = hasMore && found?.of === of ? found : undefined;
  const waits = useMemo(() => {
   const first = { locks: top.data?.locks ?? [], at: top.at };

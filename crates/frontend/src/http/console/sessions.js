@@ -7,6 +7,7 @@ import { usePoll } from "./poll.js";
 import { href, route } from "./route.js";
 import { useSteady } from "./steady.js";
 import { Age, Command, NoAnswer, Span, Text } from "./text.js";
+import { counted } from "./words.js";
 const POLL_MS = 5_000;
 const NAMED = 3;
 const key = ({ session, grants, owner, metadata }) => session || (grants[0]?.token ?? `${owner}\n${metadata}`);
@@ -31,14 +32,12 @@ function SessionRow({ session, at, isGone, onClose }) {
     "and ",
     more,
     " more")),
-   wait_count > 0 && h("small", null,
-    "in line for ",
-    wait_count)),
+   wait_count > 0 && h("small", null, counted(wait_count, "queued request"))),
   h("td", { class: "n for" },
    h(Span, { ms: session.open_ms, at: at })),
-  h("td", { class: "n for" }, isGone ? "over" : h(Span, { ms: session.left_ms, at: at, isLeft: true })),
+  h("td", { class: "n for" }, isGone ? "ended" : h(Span, { ms: session.left_ms, at: at, isLeft: true })),
   h("td", { class: "n" },
-   h("button", { type: "button", "data-row": true, disabled: isGone, onClick: onClose }, "Close \u2026"))));
+   h("button", { type: "button", "data-row": true, disabled: isGone, onClick: onClose }, "Close\u2026"))));
 }
 export function SessionsView() {
  const { namespace } = route.use();
@@ -52,7 +51,7 @@ export function SessionsView() {
   if (session.session)
    ask(session);
   else
-   locked.value = "to close the sessions of others, you need the token of an admin";
+   locked.value = "closing another client's session requires an admin token";
  };
  const run = async (credential) => {
   const answer = await call("session/close", { session: asked.session }, credential);
@@ -61,37 +60,37 @@ export function SessionsView() {
  };
  return (h("section", { class: "list", "aria-label": "Sessions" },
   h("header", null,
-   h("h2", null, "Sessions, and what each holds"),
+   h("h2", null, "Sessions and their locks"),
    h(Age, { at: at, error: error })),
   h("p", { class: "outcome", role: "status" }, closed && (h(Fragment, null,
-   "The session of ",
+   "Closed the session of ",
    h(Text, { of: closed.owner }),
-   " is closed. Locks that it gave up: ",
-   closed.ended,
+   " and released ",
+   counted(closed.ended, "lock"),
    "."))),
   h("table", { class: "sessions", ...reading },
    h("thead", null,
     h("tr", null,
      h("th", { scope: "col" }, "Owner"),
-     h("th", { scope: "col" }, "Holds"),
+     h("th", { scope: "col" }, "Locks"),
      h("th", { scope: "col", class: "n for" }, "Open for"),
-     h("th", { scope: "col", class: "n for" }, "Ends unless renewed"),
+     h("th", { scope: "col", class: "n for" }, "Expires in"),
      h("td", null))),
    h("tbody", null, rows.map(({ item, isGone }) => (h(SessionRow, { key: key(item), session: item, at: at, isGone: isGone, onClose: () => close(item) }))))),
   !data && h(NoAnswer, { error: error }),
-  data && !rows.length && h("p", { class: "empty" }, "No session is open. Locks that were taken over HTTP or by Redis clients have none."),
+  data && !rows.length && h("p", { class: "empty" }, "No open sessions. HTTP and Redis clients hold locks without one."),
   h(Pages, { pages: pages, next: data?.next_page_token, onTurn: setPages }),
   h(Command, { verb: "session ls" }),
   asked && (h(Dialog, { title: h(Fragment, null,
     "Close the session of ",
     h(Text, { of: asked.owner }),
-    "?"), label: "Close it", command: () => h(Command, { verb: "session close", rest: asked.session }), run: run, onEnd: () => ask(undefined) },
+    "?"), label: "Close session", command: () => h(Command, { verb: "session close", rest: asked.session }), run: run, onEnd: () => ask(undefined) },
    h("ul", null,
     h("li", null,
-     "It loses its locks (",
-     asked.grant_count,
-     ") and its places in line (",
-     asked.wait_count,
-     ") at once."),
-    h("li", null, "Its program is told when it next asks the cluster, and may go on writing until then."))))));
+     "This releases ",
+     counted(asked.grant_count, "lock"),
+     " and cancels ",
+     counted(asked.wait_count, "queued request"),
+     " immediately."),
+    h("li", null, "Its process learns of this at its next request and may keep writing until then."))))));
 }

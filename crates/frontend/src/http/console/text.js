@@ -33,12 +33,12 @@ export function Age({ at, error }) {
  }, []);
  const age = performance.now() - at;
  const isOld = at > 0 && (error || age > 2 * UNCONFIRMED_MS_MAX);
- return h("span", { class: "age" }, isOld ? `${span(age)} old${error ? `: ${error}` : ""}` : "");
+ return h("span", { class: "age" }, isOld ? `Last updated ${span(age)} ago${error ? `: ${error}` : ""}` : "");
 }
 export function NoAnswer({ error }) {
- return h("p", { class: error ? "empty" : "empty asking" }, error ?? "Asking the node …");
+ return h("p", { class: error ? "empty" : "empty asking" }, error ?? "Loading…");
 }
-export function Command({ verb, rest = "" }) {
+export function Command({ verb, rest = "", isClusterWide }) {
  const code = useRef(null);
  const [isCopied, setCopied] = useState(false);
  const namespace = route.use().namespace;
@@ -48,7 +48,7 @@ export function Command({ verb, rest = "" }) {
   setCopied(true);
   setTimeout(() => setCopied(false), 1_500);
  };
- const where = verb.startsWith("cluster") || namespace === "default" ? "" : ` --namespace ${quoted(namespace)}`;
+ const where = isClusterWide || namespace === "default" ? "" : ` --namespace ${quoted(namespace)}`;
  return (h("p", { class: "command" },
   h("code", { ref: code }, `leasehold ${verb}${where}${rest && ` ${rest}`}`),
   h("button", { type: "button", onClick: copy }, isCopied ? "Copied" : "Copy")));

@@ -32,12 +32,13 @@ export function quoted(text) {
  const code = (letter) => `\\U${letter.codePointAt(0).toString(16).padStart(8, "0")}`;
  return `$'${Array.from(text, (letter) => (/[\w ]/.test(letter) ? letter : code(letter))).join("")}'`;
 }
+export const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 const ENDS = {
- released: "given back",
- expired: "not renewed in time",
- forced: "taken away by force",
- cancelled: "given up",
+ released: "released",
+ expired: "expired",
+ forced: "force-released",
+ cancelled: "cancelled",
  lease_closed: "session closed",
- converted: "changed to another mode",
+ converted: "converted",
 };
-export const ending = (reason) => (reason ? (ENDS[reason] ?? plain(reason)) : "nobody remembers why");
+export const ending = (reason) => (reason ? (ENDS[reason] ?? plain(reason)) : "reason no longer recorded");

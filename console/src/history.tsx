@@ -1,0 +1,123 @@
+import type { History, HistoryEntry } from "./api.js";
+import { useState } from "./hooks.js";
+import { modeText } from "./list.js";
+import { Fragment, h } from "./preact.js";
+import { usePoll } from "./poll.js";
+import { Age, Command, NoAnswer, Text } from "./text.js";
+import { ending, operands, span } from "./words.js";
+
+/** Each request makes the node scan its recent events. */
+const POLL_MS = 5_000;
+/** The number of entries at first, and after "Show older entries". */
+const [LIMIT, LIMIT_MAX] = [20, 1_000];
+
+/** Reasons that mean something else for a wait. An HTTP client leaves the queue by releasing its hold. */
+const WAIT_ENDS: Record<string, string> = { expired: "timed out", released: "cancelled" };
+
+/** The local time, with the date unless it is today's. */
+function timestamp(unixMs: number, nowUnixMs: number): string {
+  const time = new Date(unixMs);
+  const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
+  const date = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
+  return date + time.toTimeString().slice(0, 8);
+}
+
+const duration = (ms: number) => (ms < 1_000 ? `${ms} ms` : span(ms));
+
+/** When an entry was queued, acquired and ended. A start that the node no longer knows is drawn at the start of the history. */
+function phases(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History) {
+  const ended = entry.ended_unix_ms ?? now_unix_ms;
+  const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;
+  return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
+}
+
+function outcome({ token, reason, ended_unix_ms }: HistoryEntry): [tone: string, text: string] {
+  if (!token) return ["warn", `not acquired: ${WAIT_ENDS[reason ?? ""] ?? ending(reason)}`];
+  if (ended_unix_ms === null) return ["good", "still held"];
+  return [reason === "expired" || reason === "forced" ? "bad" : "dim", ending(reason)];
+}
+
+/** One entry, with a bar on a time axis that runs from `start` to `end`. */
+function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: History; start: number; end: number }) {
+  const { token, mode, waited_ms, held_ms, note } = entry;
+  const { queued, acquired, ended } = phases(entry, history);
+  const percent = (ms: number) => `${(100 * ms) / Math.max(1, end - start)}%`;
+  const bar = (from: number, to: number) => ({ left: percent(from - start), width: percent(Math.max(0, to - from)) });
+  const time = (unixMs: number) => timestamp(unixMs, history.now_unix_ms);
+  const from = token && entry.acquired_unix_ms === null ? `before ${time(acquired)}` : time(token ? acquired : queued);
+  const details = [
+    `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
+    waited_ms && `waited ${duration(waited_ms)}`,
+    held_ms !== null && `held ${duration(held_ms)}`,
+  ];
+  const [tone, text] = outcome(entry);
+  return (
+    <li title={token ? `Fencing token ${token}` : undefined}>
+      <span>
+        <Text of={entry.owner} />
+        <small>{mode && modeText({ ...entry, mode })}</small>
+      </span>
+      <small class={tone}>{text}</small>
+      <div class="track" aria-hidden="true">
+        {acquired > queued && <i class="waited" style={bar(queued, acquired)} />}
+        {token && <i class={tone === "bad" ? "bad" : "held"} style={bar(acquired, ended)} />}
+      </div>
+      <small class="details">
+        {details.filter(Boolean).join(" · ")}
+        {note && (
+          <q>
+            <Text of={note} />
+          </q>
+        )}
+      </small>
+    </li>
+  );
+}
+
+function Timeline({ history }: { history: History }) {
+  const all = history.entries.map((entry) => phases(entry, history));
+  const [start, end] = [Math.min(...all.map(({ queued }) => queued)), Math.max(...all.map(({ ended }) => ended))];
+  return (
+    <>
+      <p class="axis">
+        <small>{timestamp(start, history.now_unix_ms)}</small>
+        <small class="track" aria-hidden="true">
+          <i class="waited" /> waiting <i class="held" /> holding
+        </small>
+        <small>{timestamp(end, history.now_unix_ms)}</small>
+      </p>
+      <ol>
+        {history.entries.map((entry) => (
+          <Entry entry={entry} history={history} start={start} end={end} />
+        ))}
+      </ol>
+    </>
+  );
+}
+
+/** The current and recent holders of a lock, newest first. */
+export function HistoryOf({ namespace, name }: { namespace: string; name: string }) {
+  const [limit, setLimit] = useState(LIMIT);
+  const { data, at, error } = usePoll<History>("history", { namespace, name, limit }, POLL_MS);
+  return (
+    <section class="history">
+      <h3>
+        History <Age at={at} error={error} />
+      </h3>
+      {!data && <NoAnswer error={error} />}
+      {data && data.entries.length > 0 && <Timeline history={data} />}
+      {data?.truncated && limit < LIMIT_MAX && (
+        <button type="button" onClick={() => setLimit(LIMIT_MAX)}>
+          Show older entries
+        </button>
+      )}
+      {data && (
+        <p class="dim">
+          {data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. "}
+          This node's history starts at {timestamp(data.since_unix_ms, data.now_unix_ms)}.
+        </p>
+      )}
+      <Command verb="history" rest={operands(name)} />
+    </section>
+  );
+}
