@@ -88,7 +88,7 @@ pub fn explained(failure: Failure) -> BoxFuture<'static, Failure> {
         if trouble.is_empty() || failure.message.contains(&format!("unavailable: {trouble}")) {
             failure
         } else if failure.in_doubt && !status.cluster_id.is_empty() {
-            Failure { message: format!("outcome unknown: it may have been applied: {trouble}"), ..failure }
+            Failure { message: format!("outcome unknown, it may have been applied: {trouble}"), ..failure }
         } else {
             // A cluster that was never formed has done nothing.
             Failure::new(failure.exit, format!("unavailable: {trouble}; nothing was changed"))

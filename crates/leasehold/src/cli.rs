@@ -13,11 +13,11 @@ use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
 use crate::serve::ServeArgs;
 use crate::verbs::{
-    AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CheckArgs, CompletionsArgs, ConvertArgs,
-    DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs, KeepAliveArgs, LimitsGetArgs,
-    LimitsSetArgs, LockArgs, LsArgs, ManArgs, ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs, RenewArgs,
-    RequireArgs, RevokeArgs, RotateArgs, SecretArgs, SessionArgs, SessionLsArgs, SessionOpenArgs, SetValueArgs,
-    StatusArgs, TransferLeaderArgs, WatchArgs,
+    AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CheckArgs, CompletionsArgs,
+    ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs, HistoryArgs, KeepAliveArgs,
+    LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs, ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs,
+    RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs, SessionArgs, SessionLsArgs, SessionOpenArgs,
+    SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
 };
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
@@ -74,6 +74,8 @@ pub(crate) enum Verb {
     ForceRelease(ForceReleaseArgs),
     /// Show a lock's holders, its queue and how its last grant ended
     Get(GetArgs),
+    /// Show the recent holders of a lock, and the requests that gave up waiting for it
+    History(HistoryArgs),
     /// List locks
     #[command(alias = "list")]
     Ls(LsArgs),
@@ -146,6 +148,8 @@ pub(crate) enum AccessVerb {
     /// List the principals that have a token or a configured password
     #[command(alias = "list")]
     Ls(AccessLsArgs),
+    /// List the locks that a principal holds, for example before you revoke it
+    Locks(AccessLocksArgs),
     /// Revoke all tokens of a principal
     Revoke(RevokeArgs),
     /// Issue a new token for a principal; the previous one stays valid until --finish
