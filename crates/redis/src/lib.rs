@@ -28,5 +28,5 @@ pub use effect::{Effect, Evaluated, Refused};
 pub use entry::{Entry, Holding};
 pub use reply::{Protocol, Reply};
 pub use request::{Decoder, ProtocolError, Request};
-pub use script::{Script, Sha1, sha1};
+pub use script::{Budget, Script, Sha1, sha1};
 pub use transaction::Transaction;

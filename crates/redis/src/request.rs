@@ -81,6 +81,8 @@ impl Decoder {
     pub const LOGIN_WORDS_MAX: usize = 16;
     /// The longest word of a request before the client has logged in, in bytes, as in Redis.
     pub const LOGIN_WORD_BYTES_MAX: usize = 16 * 1024;
+    /// The most bytes of a request before the client has logged in.
+    pub const LOGIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
     /// The longest line that declares a length, in bytes. A sign, 19 digits and the line break fit.
     const LENGTH_LINE_MAX: usize = 32;
 
@@ -147,7 +149,9 @@ impl Decoder {
             }
             let Some((length, after)) = Self::length(buffer, at + 1, "bulk length", "bulk")? else { return unfinished };
             let length = usize::try_from(length).unwrap_or(usize::MAX);
-            if self.login_only && length > Self::LOGIN_WORD_BYTES_MAX {
+            if self.login_only
+                && (length > Self::LOGIN_WORD_BYTES_MAX || after + length > Self::LOGIN_REQUEST_BYTES_MAX)
+            {
                 return Err(ProtocolError::new("unauthenticated bulk length"));
             }
             if length > Self::WORD_BYTES_MAX {
@@ -203,8 +207,8 @@ impl Decoder {
     fn line(&self, buffer: &[u8]) -> Result<Front, ProtocolError> {
         let from = if let Seen::Inline(seen) = self.seen { seen } else { 0 };
         let end = buffer[from..].iter().position(|byte| *byte == b'\n').map(|offset| from + offset + 1);
-        if end.unwrap_or(buffer.len()) > Self::INLINE_BYTES_MAX {
-            let max = Self::INLINE_BYTES_MAX;
+        let max = if self.login_only { Self::LOGIN_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
+        if end.unwrap_or(buffer.len()) > max {
             return Err(ProtocolError::new(format!("too big inline request: at most {max} bytes")));
         }
         Ok(end.map_or(Front::Unfinished(Seen::Inline(buffer.len())), Front::Whole))

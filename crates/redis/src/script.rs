@@ -22,7 +22,8 @@ use std::{collections::HashMap, fmt, sync::Arc};
 use bytes::Bytes;
 use sha1::Digest;
 
-pub(crate) use self::interpreter::{Budget, FinishedRun};
+pub use self::interpreter::Budget;
+pub(crate) use self::interpreter::FinishedRun;
 use self::{ast::Function, interpreter::Program, token::ParseError};
 use crate::{Entry, Evaluated, Refused, keyspace::Keyspace, request::hex_digit};
 
@@ -93,8 +94,19 @@ impl Script {
     /// # Panics
     /// If there are not as many entries as keys.
     pub fn evaluate(&self, keys: &[Bytes], args: &[Bytes], entries: &[Entry]) -> Result<Evaluated, Refused> {
+        self.evaluate_within(keys, args, entries, Budget::default())
+    }
+
+    /// The same as [`Self::evaluate`], within another budget.
+    pub fn evaluate_within(
+        &self,
+        keys: &[Bytes],
+        args: &[Bytes],
+        entries: &[Entry],
+        budget: Budget,
+    ) -> Result<Evaluated, Refused> {
         assert_eq!(entries.len(), keys.len(), "one entry for each key");
-        interpreter::run(Program { sha1: self.sha1, main: &self.main, keys, args }, entries)
+        interpreter::run(Program { sha1: self.sha1, main: &self.main, keys, args }, entries, budget)
     }
 
     /// Runs the script as a part of a transaction, over keys that earlier commands may have changed.

@@ -82,12 +82,21 @@ impl Transaction {
     /// # Panics
     /// If there are not as many entries as keys.
     pub fn evaluate(&self, entries: &[Entry], checked: &[usize]) -> Result<Evaluated, Refused> {
+        self.evaluate_within(entries, checked, Budget::default())
+    }
+
+    /// The same as [`Self::evaluate`], within another budget for all its scripts together.
+    pub fn evaluate_within(
+        &self,
+        entries: &[Entry],
+        checked: &[usize],
+        mut budget: Budget,
+    ) -> Result<Evaluated, Refused> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
         let mut keyspace = Keyspace::new(&self.keys, entries);
         for key in checked {
             keyspace.owner_is_checked(*key);
         }
-        let mut budget = Budget::default();
         let mut replies = Vec::with_capacity(self.steps.len());
         for step in &self.steps {
             let reply = match step {

@@ -22,6 +22,8 @@ use crate::{Entry, Evaluated, Refused, Reply, command::distinct, keyspace::Keysp
 const STEPS_MAX: u32 = 100_000;
 /// The most bytes that a run allocates for strings, tables and its reply. Freed ones count, too.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
+/// More keys do not raise [`Budget::small`]. One request acquires no more locks.
+const SMALL_KEYS_MAX: usize = 64;
 /// How deep functions, blocks and expressions may be nested while they run.
 const DEPTH_MAX: u32 = 120;
 /// What a value costs in a table or variable.
@@ -59,9 +61,24 @@ pub(super) struct Interpreter<'a> {
 
 /// What a run may still take. The scripts of one transaction share it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Budget {
+pub struct Budget {
     steps: u32,
     memory_bytes: usize,
+}
+
+impl Budget {
+    /// Enough for the scripts of lock libraries over so many keys: 1 % of the full budget, and 0.1 % for each key.
+    #[must_use]
+    pub fn small(keys: usize) -> Self {
+        let per_mille = 10 + keys.min(SMALL_KEYS_MAX);
+        Self { steps: STEPS_MAX / 1_000 * per_mille as u32, memory_bytes: MEMORY_BYTES_MAX / 1_000 * per_mille }
+    }
+
+    /// Whether a script was refused because it used up its budget.
+    #[must_use]
+    pub fn was_exceeded(refused: &Refused) -> bool {
+        matches!(refused.kind, "steps" | "memory")
+    }
 }
 
 impl Default for Budget {
@@ -101,7 +118,7 @@ const KEYS_TABLE: usize = 0;
 const ARGV_TABLE: usize = 1;
 
 /// Runs a script for keys in these states. The result has indices in `program.keys`.
-pub(super) fn run(program: Program<'_>, entries: &[Entry]) -> Result<Evaluated, Refused> {
+pub(super) fn run(program: Program<'_>, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
     let (unique, mentions) = distinct(program.keys);
     // A key that is named twice has the index of its first mention.
     let mut first_mentions = vec![0; unique.len()];
@@ -112,7 +129,7 @@ pub(super) fn run(program: Program<'_>, entries: &[Entry]) -> Result<Evaluated, 
     let unique_entries: Vec<Entry> = first_mentions.iter().map(entry_of).collect();
     let key_indices = unique.iter().cloned().zip(0..).collect();
     let keyspace = Keyspace::new(&unique, &unique_entries);
-    let ended = run_in(keyspace, key_indices, program, Budget::default())?;
+    let ended = run_in(keyspace, key_indices, program, budget)?;
     let mut evaluated = match ended.result {
         Ok(reply) => ended.keyspace.finish(reply)?,
         Err(error) => ended.keyspace.fail(error),

@@ -53,6 +53,12 @@ impl StateMachine {
         }
     }
 
+    /// Whether a lease was acquired anonymously, so that it can be renewed and released without a token (M92).
+    #[must_use]
+    pub fn is_anonymous_lease(&self, lease: LeaseId) -> bool {
+        self.tables.owner_of_lease(lease).is_none()
+    }
+
     fn identify(&self, principal: Option<&Principal>) -> Result<Caller, Denied> {
         match principal {
             _ if self.level() < LEVEL_ACCESS => Ok(Caller::Anybody),
