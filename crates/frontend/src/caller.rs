@@ -23,6 +23,33 @@ pub(crate) struct Caller {
     pub(crate) principal: Option<Principal>,
 }
 
+/// Which quotas apply to a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Standing {
+    /// It has no token although the cluster requires one, or its token is unknown or revoked.
+    Unauthenticated,
+    /// It has the secret, or the cluster requires no tokens.
+    Unrestricted,
+    /// It has a valid token.
+    Token(TokenHash),
+}
+
+impl Standing {
+    pub(crate) fn of(principal: Option<Principal>, state: &StateMachine) -> Self {
+        match principal {
+            None if state.access_required() => Self::Unauthenticated,
+            Some(token @ Principal::Token(hash)) if state.level() >= LEVEL_ACCESS => {
+                if is_known(&token, state) {
+                    Self::Token(hash)
+                } else {
+                    Self::Unauthenticated
+                }
+            }
+            _ => Self::Unrestricted,
+        }
+    }
+}
+
 impl Caller {
     /// The caller of a gRPC call.
     pub(crate) fn of<T>(door: Door, request: &Request<T>, calls: &Calls) -> Self {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, Security};
 use leasehold_platform::simulation;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
-use crate::accept::connections::{Connections, Peer};
+use crate::accept::connections::Connections;
 use crate::calls::{Calls, Followers, Waits};
 use crate::metrics::Door;
 use crate::node_health::HealthMonitor;
@@ -151,7 +151,7 @@ impl Frontend {
         );
         let health_reporter = HealthReporter::new();
         let dapr_locks = dapr::Locks::new(Arc::clone(&calls), node.id());
-        let grpc_router = grpc::client_port(Arc::clone(&calls), &health_reporter, stop.clone())?
+        let grpc_routes = grpc::client_port(Arc::clone(&calls), &health_reporter, stop.clone())?
             .add_service(dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
         runtime::spawn(Arc::clone(&hub).run());
@@ -179,30 +179,24 @@ impl Frontend {
         let http_router = http::origin::only_known_pages(http_router, &options.http_origins);
         runtime::spawn(monitor.run(node, stop.clone()));
 
-        let connections = |door, listener| {
-            let bounds = (options.connections_max, options.idle_max);
-            Connections::new(door, listener, options.security.as_ref(), bounds, cut.clone())
-        };
-        let grpc = grpc_router.serve_with_incoming_shutdown(
+        let connections = |door, listener| Connections::new(door, listener, Arc::clone(&calls), cut.clone());
+        let grpc = grpc::server(grpc_routes, &calls).serve_with_incoming_shutdown(
             connections(Door::Grpc, listeners.grpc).into_stream(),
             stop.clone().cancelled_owned(),
         );
-        let http_router = http_router.into_make_service_with_connect_info::<Peer>();
-        let http = axum::serve(connections(Door::Http, listeners.http), http_router)
-            .with_graceful_shutdown(stop.clone().cancelled_owned())
-            .into_future();
+        let http = http::serve(connections(Door::Http, listeners.http), http_router, Arc::clone(&calls), stop.clone());
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
 
         let redis = async {
             if let Some(listener) = listeners.redis {
-                redis::serve(listener, calls, touch, stop.clone(), cut.clone()).await;
+                redis::serve(listener, Arc::clone(&calls), touch, stop.clone(), cut.clone()).await;
             }
             Ok(())
         };
 
         let serve = async {
             let grpc = async { grpc.await.map_err(FrontendError::from) };
-            let http = async { http.await.map_err(FrontendError::from) };
+            let http = http.map(Ok);
             tokio::try_join!(grpc, http, dapr, redis).map(|_| ())
         };
         let cut_off = async {

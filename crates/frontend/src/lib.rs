@@ -2,7 +2,7 @@
 //!
 //! A call goes through these modules:
 //!
-//! 1. `accept` takes the connection, if there is room.
+//! 1. `accept` takes the connection, if there is room, and throttles unauthenticated clients.
 //! 2. `grpc`, `http`, `dapr` or `redis` reads the request, and finds out who calls (`caller`).
 //! 3. `calls` checks it (`validate`) and submits a command to [`leasehold_consensus::Node`], or reads the tables of the
 //!    node.
@@ -34,8 +34,10 @@ mod metrics;
 mod node_health;
 mod node_metrics;
 mod options;
+mod pace;
 mod passwords;
 mod redis;
+mod shares;
 mod status;
 mod validate;
 mod watch;

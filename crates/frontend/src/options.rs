@@ -40,12 +40,14 @@ pub struct FrontendOptions {
     pub watch_events_max: usize,
     /// What these events may take in memory, in bytes, about.
     pub watch_bytes_max: usize,
+    /// Events per second that all watches of one principal get together. The node delivers twice as many at most.
+    pub watch_events_per_second: usize,
     /// A watch without an event for so long is told how far it has come.
     pub watch_progress: Duration,
     /// Memory of this process, in bytes. Beyond it, new locks and waits are refused. None: a share of what the machine
     /// or the container has.
     pub memory_max: Option<u64>,
-    /// Open connections of one port. Further ones are closed at once.
+    /// Open connections of one port. A further one evicts one that is unauthenticated or beyond its share, or is closed.
     pub connections_max: usize,
     /// A connection is closed after so long without a byte from its client. A client that lives answers pings.
     pub idle_max: Duration,
@@ -81,6 +83,7 @@ impl Default for FrontendOptions {
             watches_max: 10_000,
             watch_events_max: 131_072,
             watch_bytes_max: 64 << 20,
+            watch_events_per_second: 250_000,
             watch_progress: Duration::from_secs(5),
             memory_max: None,
             connections_max: 8_192,
@@ -133,6 +136,7 @@ impl FrontendOptions {
             ("watches-max", self.watches_max),
             ("watch-events-max", self.watch_events_max),
             ("watch-bytes-max", self.watch_bytes_max),
+            ("watch-events-per-second", self.watch_events_per_second),
             ("connections-max", self.connections_max),
         ] {
             if value == 0 {

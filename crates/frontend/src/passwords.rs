@@ -101,6 +101,11 @@ impl Passwords {
         Self(listed)
     }
 
+    /// Whether the cluster knows the passwords of this node, and so can revoke them.
+    pub(crate) fn are_listed(&self) -> bool {
+        *self.0.borrow() == Listed::Yes
+    }
+
     /// Who comes with a password. Waits until it is clear whether the cluster knows the passwords of this node, because
     /// it may have been revoked.
     pub(crate) async fn principal(&self, hash: TokenHash, deadline: Instant) -> Option<Principal> {

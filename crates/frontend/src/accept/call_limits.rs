@@ -10,6 +10,8 @@ use leasehold_platform::net::Encrypted;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Request;
 
+use super::gate::OpenCalls;
+use super::slots::Slot;
 use crate::CallError;
 
 /// Waiting acquires and watches that are calls of their own.
@@ -27,7 +29,9 @@ pub(crate) const CALLS_MAX: u32 = (WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX + 
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
     address: Option<SocketAddr>,
-    encrypted: Encrypted,
+    pub(super) encrypted: Encrypted,
+    pub(super) slot: Arc<Slot>,
+    pub(super) open: OpenCalls,
     permits: Arc<Permits>,
 }
 
@@ -42,20 +46,25 @@ struct Permits {
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
-    pub(crate) fn new(address: Option<SocketAddr>, encrypted: Encrypted) -> Self {
+    pub(crate) fn new(address: Option<SocketAddr>, encrypted: Encrypted, slot: Arc<Slot>) -> Self {
         let permits = |max| Arc::new(Semaphore::new(max));
         let permits = Permits {
             waits: permits(WAITS_MAX),
             streams: permits(STREAMS_MAX),
             status_waits: permits(STATUS_WAITS_MAX),
         };
-        Self { address, encrypted, permits: Arc::new(permits) }
+        Self { address, encrypted, slot, open: OpenCalls::default(), permits: Arc::new(permits) }
     }
 }
 
 /// Where a request came from.
 pub(crate) fn address<T>(request: &Request<T>) -> Option<SocketAddr> {
     request.extensions().get::<ConnectionInfo>()?.address
+}
+
+/// The slot of the connection that a request came on.
+pub(crate) fn slot<T>(request: &Request<T>) -> Option<Arc<Slot>> {
+    Some(Arc::clone(&request.extensions().get::<ConnectionInfo>()?.slot))
 }
 
 /// Whether the client of a request has proved that it has the secret of the cluster.

@@ -187,8 +187,10 @@ impl Calls {
         mut guard: CancelGuard,
     ) -> Result<AcquireAnswer, CallError> {
         // Before the command is submitted: this node may apply the grant before the outcome comes back.
-        let mut wait = match self.waits.register(acquire.request, acquire.attempt) {
-            Ok(wait) => wait,
+        let share = self.quotas.waits.take(self.standing(caller.principal));
+        let registered = share.and_then(|share| Ok((share, self.waits.register(acquire.request, acquire.attempt)?)));
+        let (_share, mut wait) = match registered {
+            Ok(registered) => registered,
             Err(error) => {
                 guard.disarm();
                 return Err(error);

@@ -135,6 +135,12 @@ impl Calls {
     ) -> Result<Unlocked, CallError> {
         self.check_health()?;
         validate::lock_name("name", name)?;
+        // Otherwise the error would reveal whether the owner is right. An anonymous client always gets the same one.
+        if caller.principal.is_some() && self.readable(&caller, namespace).is_err() {
+            // This node may not know yet that the token was granted.
+            self.barrier(time).await?;
+            caller.check(&self.node.state(), Role::Read, namespace)?;
+        }
         let names = [name.to_owned()];
         for look in 0..=LOOKS_MAX {
             if look > 0 {

@@ -90,6 +90,7 @@ impl Calls {
         } else {
             Some(self.followers.follow(Followed::Request(request))?)
         };
+        let _share = waiting.as_ref().map(|_| self.quotas.waits.take(self.standing(caller.principal))).transpose()?;
         // For how long a waiting request keeps its place.
         let place_ms = if let Wait::For { wait_ms } = hold.acquire.wait { wait_ms } else { 0 };
         let has_it = hold.token.is_some();

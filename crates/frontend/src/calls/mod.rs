@@ -21,6 +21,7 @@ mod masks;
 mod memory;
 mod orphans;
 mod pages;
+mod quotas;
 mod read;
 mod release;
 mod renewals;
@@ -50,6 +51,7 @@ use self::cancel::Cancels;
 pub(crate) use self::followers::Followers;
 use self::generated_ids::RequestIds;
 use self::memory::MemoryLimit;
+use self::quotas::Quotas;
 pub(crate) use self::release::PendingRelease;
 use self::renewals::Renewals;
 pub(crate) use self::time::CallTime;
@@ -73,6 +75,7 @@ pub(crate) struct Calls {
     cancels: Cancels,
     renewals: Renewals,
     passwords: Passwords,
+    pub(crate) quotas: Quotas,
     /// When the calls began to be counted, in monotonic time.
     started: Duration,
     /// What long answers take that clients of streams have not read, about.
@@ -97,6 +100,7 @@ impl Calls {
         let unread_bytes = AtomicUsize::new(0);
         let passwords = Passwords::start(node.clone(), &options, stop.clone());
         let memory = MemoryLimit::watch(node.clone(), options.memory_max, stop.clone());
+        let quotas = Quotas::new(&options);
         Arc::new(Self {
             node,
             options,
@@ -109,6 +113,7 @@ impl Calls {
             cancels,
             renewals,
             passwords,
+            quotas,
             started: Clock::system().monotonic(),
             unread_bytes,
         })

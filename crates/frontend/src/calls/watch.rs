@@ -1,15 +1,19 @@
 //! Begins watches, and ends those whose callers have lost the right to them.
 
+use std::sync::Arc;
+
 use leasehold_consensus::Node;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Revision, Role, StateMachine};
 use tokio::sync::watch::Receiver;
+use tokio::time::Instant;
 
 use super::masks::mask;
 use super::read::revision;
 use super::{CallTime, Calls};
 use crate::caller::Caller;
-use crate::watch::{Filter, Target, Watcher};
+use crate::shares::Share;
+use crate::watch::{EventHub, Filter, Target, Throttle, Watcher};
 use crate::{CallError, validate};
 
 /// A watch of one caller.
@@ -20,6 +24,11 @@ pub(crate) struct Watch {
     scope: Scope,
     /// Changes with each change of anybody's rights.
     access: Receiver<u64>,
+    hub: Arc<EventHub>,
+    throttle: Throttle,
+    /// The next message waits until then.
+    paused_until: Option<Instant>,
+    _share: Share,
 }
 
 /// What the caller must have a right to.
@@ -74,8 +83,11 @@ impl Calls {
             scope = Scope::of(&filter, &state);
             scope.check(&caller, &state)?;
         }
+        let standing = self.standing(caller.principal);
+        let (_share, throttle) = (self.quotas.watches.take(standing)?, self.quotas.events.of(standing));
         watcher.begin_after(after).await?;
-        Ok(Watch { watcher, node: self.node.clone(), caller, scope, access })
+        let (node, hub) = (self.node.clone(), Arc::clone(&self.hub));
+        Ok(Watch { watcher, node, caller, scope, access, hub, throttle, paused_until: None, _share })
     }
 
     /// Waits until this node has applied the entry of a revision that another node told. Refuses a revision that the
@@ -92,6 +104,15 @@ impl Calls {
 impl Watch {
     /// The next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
+        if let Some(until) = self.paused_until {
+            // Even if the pause is over: a watch that always has events must let other tasks run.
+            tokio::task::yield_now().await;
+            tokio::select! {
+                biased;
+                () = self.hub.closed() => return Err(CallError::Stopping),
+                () = tokio::time::sleep_until(until) => self.paused_until = None,
+            }
+        }
         let mut message = loop {
             tokio::select! {
                 biased;
@@ -106,6 +127,7 @@ impl Watch {
             self.check()?;
         }
         mask(&self.node.state(), &self.caller, message.events.iter_mut().map(|event| &mut event.lease));
+        self.paused_until = self.throttle.charge(message.events.len());
         Ok(message)
     }
 

@@ -9,7 +9,7 @@ use super::options::{AppIdFrom, DaprStore, DaprToken, check_part};
 use crate::caller;
 
 /// The header, or gRPC metadata, with the token.
-pub(super) const TOKEN_HEADER: &str = "dapr-api-token";
+pub(crate) const TOKEN_HEADER: &str = "dapr-api-token";
 /// The header, or gRPC metadata, with the application.
 pub(super) const APP_ID_HEADER: &str = "dapr-app-id";
 /// The answer to a caller without a valid token.
@@ -50,7 +50,7 @@ impl Caller {
 }
 
 /// Finds the token of a call. The time that this takes does not tell how close a wrong token is.
-pub(super) fn find_token<'a>(tokens: &'a [DaprToken], sent: &[u8]) -> Option<&'a DaprToken> {
+pub(crate) fn find_token<'a>(tokens: &'a [DaprToken], sent: &[u8]) -> Option<&'a DaprToken> {
     let mut found = None;
     for token in tokens {
         if bool::from(token.token.as_bytes().ct_eq(sent)) {

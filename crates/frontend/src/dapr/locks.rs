@@ -66,7 +66,7 @@ impl Locks {
         Arc::new(Self { options, calls, node_id })
     }
 
-    pub(crate) fn calls(&self) -> &Calls {
+    pub(crate) fn calls(&self) -> &Arc<Calls> {
         &self.calls
     }
 

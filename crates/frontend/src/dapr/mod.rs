@@ -23,6 +23,7 @@ mod locks;
 mod options;
 mod serve;
 
+pub(crate) use self::caller::{TOKEN_HEADER, find_token};
 pub(crate) use self::grpc::grpc_service;
 pub(crate) use self::http::routes;
 pub use self::listeners::{DaprAddresses, DaprListeners, ListenError};

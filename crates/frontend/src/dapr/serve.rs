@@ -1,17 +1,17 @@
 //! Serves the ports that only Dapr's clients use.
 
-use std::future::IntoFuture;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
 use leasehold_platform::net::Listener;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic_health::server::HealthReporter;
 
 use super::listeners::{Bound, DaprListeners};
 use super::{Locks, grpc_service, routes};
-use crate::accept::connections::{Connections, Peer};
+use crate::accept::connections::Connections;
 use crate::http::origin::only_known_pages;
 use crate::http::plaintext::refused_if;
 use crate::metrics::Door;
@@ -41,13 +41,9 @@ pub(crate) fn serve(
             let router = routes(Arc::clone(locks), health.clone(), app_id);
             let options = locks.calls().options();
             let router = only_known_pages(refused_if(options.security.as_ref(), router), &options.http_origins);
-            let http = axum::serve(
-                connections(Door::DaprHttp, http.into()),
-                router.into_make_service_with_connect_info::<Peer>(),
-            )
-            .with_graceful_shutdown(stop.clone().cancelled_owned())
-            .into_future();
-            served.push(async { Ok(http.await?) }.boxed());
+            let connections = connections(Door::DaprHttp, http.into());
+            served
+                .push(crate::http::serve(connections, router, Arc::clone(locks.calls()), stop.clone()).map(Ok).boxed());
         }
     }
     Ok(async { try_join_all(served).await.map(|_| ()) })
@@ -58,9 +54,9 @@ fn grpc_router(
     app_id: Option<Arc<str>>,
     health_reporter: &HealthReporter,
 ) -> Result<Router, FrontendError> {
-    Ok(grpc::server(locks.calls().options().call_max)
-        .add_service(grpc_service(Arc::clone(locks), app_id))
+    let routes = Routes::new(grpc_service(Arc::clone(locks), app_id))
         .add_service(grpc::health_service(health_reporter))
         .add_service(grpc::reflection().build_v1()?)
-        .add_service(grpc::reflection().build_v1alpha()?))
+        .add_service(grpc::reflection().build_v1alpha()?);
+    Ok(grpc::server(routes, locks.calls()))
 }

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::connect;
 use super::unary::{begin, finish};
-use crate::accept::call_limits;
+use crate::accept::{call_limits, gate};
 use crate::caller::Caller;
 use crate::calls::{self, Calls};
 use crate::metrics::Door;
@@ -40,7 +40,22 @@ impl LockService for LockHandler {
     ) -> Result<Response<Self::ConnectStream>, Status> {
         let permit = call_limits::permit_stream(&request).map_err(|error| status::status(&error))?;
         let caller = Caller::of(Door::Connect, &request, &self.calls);
-        let requests = request.into_inner();
+        let share = self.calls.quotas.streams.take(self.calls.standing(caller.principal));
+        let share = share.map_err(|error| status::status(&error))?;
+        let (calls, slot) = (Arc::clone(&self.calls), call_limits::slot(&request));
+        // The gate has seen only the call, so each operation of an unauthenticated stream queues here.
+        let requests = Box::pin(request.into_inner().then(move |message| {
+            let _held = &share;
+            let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
+            let standing = calls.standing(caller.principal);
+            let queued = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, standing, operations));
+            async move {
+                if let Some(queued) = queued {
+                    queued.wait().await;
+                }
+                message
+            }
+        }));
         let responses = connect::serve(Arc::clone(&self.calls), requests, caller, permit, self.stop.clone());
         let mut response = Response::new(responses);
         // A client that has lost its way notices by this that it is at another cluster.

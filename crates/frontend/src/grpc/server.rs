@@ -10,6 +10,7 @@ use leasehold_proto::v1::hold_service_server::HoldServiceServer;
 use leasehold_proto::v1::lock_service_server::LockServiceServer;
 use leasehold_proto::{DAPR_FILE_DESCRIPTOR_SET, FILE_DESCRIPTOR_SET};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic_health::ServingStatus;
@@ -23,7 +24,7 @@ use super::health::Health;
 use super::hold_service::HoldHandler;
 use super::lock_service::LockHandler;
 use crate::FrontendError;
-use crate::accept::call_limits;
+use crate::accept::{call_limits, gate};
 use crate::calls::Calls;
 use crate::node_health::NodeHealth;
 
@@ -41,8 +42,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const PENDING_RESETS_MAX: usize = call_limits::CALLS_MAX as usize;
 const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// tonic ends a call so much after its own deadline has passed.
 const CALL_GRACE: Duration = Duration::from_secs(5);
 
@@ -61,8 +62,7 @@ pub(crate) fn client_port(
     calls: Arc<Calls>,
     health: &HealthReporter,
     stop: CancellationToken,
-) -> Result<Router, FrontendError> {
-    let call_max = calls.options().call_max;
+) -> Result<Routes, FrontendError> {
     let cluster = ClusterServiceServer::new(ClusterHandler::new(Arc::clone(&calls), stop.clone()))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
     let access =
@@ -73,8 +73,7 @@ pub(crate) fn client_port(
         .max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let reflection = || reflection().register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET);
-    Ok(server(call_max)
-        .add_service(locks)
+    Ok(Routes::new(locks)
         .add_service(holds)
         .add_service(cluster)
         .add_service(access)
@@ -83,10 +82,10 @@ pub(crate) fn client_port(
         .add_service(reflection().build_v1alpha()?))
 }
 
-/// A server without services.
-pub(crate) fn server(call_max: Duration) -> Server {
+/// The server of these services.
+pub(crate) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
     Server::builder()
-        .timeout(call_max + CALL_GRACE)
+        .timeout(calls.options().call_max + CALL_GRACE)
         .max_concurrent_streams(call_limits::CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -95,6 +94,7 @@ pub(crate) fn server(call_max: Duration) -> Server {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .add_routes(gate::guard(routes.into_axum_router(), calls).into())
 }
 
 pub(crate) fn health_service(health: &HealthReporter) -> HealthServer<Health> {

@@ -5,6 +5,7 @@ pub(crate) mod console;
 pub(crate) mod failpoints;
 pub(crate) mod origin;
 pub(crate) mod plaintext;
+mod serve;
 pub(crate) mod v1;
 
 use std::time::Duration;
@@ -20,6 +21,7 @@ use leasehold_platform::net::Security;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
+pub(crate) use self::serve::serve;
 use crate::node_health::NodeHealth;
 use crate::{FrontendOptions, limit_use, node_metrics};
 

@@ -7,7 +7,7 @@ use subtle::{Choice, ConstantTimeEq};
 
 use super::options::{PASSWORD_BYTES_MAX, USER_DEFAULT};
 use crate::RedisOptions;
-use crate::caller::looks_like_ours;
+use crate::caller::{Standing, looks_like_ours};
 use crate::calls::{CallTime, Calls};
 use crate::passwords::Password;
 
@@ -40,6 +40,15 @@ impl Account {
         let first = || entry.namespaces.first().map_or(usual, |pattern| pattern.trim_end_matches('*'));
         let namespace = if entry.covers(usual) { usual } else { first() };
         Self { user: entry.name.clone(), namespace: namespace.to_owned(), proof: Proof::Token(token) }
+    }
+
+    /// Which quotas apply to its clients.
+    pub(super) fn standing(&self, calls: &Calls) -> Standing {
+        match self.proof {
+            Proof::Nothing => calls.standing(None),
+            Proof::Password(hash) if !calls.passwords().are_listed() => Standing::Token(hash),
+            Proof::Password(hash) | Proof::Token(hash) => calls.standing(Some(Principal::Token(hash))),
+        }
     }
 
     /// Who its clients are to the cluster.

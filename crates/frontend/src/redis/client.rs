@@ -2,13 +2,14 @@
 
 mod about_keys;
 mod identity;
+mod unauthenticated;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_redis::{ClientCommand, Command, Protocol, Reply, Request, ScriptCommand, Sha1, parse};
+use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, parse};
 use leasehold_state_machine::Principal;
 
 use super::accounts::Account;
@@ -21,10 +22,12 @@ use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::subscriptions::{Subscriptions, is_of_sentinel};
 use super::transactions::Transactions;
+use crate::accept::slots::Slot;
 use crate::calls::{CallTime, CancelGuard};
 use crate::{CallError, caller, metrics};
 
 pub(super) use self::about_keys::AboutKeys;
+use self::unauthenticated::needs_no_login;
 
 /// How long a command waits for a leader if it came while an earlier one waited in vain.
 const SHORT_WAIT: Duration = Duration::from_millis(25);
@@ -34,6 +37,7 @@ pub(super) struct Client {
     id: u64,
     peer: SocketAddr,
     stream: ClientStream,
+    slot: Arc<Slot>,
     protocol: Protocol,
     /// None: the client must log in first.
     account: Option<Arc<Account>>,
@@ -71,7 +75,7 @@ fn error(text: impl Into<String>) -> Reply {
 }
 
 impl Client {
-    pub(super) fn new(id: u64, peer: SocketAddr, stream: ClientStream, server: &RedisServer) -> Self {
+    pub(super) fn new(id: u64, peer: SocketAddr, stream: ClientStream, slot: Arc<Slot>, server: &RedisServer) -> Self {
         let nothing = Bytes::new;
         let (name, library_name, library_version) = (nothing(), nothing(), nothing());
         let account = server.accounts().open();
@@ -79,6 +83,7 @@ impl Client {
             id,
             peer,
             stream,
+            slot,
             protocol: Protocol::default(),
             account,
             name,
@@ -97,13 +102,17 @@ impl Client {
     }
 
     /// Whether the client must log in first.
-    pub(super) fn needs_login(&self) -> bool {
+    fn needs_login(&self) -> bool {
         self.account.is_none()
     }
 
     /// Answers one request.
     pub(super) async fn answer(&mut self, server: &RedisServer, request: &Request) -> Answer {
         server.count_command();
+        let is_authenticated = self.update_standing(server);
+        if !is_authenticated {
+            self.queue(server).await;
+        }
         let command = match parse(request) {
             Ok(command) => command,
             Err(reply) => {
@@ -118,14 +127,18 @@ impl Client {
         let is_exec = command == Command::Exec;
         let is_queued = self.transactions.queues(&command);
         let call = metrics::Call::begin(metrics::Door::Redis, if is_queued { "queue" } else { command.name() });
-        let answer = match self.check_database(&command) {
+        let screened =
+            if is_authenticated { Ok(()) } else { Box::pin(self.screen(server, &command, &request.words)).await };
+        let answer = match screened.and_then(|()| self.check_database(&command)) {
             Ok(()) if is_queued => self.transactions.add(server, request).map(Answer::from),
-            Ok(()) => self.perform(server, command).await,
+            Ok(()) => self.perform(server, command, &request.words).await,
             Err(failure) => {
                 self.transactions.note_refused();
                 Err(failure)
             }
         };
+        // The command may have changed the account.
+        self.update_standing(server);
         self.finish(call, answer, is_exec)
     }
 
@@ -150,16 +163,9 @@ impl Client {
         }
     }
 
-    async fn perform(&mut self, server: &RedisServer, command: Command) -> Result<Answer, Failure> {
-        let needs_no_login = match &command {
-            Command::Hello(_) | Command::Auth { .. } | Command::Quit | Command::Reset | Command::Sentinel(_) => true,
-            Command::Subscription(subscription) => is_of_sentinel(subscription),
-            // Clients that look for a node tell their names before they ask.
-            Command::Client(ClientCommand::SetInfo { .. } | ClientCommand::SetName(_)) => true,
-            _ => false,
-        };
+    async fn perform(&mut self, server: &RedisServer, command: Command, words: &[Bytes]) -> Result<Answer, Failure> {
         let account = self.account.clone();
-        let Some(account) = account.or_else(|| needs_no_login.then(|| Arc::new(Account::anonymous()))) else {
+        let Some(account) = account.or_else(|| needs_no_login(&command).then(|| Arc::new(Account::anonymous()))) else {
             return Ok(error("NOAUTH Authentication required.").into());
         };
         let reply = match command {
@@ -183,12 +189,12 @@ impl Client {
             Command::CommandTable(reply) => reply,
             Command::Quit => return Ok(Answer { last: true, ..Reply::ok().into() }),
             Command::Reset => {
-                *self = Self::new(self.id, self.peer, self.stream.clone(), server);
+                *self = Self::new(self.id, self.peer, self.stream.clone(), Arc::clone(&self.slot), server);
                 Reply::Status("RESET".into())
             }
             Command::Script(command) => script(server, command)?,
             Command::Eval { .. } | Command::EvalSha { .. } | Command::Keys(_) => {
-                let answer = self.perform_about_keys(server, &account, &command, &Turn::COME).await?;
+                let answer = self.perform_about_keys(server, &account, &command, words, &Turn::COME).await?;
                 self.transactions.note_read(&command);
                 return Ok(answer);
             }
@@ -252,7 +258,7 @@ impl Client {
             Ok(prepared) => prepared,
             Err(reply) => return Ok(reply.into()),
         };
-        let mut answer = self.run(server, account, &Program::Transaction(&prepared), &Turn::COME).await?;
+        let mut answer = self.run(server, account, &Program::Transaction(&prepared), &[], &Turn::COME).await?;
         if let Reply::Error(error) = &mut answer.reply {
             *error = errors::discarded(error);
         }
@@ -265,7 +271,7 @@ impl Client {
             Err(reply) => return Ok(reply),
         };
         let time = self.time(server);
-        let caller = self.caller(account, self.who(server, account, time).await);
+        let caller = self.caller(account, self.who(server, account, time).await, &[]);
         let occupants = occupants(server, &caller, &keys, time).await;
         self.transactions.watch(keys, occupants.as_deref().ok());
         occupants.map(|_| Reply::ok())
@@ -276,10 +282,11 @@ impl Client {
         server: &RedisServer,
         account: &Account,
         program: &Program<'_>,
+        words: &[Bytes],
         turn: &Turn,
     ) -> Result<Answer, Failure> {
         let time = self.time(server);
-        let caller = self.caller(account, self.who(server, account, time).await);
+        let caller = self.caller(account, self.who(server, account, time).await, words);
         let Executed { reply, guard } = Box::pin(execute(server, &caller, program, time, turn)).await?;
         Ok(Answer { guard, carried_out: Some(true), ..reply.into() })
     }
@@ -295,10 +302,11 @@ impl Client {
         caller::Caller { door: metrics::Door::Redis, address: Some(self.peer), principal }
     }
 
-    fn caller<'a>(&'a self, account: &'a Account, who: caller::Caller) -> Caller<'a> {
+    fn caller<'a>(&'a self, account: &'a Account, who: caller::Caller, words: &'a [Bytes]) -> Caller<'a> {
         Caller {
             account,
             who,
+            words,
             stream: &self.stream,
             peer: self.peer,
             name: std::str::from_utf8(&self.name).unwrap_or_default(),

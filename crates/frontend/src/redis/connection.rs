@@ -10,7 +10,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_platform::net::Socket;
 use leasehold_redis::{Decoder, ProtocolError, Reply, Request};
@@ -22,6 +22,9 @@ use super::client::{AboutKeys, Answer, Client};
 use super::pipeline::Pipeline;
 use super::server::RedisServer;
 use super::stream::ClientStream;
+use crate::accept::header_deadline::HEADERS_MAX;
+use crate::accept::meter;
+use crate::caller::Standing;
 use crate::calls::CancelGuard;
 
 /// If a command fails after so long, it has waited for a leader. The commands that came meanwhile then wait only
@@ -44,6 +47,8 @@ const RESET_MAX: Duration = Duration::from_millis(200);
 /// from it.
 const LINGER_BYTES_MAX: usize = Decoder::REQUEST_BYTES_MAX;
 const LINGER_MAX: Duration = Duration::from_secs(1);
+/// Parsing so many bytes of a script costs about as much as a short command.
+const COMMAND_BYTES: usize = 256;
 
 /// What the decoder finds in the bytes that have come.
 type Decoded = Result<Option<Request>, ProtocolError>;
@@ -63,6 +68,8 @@ pub(super) struct Connection {
     guards: VecDeque<UnsentGrant>,
     /// When the request at the front of `input` must be complete.
     request_due: Option<Instant>,
+    /// Bytes that an unauthenticated client has sent, and not queued for.
+    unmetered: usize,
     /// The client has ended its sending side.
     sent_all: bool,
     /// The client still reads after its last byte.
@@ -96,6 +103,7 @@ impl Connection {
             output_due: None,
             guards: VecDeque::new(),
             request_due: None,
+            unmetered: 0,
             sent_all: false,
             still_reads: false,
             stop,
@@ -127,7 +135,7 @@ impl Connection {
         let mut answered = false;
         let mut next = None;
         loop {
-            self.decoder.limit_to_login(client.needs_login());
+            self.decoder.limit_to_login(self.is_unauthenticated(client));
             let request = match next.take().unwrap_or_else(|| self.decoder.next(&mut self.input)) {
                 Ok(Some(request)) if !self.stop.is_cancelled() => request,
                 Ok(_) => {
@@ -147,7 +155,7 @@ impl Connection {
             };
             answered = true;
             if !self.input.is_empty()
-                && let Some(command) = client.about_keys(&request)
+                && let Some(command) = client.about_keys(&self.server, &request)
             {
                 next = Some(self.answer_together(client, command).await?);
                 continue;
@@ -164,15 +172,20 @@ impl Connection {
                 (self.input, self.output) = (BytesMut::new(), BytesMut::new());
             }
         } else if answered || self.request_due.is_none() {
-            self.request_due = Some(deadline_after(self.server.options().request_max));
+            let max = self.server.options().request_max;
+            self.request_due =
+                Some(deadline_after(if self.is_unauthenticated(client) { max.min(HEADERS_MAX) } else { max }));
         }
         Ok(true)
     }
 
+    fn is_unauthenticated(&self, client: &Client) -> bool {
+        client.standing(&self.server) == Standing::Unauthenticated
+    }
+
     /// Answers one request. True: the connection ends with this answer.
     async fn answer(&mut self, client: &mut Client, request: &Request) -> io::Result<bool> {
-        // Most commands wait for something. A pipeline of commands that do not must not keep other tasks from running.
-        tokio::task::consume_budget().await;
+        take_turns(&request.words).await;
         let server = Arc::clone(&self.server);
         let long_wait = deadline_after(LONG_WAIT_MIN);
         let answer = self.wait_for(pin!(client.answer(&server, request))).await?;
@@ -191,13 +204,13 @@ impl Connection {
             let client = &*client;
             let (mut pipeline, mut command, mut permit) = (Pipeline::default(), first, None);
             let next = loop {
-                tokio::task::consume_budget().await;
+                take_turns(command.words()).await;
                 let (keys, turn) = (command.keys().to_vec(), pipeline.next_turn());
                 pipeline.begin(keys, client.answer_about_keys(&server, command, turn, permit)).await;
                 let next = self.decoder.next(&mut self.input);
                 let Ok(Some(request)) = &next else { break next };
                 let joins = |it: &AboutKeys| pipeline.takes(it.keys()) && !self.stop.is_cancelled();
-                let joining = client.about_keys(request).filter(joins);
+                let joining = client.about_keys(&server, request).filter(joins);
                 permit = joining.as_ref().and_then(|_| server.permit_joining());
                 match joining {
                     Some(joining) if permit.is_some() => command = joining,
@@ -278,7 +291,16 @@ impl Connection {
 
     /// Waits for bytes of the client and reads them, or waits for a message of its subscriptions.
     async fn read(&mut self, client: &mut Client) -> io::Result<()> {
+        if !self.is_unauthenticated(client) {
+            self.unmetered = 0;
+        } else if self.unmetered > meter::FREE_BYTES {
+            // Empty lines are no requests, and would not be throttled otherwise.
+            let queued =
+                self.server.calls().queue_unauthenticated(std::mem::take(&mut self.unmetered) / meter::REQUEST_BYTES);
+            self.stop.run_until_cancelled(queued.wait()).await;
+        }
         self.input.reserve(READ_BYTES);
+        let before = self.input.len();
         let due = self.request_due;
         let read = async {
             match due {
@@ -296,6 +318,7 @@ impl Connection {
             }
         }
         self.held_most = self.held_most.max(self.input.len());
+        self.unmetered += self.input.len() - before;
         Ok(())
     }
 
@@ -348,6 +371,14 @@ impl Connection {
             }
         };
         timeout(LINGER_MAX, drain).await.unwrap_or(Ok(()))
+    }
+}
+
+/// Lets other tasks run now and then, the sooner the longer a request is. Most commands wait for something anyway, but a
+/// pipeline of those that do not would keep its thread.
+async fn take_turns(words: &[Bytes]) {
+    for _ in 0..=words.iter().map(Bytes::len).sum::<usize>() / COMMAND_BYTES {
+        tokio::task::consume_budget().await;
     }
 }
 

@@ -14,8 +14,8 @@ use std::net::SocketAddr;
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
-use leasehold_redis::{Effect, Entry, Evaluated, Holding, KeyCommand, Refused, Reply, Script};
-use leasehold_state_machine::{HeldLock, LogTime, Occupant, Role};
+use leasehold_redis::{Budget, Effect, Entry, Evaluated, Holding, KeyCommand, Refused, Reply, Script};
+use leasehold_state_machine::{Denied, HeldLock, LogTime, Occupant, Role};
 
 use super::accounts::Account;
 use super::errors::Failure;
@@ -39,12 +39,30 @@ pub(super) struct Caller<'a> {
     pub(super) peer: SocketAddr,
     /// The name of its connection, from `CLIENT SETNAME`.
     pub(super) name: &'a str,
+    /// The words of its request.
+    pub(super) words: &'a [bytes::Bytes],
 }
 
 impl Caller<'_> {
     /// Refuses a client that may not read its namespace.
     fn check_reader(&self, server: &RedisServer) -> Result<(), CallError> {
         self.who.check(&server.calls().node().state(), Role::Read, &self.account.namespace)
+    }
+
+    /// Rejects a client before anything is evaluated over these locks, with an error that does not depend on them.
+    ///
+    /// An anonymous client may still renew and release what it acquired before tokens were required (M92). It proves
+    /// that by sending the owner of each lock, so it learns nothing that it did not know.
+    fn check_look(&self, server: &RedisServer, occupants: &[Occupant]) -> Result<(), CallError> {
+        let is_own = |occupant: &Occupant| {
+            matches!(occupant, Occupant::One(holding) if self.words.contains(&names::value(&holding.owner))
+                && server.calls().node().state().is_anonymous_lease(holding.lease))
+        };
+        self.check_reader(server).or_else(|error| {
+            let keeps =
+                error.denied() == Some(&Denied::Unnamed) && !occupants.is_empty() && occupants.iter().all(is_own);
+            if keeps { Ok(()) } else { Err(error) }
+        })
     }
 }
 
@@ -64,11 +82,11 @@ impl Program<'_> {
         }
     }
 
-    fn evaluate(&self, entries: &[Entry]) -> Result<Evaluated, Refused> {
+    fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
         match self {
             Self::Command(command) => command.evaluate(entries),
-            Self::Script { script, keys, args } => script.evaluate(keys, args, entries),
-            Self::Transaction(prepared) => prepared.evaluate(entries),
+            Self::Script { script, keys, args } => script.evaluate_within(keys, args, entries, budget),
+            Self::Transaction(prepared) => prepared.evaluate(entries, budget),
         }
     }
 }
@@ -100,19 +118,37 @@ pub(super) async fn execute(
     // Watched locks are compared with their current holders, and the tables of this node may be behind.
     let mut fresh = matches!(program, Program::Transaction(prepared) if prepared.watches());
     let mut reserved = None;
+    let mut is_expensive = false;
     for _ in 0..=LOOKS_MAX {
-        if fresh {
+        if fresh || is_expensive {
             turn.come().await;
+        }
+        if is_expensive {
+            server.queue_expensive_script(time).await?;
         }
         let clock = if fresh { server.calls().barrier(time).await? } else { None };
         let locks = LockStates::look(&execution, clock, reserved.as_deref());
+        match caller.check_look(server, &locks.occupants) {
+            Ok(()) => {}
+            Err(denied) if fresh => return Err(denied.into()),
+            // This node may not know yet that the token was granted.
+            Err(_) => {
+                fresh = true;
+                continue;
+            }
+        }
         if let Program::Transaction(prepared) = program
             && prepared.is_overtaken(&locks.occupants)
         {
             return Ok(Executed { reply: Reply::NilArray, guard: None });
         }
-        let evaluated = match program.evaluate(&locks.entries) {
+        let budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
+        let evaluated = match program.evaluate(&locks.entries, budget) {
             Ok(evaluated) => evaluated,
+            Err(refused) if !is_expensive && Budget::was_exceeded(&refused) => {
+                is_expensive = true;
+                continue;
+            }
             Err(refused) if fresh => {
                 caller.check_reader(server)?;
                 return Err(refused.into());
@@ -129,6 +165,11 @@ pub(super) async fn execute(
         }
         // A program that looked at no lock needs no second look.
         if evaluated.effect == Effect::None && (fresh || evaluated.observed.is_empty()) {
+            if !fresh {
+                // It has waited for nothing, and a pipeline of such scripts would keep its thread.
+                turn.come().await;
+                tokio::task::yield_now().await;
+            }
             return Ok(Executed { reply: evaluated.reply, guard: None });
         }
         if !fresh && !verifies_itself(&evaluated) {
@@ -151,6 +192,23 @@ pub(super) async fn execute(
         fresh = true;
     }
     Err(CallError::Moving { looks: LOOKS_MAX }.into())
+}
+
+/// Rejects a client that may run no program over these keys.
+pub(super) async fn authorize(
+    server: &RedisServer,
+    caller: &Caller<'_>,
+    keys: &[bytes::Bytes],
+    time: CallTime,
+) -> Result<(), CallError> {
+    let names = lock_names(keys).unwrap_or_default();
+    let check = || caller.check_look(server, &server.calls().occupants(&caller.account.namespace, &names, None));
+    if check().is_ok() {
+        return Ok(());
+    }
+    // This node may lag.
+    server.calls().barrier(time).await?;
+    check()
 }
 
 /// The holders of the locks of these keys. Linearizable.

@@ -11,7 +11,7 @@ use leasehold_platform::net::Socket;
 use leasehold_platform::tls::Protocol;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -23,10 +23,12 @@ use super::scripts::Scripts;
 use super::sentinel::Nodes;
 use super::stream::ClientStream;
 use super::touch::Touch;
-use crate::RedisOptions;
 use crate::accept::rejections::{FEW_DESCRIPTORS, Rejections};
-use crate::calls::Calls;
+use crate::accept::slots::Slots;
+use crate::calls::{CallTime, Calls};
 use crate::metrics::{Door, OpenConnection, OpenConnections};
+use crate::pace::Pace;
+use crate::{CallError, RedisOptions};
 
 /// The pause after a failed accept, for example for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -44,6 +46,8 @@ const KEEPALIVE_PROBES: u32 = 4;
 /// The most commands that are under way beside earlier ones of their connections. Beyond that, each connection has one.
 /// So pipelines do not fill the queue of the leader, where all other commands wait, too.
 const JOINED_MAX: usize = 8_192;
+/// Runs per second of scripts that exceed [`leasehold_redis::Budget::small`]. No lock library sends one.
+const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
 /// What all Redis connections of a node share.
 pub(super) struct RedisServer {
@@ -60,6 +64,7 @@ pub(super) struct RedisServer {
     pauses: Arc<Pauses>,
     joining: Semaphore,
     nodes: Nodes,
+    expensive_scripts: Arc<Pace>,
 }
 
 /// Counts for `INFO`.
@@ -96,6 +101,7 @@ impl RedisServer {
             pauses,
             joining,
             nodes,
+            expensive_scripts: Pace::new(Duration::from_secs(1) / 4),
         })
     }
 
@@ -130,6 +136,17 @@ impl RedisServer {
     /// Lets a command be under way beside an earlier one of its connection. None: there are too many.
     pub(super) fn permit_joining(&self) -> Option<SemaphorePermit<'_>> {
         self.joining.try_acquire().ok()
+    }
+
+    /// Waits until an expensive script may run. Fails at once if that would be after the deadline of the call.
+    pub(super) async fn queue_expensive_script(&self, time: CallTime) -> Result<(), CallError> {
+        let queued = self.expensive_scripts.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
+        if queued.due > time.deadline() {
+            let max = EXPENSIVE_SCRIPTS_PER_SECOND as usize;
+            return Err(CallError::LimitReached { limit: "expensive_scripts_max", max });
+        }
+        queued.wait().await;
+        Ok(())
     }
 
     /// Counts a command that was read.
@@ -180,7 +197,7 @@ pub(crate) async fn serve(
     let (looking, stopped) = (Arc::clone(&server), stop.clone());
     runtime::spawn(async move { stopped.run_until_cancelled(looking.nodes.run()).await });
     let max = server.options().connections_max;
-    let permits = Arc::new(Semaphore::new(max));
+    let (slots, open) = (Slots::new(max), watch::Sender::new(()));
     let rejections = Rejections::default();
     let security = server.calls().options().security.clone();
     let secured = security.map(|security| security.port(Protocol::Redis, Door::Redis.name()));
@@ -199,14 +216,14 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let permit = Arc::clone(&permits).try_acquire_owned().ok().filter(|_| !few_are_left());
-        let Some(permit) = permit else {
+        let is_short = few_are_left();
+        let Some(slot) = slots.open(is_short, &cut) else {
             server.rejected.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, max, "turned a connection away");
-            if permits.available_permits() == 0 {
-                rejections.add(&format_args!("{max} are open, as many as this port takes"));
-            } else {
+            if is_short {
                 rejections.add(&FEW_DESCRIPTORS);
+            } else {
+                rejections.add(&format_args!("{max} are open, as many as this port takes"));
             }
             // A new socket has room in its buffer. If this fails, the client only sees the end.
             let _sent = stream.try_write(TOO_MANY);
@@ -221,7 +238,7 @@ pub(crate) async fn serve(
         prepare(&stream, peer);
         let (id, counted) = server.count_connection();
         let (server, secured) = (Arc::clone(&server), secured.clone());
-        let (stop, cut) = (stop.clone(), cut.clone());
+        let (stop, cut, open) = (stop.clone(), slot.close.clone(), open.subscribe());
         runtime::spawn(async move {
             let serving = async {
                 let observed = |tcp| ClientStream::new(tcp, Arc::clone(&server.pauses));
@@ -235,19 +252,17 @@ pub(crate) async fn serve(
                 if matches!(stream, Socket::Encrypted(_)) {
                     stream.carrier().expect_farewell();
                 }
-                let client = Client::new(id, peer, stream.carrier().clone(), &server);
+                let client = Client::new(id, peer, stream.carrier().clone(), slot, &server);
                 Connection::new(stream, server, stop.clone(), leave).run(client).await
             };
             if let Some(Err(error)) = cut.run_until_cancelled(Box::pin(serving)).await {
                 debug!(%peer, id, %error, "a connection broke");
             }
-            drop((counted, permit));
+            drop((counted, open));
         });
     }
     drop(listener);
-    // All permits are free once all connections have ended. The semaphore is never closed.
-    let all = u32::try_from(max).unwrap_or(u32::MAX);
-    let _ended = permits.acquire_many(all).await;
+    open.closed().await;
 }
 
 fn prepare(stream: &TcpStream, peer: SocketAddr) {

@@ -4,7 +4,7 @@
 //! keyspace, and they become one command of the log, or nothing.
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Entry, Evaluated, Refused, Reply, Request, Transaction, parse};
+use leasehold_redis::{Budget, Command, Entry, Evaluated, Refused, Reply, Request, Transaction, parse};
 use leasehold_state_machine::{FencingToken, Occupant};
 
 use super::errors::{self, Failure};
@@ -77,8 +77,8 @@ impl PreparedTransaction {
         self.transaction.keys()
     }
 
-    pub(super) fn evaluate(&self, entries: &[Entry]) -> Result<Evaluated, Refused> {
-        self.transaction.evaluate(entries, &self.checked)
+    pub(super) fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
+        self.transaction.evaluate_within(entries, &self.checked, budget)
     }
 
     /// Whether it depends on the current holder of a lock.

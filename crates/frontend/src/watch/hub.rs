@@ -126,7 +126,7 @@ impl EventHub {
     }
 
     /// Resolves when the hub is closed.
-    pub(super) async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.stop.cancelled().await;
     }
 

@@ -4,7 +4,7 @@
 //!    that of the [`EventHub`]. Apply never waits for watches, and does not know them.
 //! 2. The task looks up in an `index` which watches an event concerns. It tells each of them the revision right before
 //!    the event.
-//! 3. Each [`Watcher`] then reads from the ring by itself, as fast as its client does.
+//! 3. Each [`Watcher`] then reads from the ring by itself, as fast as its client and its `throttle` allow.
 //!
 //! So a watch without events costs nothing, and cannot fall out of the ring. One whose client does not read falls out,
 //! and ends with `WATCH_TOO_SLOW`.
@@ -18,9 +18,11 @@ mod hub;
 mod index;
 mod loss_reasons;
 mod ring;
+mod throttle;
 mod watcher;
 
 pub(crate) use self::filter::{Filter, Target};
 pub(crate) use self::hub::EventHub;
 pub(crate) use self::loss_reasons::LossReasons;
+pub(crate) use self::throttle::{Throttle, Throttles};
 pub(crate) use self::watcher::Watcher;

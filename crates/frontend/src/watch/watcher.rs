@@ -55,7 +55,7 @@ impl Watcher {
             if !chunk.more {
                 return Ok(());
             }
-            tokio::task::consume_budget().await;
+            tokio::task::yield_now().await;
         }
     }
 

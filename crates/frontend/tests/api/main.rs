@@ -11,6 +11,7 @@ mod encryption;
 mod health;
 mod holds;
 mod http;
+mod isolation;
 mod levels;
 mod limits;
 mod metrics;

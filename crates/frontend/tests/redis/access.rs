@@ -1,8 +1,11 @@
 //! Tokens of the cluster as passwords.
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leasehold_frontend::RedisOptions;
 use leasehold_state_machine::{ChangeAccess, Role};
 
-use crate::resp::{Resp, Value, bulk, ok, start_and_connect};
+use crate::resp::{Resp, Value, bulk, line, ok, request, start, start_and_connect};
 
 /// What lock libraries send to release, and to extend.
 const RELEASE: &str =
@@ -44,4 +47,111 @@ async fn a_token_is_a_password_of_any_user() {
     server.change_access(ChangeAccess::Revoke { name: "worker".into() }).await;
     assert!(worker.call("SET b me NX PX 60000").await.error().starts_with("WRONGPASS"));
     assert!(worker.call("GET a").await.error().starts_with("WRONGPASS"));
+}
+
+/// Fails in one way if the first byte of the owner is below `ARGV[1]`, and in another if it is not.
+const PROBE: &str = "if redis.call('get', KEYS[1]) < ARGV[1] then return redis.call('set', KEYS[1], 'x', 'PX', 9) end
+                     return redis.call('del', KEYS[1])";
+
+#[tokio::test]
+async fn a_denied_client_gets_the_same_error_whatever_the_state_of_the_lock() {
+    let (server, mut anonymous) = start_and_connect().await;
+    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant("gone", "lht_gone", Role::Use, &["*"]).await;
+    let (mut worker, mut revoked) = (Resp::to(&server).await, Resp::to(&server).await);
+    assert_eq!((worker.call("AUTH lht_worker").await, revoked.call("AUTH lht_gone").await), (ok(), ok()));
+    assert_eq!(worker.call("SET owned me NX PX 600000").await, ok());
+    assert_eq!(anonymous.call("SET unowned other NX PX 600000").await, ok());
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::Revoke { name: "gone".into() }).await;
+
+    for client in [&mut anonymous, &mut revoked] {
+        let denied = client.call("GET free").await;
+        for key in ["owned", "unowned", "free"] {
+            for guess in ["a", "me", "z"] {
+                for script in [PROBE, RELEASE, EXTEND] {
+                    assert_eq!(client.eval(script, &[key], &[guess, "50000"]).await, denied, "{key} {guess} {script}");
+                }
+            }
+            for command in ["DEL _", "EXPIRE _ 1", "PEXPIRE _ 900000", "PERSIST _", "SET _ me XX PX 9", "WATCH _"] {
+                assert_eq!(client.call(&command.replace('_', key)).await, denied, "{key} {command}");
+            }
+        }
+    }
+    assert_eq!(worker.call("GET unowned").await, bulk("other"));
+}
+
+#[tokio::test]
+async fn an_unauthenticated_client_runs_no_script() {
+    let (server, mut client) = start_and_connect().await;
+    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    assert!(client.eval("return 1", &[], &[]).await.error().starts_with("NOAUTH"));
+    assert!(client.eval("not Lua at all", &["k"], &[]).await.error().starts_with("NOAUTH"), "it is not even parsed");
+    for command in ["SCRIPT LOAD return", "SCRIPT FLUSH", "MULTI", "INFO", "ECHO x"] {
+        assert!(client.call(command).await.error().starts_with("NOAUTH"), "{command}");
+    }
+    client.send(&[line("EVAL return 0"), line("EVAL return 0")].concat()).await;
+    for _ in 0..2 {
+        assert!(client.reply().await.error().starts_with("NOAUTH"), "in a pipeline");
+    }
+    // Sentinel clients send these before they authenticate.
+    assert_eq!(client.call("CLIENT SETNAME app").await, ok());
+    assert!(matches!(client.call("SENTINEL MASTERS").await, Value::Array(_)));
+    assert_eq!(client.call("AUTH lht_worker").await, ok());
+    assert_eq!(client.eval("return 1", &[], &[]).await, Value::Integer(1));
+}
+
+#[tokio::test]
+async fn expensive_scripts_queue_and_lock_scripts_do_not() {
+    const EXPENSIVE: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
+    // Twice what a node runs within the deadline of a call. All arrive before the node reads the first.
+    const CLIENTS: usize = 200;
+    let (server, mut holder) = start_and_connect().await;
+    assert_eq!(holder.call("SET k me NX PX 600000").await, ok());
+    assert_eq!(holder.call_words(&[b"EVAL", EXPENSIVE, b"0"]).await, Value::Integer(1_000));
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = Resp::to(&server).await;
+        client.call("PING").await;
+        clients.push(client);
+    }
+    for client in &clients {
+        client.stream.try_write(&request(&[b"EVAL", EXPENSIVE, b"0"])).unwrap();
+    }
+    let mut replies: FuturesUnordered<_> = clients.iter_mut().map(Resp::reply).collect();
+    loop {
+        match replies.next().await.expect("one of them is rejected") {
+            Value::Integer(1_000) => {}
+            rejected => break assert!(rejected.error().contains("expensive_scripts_max"), "{rejected:?}"),
+        }
+    }
+    assert_eq!(holder.eval(RELEASE, &["k"], &["me"]).await, Value::Integer(1));
+}
+
+#[tokio::test]
+async fn unauthenticated_connections_make_room_for_new_ones() {
+    let server = start(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
+    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    let (mut first, mut anonymous) = (Resp::to(&server).await, Resp::to(&server).await);
+    assert_eq!(first.call("AUTH lht_worker").await, ok());
+    anonymous.call("PING").await;
+    assert_eq!(Resp::to(&server).await.call("AUTH lht_worker").await, ok());
+    assert!(anonymous.is_closed().await);
+    assert_eq!(first.call("GET k").await, Value::Nil);
+}
+
+#[tokio::test]
+async fn an_unauthenticated_client_gets_a_small_buffer() {
+    let server = start(RedisOptions::default()).await;
+    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    let word = [b'x'; 12_000];
+    for large in [request(&[b"PING", &word, &word, &word]), request(&[b"PING", &[b'x'; 20_000]])] {
+        let mut client = Resp::to(&server).await;
+        assert!(client.call_words(&[b"PING", &word]).await == Value::Bulk(word.into()));
+        client.send(&large).await;
+        assert!(matches!(client.reply().await, Value::Error(error) if error.contains("unauthenticated")));
+    }
 }

@@ -1,7 +1,7 @@
 //! Reads the bodies of requests.
 
 use axum::RequestExt;
-use axum::body::Bytes;
+use axum::body::{Bytes, HttpBody};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_ENCODING;
@@ -21,6 +21,9 @@ pub(super) async fn read(request: Request, deadline: Instant) -> Result<Fields, 
     let encoding = request.headers().get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         return Err(HttpError::Encoded);
+    }
+    if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(HttpError::TooLong { max: BODY_BYTES_MAX });
     }
     let body = timeout_at(deadline, request.extract::<Bytes, _>()).await.map_err(|_| HttpError::Slow)?;
     let body = body.map_err(|rejection| match rejection.status() {

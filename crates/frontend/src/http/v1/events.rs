@@ -1,6 +1,7 @@
 //! Events as they happen: server-sent events, in the answer to a POST.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
@@ -14,6 +15,7 @@ use serde_json::Value;
 
 use super::caller::HttpCaller;
 use super::error::{EndedJson, HttpError};
+use super::event_cache::EventCache;
 use super::fields::Fields;
 use super::{Answer, Api};
 use crate::CallError;
@@ -33,13 +35,13 @@ impl Api {
             after: after(&mut fields)?,
         };
         fields.end()?;
-        let permit = self.lasting.permit()?;
+        let permit = self.lasting.permit(self.calls.standing(caller.who.principal))?;
         let watch = self.calls.watch(message, time, caller.who).await?;
         let held = (permit, caller.endless.begin());
-        let events = stream::unfold(Some((watch, held)), |watching| async {
-            let (mut watch, held) = watching?;
+        let events = stream::unfold(Some((watch, Arc::clone(&self.event_cache), held)), |watching| async {
+            let (mut watch, cache, held) = watching?;
             let (text, next) = match watch.next().await {
-                Ok(message) => (text_of(&message), Some((watch, held))),
+                Ok(message) => (text_of(message, &cache), Some((watch, cache, held))),
                 Err(error) => (data(&EndedJson::of(&error)), None),
             };
             Some((Ok::<_, Infallible>(text), next))
@@ -80,10 +82,14 @@ fn after(fields: &mut Fields) -> Result<Option<v1::Revision>, CallError> {
 }
 
 /// A message of a watch. While nothing happens, its progress keeps proxies from closing the connection.
-fn text_of(message: &v1::WatchResponse) -> String {
+fn text_of(message: v1::WatchResponse, cache: &EventCache) -> String {
     let started = message.from.map(WatchJson::started);
     let about_watch = started.or_else(|| message.progress.map(WatchJson::progress));
-    about_watch.iter().map(data).chain(message.events.iter().map(|event| data(&EventJson::from(event)))).collect()
+    let events = cache.text(message.events, |event| data(&EventJson::from(event)));
+    match about_watch {
+        Some(about_watch) => data(&about_watch) + &events,
+        None => events,
+    }
 }
 
 /// JSON has no line ends.

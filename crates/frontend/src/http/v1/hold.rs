@@ -44,7 +44,8 @@ impl Api {
         let message = hold_request(fields)?;
         // Who holds the locks already sends this to keep them, and must not be refused.
         let only_waits = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
-        let _permit = if only_waits { Some(self.lasting.permit()?) } else { None };
+        let _permit =
+            if only_waits { Some(self.lasting.permit(self.calls.standing(caller.who.principal))?) } else { None };
         let state = self.calls.hold(message, time, caller.who).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(Answer { result: result(&state), ..Answer::ok(&HoldJson::from(&state)) })

@@ -8,22 +8,25 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::CallError;
+use crate::caller::Standing;
+use crate::shares::{Share, Shares};
 
 pub(super) struct Lasting {
     permits: Arc<Semaphore>,
     max: usize,
+    shares: Shares,
 }
 
 impl Lasting {
     /// Allows them three quarters of the connections.
     pub(super) fn new(connections_max: usize) -> Self {
         let max = (connections_max - connections_max / 4).min(Semaphore::MAX_PERMITS);
-        Self { permits: Arc::new(Semaphore::new(max)), max }
+        Self { permits: Arc::new(Semaphore::new(max)), max, shares: Shares::new("principal_http_waits_max", max) }
     }
 
     /// Lets a request last until this is dropped.
-    pub(super) fn permit(&self) -> Result<OwnedSemaphorePermit, CallError> {
+    pub(super) fn permit(&self, standing: Standing) -> Result<(OwnedSemaphorePermit, Share), CallError> {
         let full = CallError::LimitReached { limit: "http_waits_max", max: self.max };
-        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| full)
+        Ok((Arc::clone(&self.permits).try_acquire_owned().map_err(|_| full)?, self.shares.take(standing)?))
     }
 }

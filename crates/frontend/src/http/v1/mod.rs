@@ -6,6 +6,7 @@
 mod body;
 mod caller;
 mod error;
+mod event_cache;
 mod events;
 mod fields;
 mod hold;
@@ -27,6 +28,7 @@ use serde::Serialize;
 use self::caller::HttpCaller;
 use self::error::HttpError;
 pub(crate) use self::error::refusal;
+use self::event_cache::EventCache;
 use self::fields::Fields;
 use self::lasting::Lasting;
 use crate::accept::connections::Peer;
@@ -68,6 +70,7 @@ enum Asked {
 struct Api {
     calls: Arc<Calls>,
     lasting: Lasting,
+    event_cache: Arc<EventCache>,
 }
 
 /// An answer, and the word by which it is counted.
@@ -97,7 +100,7 @@ pub(crate) fn routes(calls: Arc<Calls>) -> Router {
         .route("/v1/", any(serve))
         .route("/v1/{*call}", any(serve))
         .layer(DefaultBodyLimit::max(body::BODY_BYTES_MAX))
-        .with_state(Arc::new(Api { calls, lasting }))
+        .with_state(Arc::new(Api { calls, lasting, event_cache: Arc::default() }))
 }
 
 async fn serve(State(api): State<Arc<Api>>, ConnectInfo(peer): ConnectInfo<Peer>, request: Request) -> Response {

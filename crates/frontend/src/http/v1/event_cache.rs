@@ -1,0 +1,61 @@
+//! Encodes an event once for all its readers.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+
+use foldhash::fast::{FixedState, RandomState};
+use leasehold_proto::v1;
+use parking_lot::Mutex;
+
+/// The most events in the cache. A new one replaces the one that has its slot.
+const SLOTS: u64 = 8_192;
+/// Longer texts are not cached, so that the cache stays below 20 MiB.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+/// Recent events with their texts. A hit compares the whole event, because readers see different fields of it.
+#[derive(Default)]
+pub(super) struct EventCache(Mutex<HashMap<u64, (v1::WatchEvent, String), RandomState>>);
+
+impl EventCache {
+    /// The texts of these events, one after the other. Calls `encode` for those that are not cached.
+    pub(super) fn text(
+        &self,
+        events: Vec<v1::WatchEvent>,
+        mut encode: impl FnMut(&v1::WatchEvent) -> String,
+    ) -> String {
+        let (mut slots, mut all) = (self.0.lock(), String::new());
+        for event in events {
+            let revision = event.revision.map(|revision| (revision.index, revision.ordinal));
+            let slot = FixedState::default().hash_one((revision, &event.name, &event.lease)) % SLOTS;
+            if let Some((_, text)) = slots.get(&slot).filter(|(cached, _)| *cached == event) {
+                all.push_str(text);
+                continue;
+            }
+            let text = encode(&event);
+            all.push_str(&text);
+            if text.len() <= TEXT_BYTES_MAX {
+                slots.insert(slot, (event, text));
+            }
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_encoded_once_for_readers_that_see_the_same() {
+        let (cache, mut encoded) = (EventCache::default(), 0);
+        for (lease, owner) in [("7", "a"), ("7", "a"), ("", "a"), ("", "a"), ("", "")] {
+            let event = v1::WatchEvent { lease: lease.into(), owner: owner.into(), ..Default::default() };
+            let text = cache.text(vec![event], |event| {
+                encoded += 1;
+                format!("{}/{}", event.lease, event.owner)
+            });
+            assert_eq!(text, format!("{lease}/{owner}"));
+        }
+        assert_eq!(encoded, 3);
+    }
+}

@@ -1,0 +1,265 @@
+//! What one client can consume of a node: connections, buffers, watches and waits.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, Stream, StreamExt};
+use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
+use leasehold_proto::v1;
+use leasehold_state_machine::{ChangeAccess, Role};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tonic::{Code, Request};
+
+use crate::server::{Server, acquire, eventually, soon};
+
+/// A node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, `lht_other` is not.
+async fn start(options: FrontendOptions) -> Server {
+    let dapr = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
+    let server = Server::start_with(FrontendOptions { dapr, ..options }).await;
+    for (name, namespace) in [("a", "default"), ("b", "default"), ("other", "other")] {
+        server.grant(name, &format!("lht_{name}"), Role::Use, &[namespace]).await;
+    }
+    server.change_access(ChangeAccess::Require { on: true }).await;
+    server
+}
+
+fn with<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+    request
+}
+
+fn post(path: &str, token: &str, body: &str) -> String {
+    let length = body.len();
+    format!("POST {path} HTTP/1.1\r\nauthorization: Bearer {token}\r\ncontent-length: {length}\r\n\r\n{body}")
+}
+
+/// The same, and the node closes the connection after it.
+fn last(request: &str) -> String {
+    request.replacen("\r\n", "\r\nconnection: close\r\n", 1)
+}
+
+/// Sends all of a request before it reads, as simple clients do.
+async fn send(to: SocketAddr, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(to).await.unwrap();
+    soon(stream.write_all(request.as_bytes())).await.unwrap();
+    stream
+}
+
+async fn status(stream: &mut TcpStream) -> String {
+    let mut line = [0; "HTTP/1.1 200".len()];
+    soon(stream.read_exact(&mut line)).await.unwrap();
+    String::from_utf8_lossy(&line[line.len() - 3..]).into_owned()
+}
+
+/// All that arrives until the node closes or resets the connection.
+async fn rest(mut stream: TcpStream) -> String {
+    let mut bytes = Vec::new();
+    let _reset = soon(stream.read_to_end(&mut bytes)).await;
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[tokio::test]
+async fn headers_that_trickle_in_have_a_deadline() {
+    let idle_max = Duration::from_millis(300);
+    let server = Server::start_with(FrontendOptions { idle_max, ..FrontendOptions::default() }).await;
+    for before in ["", "GET /livez HTTP/1.1\r\n\r\n"] {
+        let mut stream = send(server.http, &format!("{before}GET /livez HTTP/1.1\r\nx: ")).await;
+        let trickle = async {
+            while stream.write_all(b"x").await.is_ok() {
+                tokio::time::sleep(idle_max / 10).await;
+            }
+        };
+        soon(trickle).await;
+    }
+}
+
+#[tokio::test]
+async fn headers_get_a_small_buffer() {
+    let server = Server::start().await;
+    for (bytes, expected) in [(30_000, "200"), (100_000, "431")] {
+        let request = format!("GET /livez HTTP/1.1\r\ncookie: {}\r\n\r\n", "x".repeat(bytes));
+        assert_eq!(status(&mut send(server.http, &request).await).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_body_over_the_limit_always_gets_its_error() {
+    let server = start(FrontendOptions::default()).await;
+    // More than the socket buffers hold, so the client is still sending when the node responds.
+    let body = " ".repeat(16 << 20);
+    let head = "POST /v1/lock HTTP/1.1\r\nauthorization: Bearer lht_a\r\n";
+    for (request, expected) in [
+        (post("/v1/lock", "lht_a", &body), "413"),
+        (format!("{head}transfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()), "413"),
+        (format!("{head}expect: 100-continue\r\ncontent-length: {}\r\n\r\n", body.len()), "413"),
+        // Dapr reports it as a malformed request.
+        (post("/v1.0-alpha1/lock/store", "lht_a", &body), "400"),
+    ] {
+        assert_eq!(status(&mut send(server.http, &request).await).await, expected, "{:.100}", request);
+    }
+}
+
+#[tokio::test]
+async fn unauthenticated_connections_make_room_for_new_ones() {
+    let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
+    let get = |token| post("/v1/lock", token, r#"{"name": "a"}"#);
+    let (mut first, mut denied) = (send(server.http, &get("lht_a")).await, send(server.http, &get("lht_no")).await);
+    assert_eq!([status(&mut first).await, status(&mut denied).await], ["200", "401"]);
+    assert_eq!(status(&mut send(server.http, &get("lht_b")).await).await, "200");
+    rest(denied).await;
+    first.write_all(last(&get("lht_a")).as_bytes()).await.unwrap();
+    assert!(rest(first).await.contains("HTTP/1.1 200"), "the oldest connection is authenticated, and stays open");
+
+    let _silent = [send(server.client, "").await, send(server.client, "PRI * ").await];
+    server.locks().acquire(with("lht_a", acquire("a", None))).await.unwrap();
+}
+
+#[tokio::test]
+async fn connections_beyond_a_share_make_room_for_other_principals() {
+    let server = start(FrontendOptions { connections_max: 4, ..FrontendOptions::default() }).await;
+    let mut open = Vec::new();
+    for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
+        let mut stream = send(server.http, &post("/v1/lock", token, r#"{"name": "a"}"#)).await;
+        assert_eq!(status(&mut stream).await, "200");
+        open.push(stream);
+    }
+    rest(open.remove(3)).await;
+}
+
+#[tokio::test]
+async fn an_unauthenticated_connection_has_few_calls_open() {
+    let server = start(FrontendOptions::default()).await;
+    for (token, fits) in [("lht_a", true), ("lht_no", false)] {
+        let (mut locks, mut open) = (server.locks(), Vec::new());
+        while open.len() < 40
+            && let Ok(stream) = soon(locks.connect(with(token, tokio_stream::pending()))).await
+        {
+            open.push(stream);
+        }
+        assert_eq!(open.len() == 40, fits, "{token}");
+    }
+}
+
+#[tokio::test]
+async fn a_principal_leaves_watches_to_others() {
+    let server = start(FrontendOptions { watches_max: 4, ..FrontendOptions::default() }).await;
+    let watch = async |token| server.locks().watch(with(token, v1::WatchRequest::default())).await;
+    let _open = [watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap()];
+    let rejected = watch("lht_a").await.map(drop).unwrap_err();
+    assert!(rejected.code() == Code::ResourceExhausted && rejected.message().contains("principal_watches_max"));
+    assert_eq!(status(&mut send(server.http, &post("/v1/events", "lht_a", "{}")).await).await, "503");
+    watch("lht_b").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_principal_leaves_lasting_http_requests_to_others() {
+    let server = start(FrontendOptions { connections_max: 8, ..FrontendOptions::default() }).await;
+    let mut open = Vec::new();
+    for (token, expected) in [[("lht_a", "200"); 5].as_slice(), &[("lht_a", "503"), ("lht_b", "200")]].concat() {
+        let mut stream = send(server.http, &post("/v1/events", token, "{}")).await;
+        assert_eq!(status(&mut stream).await, expected);
+        open.push(stream);
+    }
+}
+
+#[tokio::test]
+async fn a_principal_leaves_waits_to_others() {
+    let server = start(FrontendOptions { waits_max: 4, ..FrontendOptions::default() }).await;
+    server.locks().acquire(with("lht_b", acquire("hot", None))).await.unwrap();
+    let wait = |token| {
+        let (mut locks, request) = (server.locks(), with(token, acquire("hot", Some(30_000))));
+        tokio::spawn(async move { locks.acquire(request).await })
+    };
+    let mut waits: FuturesUnordered<_> = ["lht_a"; 4].into_iter().map(wait).collect();
+    let rejected = soon(waits.next()).await.unwrap().unwrap().unwrap_err();
+    assert!(rejected.message().contains("principal_waits_max"), "{rejected:?}");
+    let hold = r#"{"id": "0000000000000b0b0000000000000001", "lock": "hot", "ttl_ms": 60000, "wait_ms": 9000}"#;
+    assert!(
+        rest(send(server.http, &last(&post("/v1/hold", "lht_a", hold))).await).await.contains("principal_waits_max")
+    );
+    let _other = wait("lht_b");
+    eventually("the other principal is queued", || server.queue_length("hot") == 4).await;
+}
+
+#[tokio::test]
+async fn a_denied_dapr_unlock_does_not_reveal_the_owner() {
+    let server = start(FrontendOptions::default()).await;
+    let call = async |path, token, owner| {
+        let body = format!(r#"{{"resourceId":"r","lockOwner":"{owner}","expiryInSeconds":600}}"#);
+        let response = rest(send(server.http, &last(&post(path, token, &body))).await).await;
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    assert!(call("/v1.0-alpha1/lock/store", "lht_a", "me").await.contains("true"));
+    let unlock = "/v1.0-alpha1/unlock/store";
+    for token in ["lht_other", "lht_no", ""] {
+        assert_eq!(call(unlock, token, "me").await, call(unlock, token, "you").await, "{token}");
+    }
+}
+
+#[tokio::test]
+async fn watches_of_a_principal_are_throttled_without_slowing_others() {
+    let mut server = start(FrontendOptions { watch_events_per_second: 1, ..FrontendOptions::default() }).await;
+    let watch = async |token, prefix: &str| {
+        let target = Some(v1::watch_request::Target::Prefix(prefix.into()));
+        let request = with(token, v1::WatchRequest { target, ..Default::default() });
+        server.locks().watch(request).await.unwrap().into_inner()
+    };
+    let (mut broad, mut narrow) = (watch("lht_a", "").await, watch("lht_b", "last").await);
+    for number in 0..8 {
+        let lock = |part| v1::LockRequest { name: format!("{number}/{part}"), ..Default::default() };
+        let request = v1::AcquireRequest { locks: (0..64).map(lock).collect(), ..acquire("", None) };
+        server.locks().acquire(with("lht_b", request)).await.unwrap();
+    }
+    server.locks().acquire(with("lht_b", acquire("last", None))).await.unwrap();
+    while soon(narrow.message()).await.unwrap().unwrap().events.is_empty() {}
+    server.stop_frontend().await;
+    let mut events = 0;
+    while let Ok(Some(message)) = soon(broad.message()).await {
+        events += message.events.len();
+    }
+    assert!(events < 8 * 64, "{events} events: it pauses for minutes after its first batch");
+}
+
+/// Without a token, so many operations queue for more than a minute.
+const OPERATIONS: usize = 16_000;
+
+fn empty_operations() -> impl Stream<Item = v1::ConnectRequest> {
+    let operations = (0..OPERATIONS as u64).map(|id| v1::Operation { id, ..Default::default() }).collect();
+    tokio_stream::once(v1::ConnectRequest { operations }).chain(tokio_stream::pending())
+}
+
+#[tokio::test]
+async fn a_large_unauthenticated_body_is_not_read_before_its_turn() {
+    let server =
+        start(FrontendOptions { call_default: Duration::from_millis(200), ..FrontendOptions::default() }).await;
+    let _queued = server.locks().connect(empty_operations()).await.unwrap();
+    let request = post("/v1/lock", "lht_no", &" ".repeat(30_000));
+    soon(async { while status(&mut send(server.http, &request).await).await != "408" {} }).await;
+}
+
+#[tokio::test]
+async fn a_principal_leaves_streams_to_others() {
+    let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
+    let (mut locks, mut opened) = (server.locks(), Vec::new());
+    for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
+        opened.push(soon(locks.connect(with(token, tokio_stream::pending()))).await);
+    }
+    assert!(opened.remove(3).is_err_and(|rejected| rejected.message().contains("principal_streams_max")));
+    assert!(opened.iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn unauthenticated_requests_queue_and_probes_do_not() {
+    let server = start(FrontendOptions::default()).await;
+    let mut queued = server.locks().connect(empty_operations()).await.unwrap().into_inner();
+    let mut served = server.locks().connect(with("lht_a", empty_operations())).await.unwrap().into_inner();
+    let mut answers = 0;
+    while answers < OPERATIONS {
+        answers += soon(served.message()).await.unwrap().unwrap().answers.len();
+    }
+    assert_eq!(status(&mut send(server.http, "GET /readyz HTTP/1.1\r\n\r\n").await).await, "200");
+    assert!(queued.message().now_or_never().is_none());
+}
