@@ -109,6 +109,8 @@ impl Connections {
 
     pub(crate) async fn next(&mut self) -> (Connection, SocketAddr) {
         loop {
+            // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
+            tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
                     let (max, idle_max) = (self.calls.options().connections_max, self.calls.options().idle_max);

@@ -14,6 +14,10 @@ use tokio_util::sync::CancellationToken;
 use crate::caller::Standing;
 use crate::shares::{Share, Shares};
 
+/// So many connections are evicted for each one that is rejected for lack of file descriptors. Most of the following
+/// ones then find room.
+const SHED_AT_ONCE: usize = 16;
+
 /// The open connections of one listener.
 #[derive(Debug)]
 pub(crate) struct Slots {
@@ -54,10 +58,18 @@ impl Slots {
         Arc::new(Self { max, shares: Shares::new("connections", max), table: Mutex::default() })
     }
 
-    /// Finds room for a connection that `cut` closes. `must_evict`: the process is short of file descriptors.
-    pub(crate) fn open(self: &Arc<Self>, must_evict: bool, cut: &CancellationToken) -> Option<Arc<Slot>> {
+    /// Finds room for a connection that `cut` closes. `is_short`: the process is short of file descriptors.
+    ///
+    /// Then the connection is rejected, because its descriptor is one of those reserved for the log and for peers.
+    pub(crate) fn open(self: &Arc<Self>, is_short: bool, cut: &CancellationToken) -> Option<Arc<Slot>> {
         let mut table = self.table.lock();
-        if must_evict || table.kept.len() + table.evictable.len() >= self.max {
+        if is_short {
+            for _ in 0..SHED_AT_ONCE {
+                table.evictable.pop_first()?.1.cancel();
+            }
+            return None;
+        }
+        if table.kept.len() + table.evictable.len() >= self.max {
             table.evictable.pop_first()?.1.cancel();
         }
         table.accepted += 1;
@@ -107,5 +119,20 @@ impl Drop for Slot {
         let mut table = self.slots.table.lock();
         table.kept.remove(&self.id);
         table.evictable.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_descriptors_evicts_connections_and_admits_none() {
+        let (slots, cut) = (Slots::new(100), CancellationToken::new());
+        let open: Vec<_> = (0..50).filter_map(|_| slots.open(false, &cut)).collect();
+        open[0].set_standing(Standing::Unrestricted);
+        assert!(slots.open(true, &cut).is_none());
+        assert_eq!(open.iter().filter(|slot| slot.close.is_cancelled()).count(), SHED_AT_ONCE);
+        assert!(!open[0].close.is_cancelled());
     }
 }

@@ -202,6 +202,8 @@ pub(crate) async fn serve(
     let security = server.calls().options().security.clone();
     let secured = security.map(|security| security.port(Protocol::Redis, Door::Redis.name()));
     loop {
+        // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
+        tokio::task::yield_now().await;
         server.pauses.beat();
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
