@@ -23,6 +23,7 @@ mod memory;
 mod orphans;
 mod pages;
 mod principal_locks;
+mod quotas;
 mod read;
 mod release;
 mod renewals;
@@ -52,6 +53,7 @@ use self::cancel::Cancels;
 pub(crate) use self::followers::Followers;
 use self::generated_ids::RequestIds;
 use self::memory::MemoryLimit;
+use self::quotas::Quotas;
 #[cfg(test)]
 pub(crate) use self::read::free;
 pub(crate) use self::release::PendingRelease;
@@ -77,6 +79,7 @@ pub(crate) struct Calls {
     cancels: Cancels,
     renewals: Renewals,
     passwords: Passwords,
+    pub(crate) quotas: Quotas,
     /// When the calls began to be counted, in monotonic time.
     started: Duration,
     /// What long answers take that clients of streams have not read, about.
@@ -101,6 +104,7 @@ impl Calls {
         let unread_bytes = AtomicUsize::new(0);
         let passwords = Passwords::start(node.clone(), &options, stop.clone());
         let memory = MemoryLimit::watch(node.clone(), options.memory_max, stop.clone());
+        let quotas = Quotas::new(&options);
         Arc::new(Self {
             node,
             options,
@@ -113,6 +117,7 @@ impl Calls {
             cancels,
             renewals,
             passwords,
+            quotas,
             started: Clock::system().monotonic(),
             unread_bytes,
         })

@@ -12,6 +12,7 @@ mod health;
 mod history;
 mod holds;
 mod http;
+mod isolation;
 mod levels;
 mod limits;
 mod metrics;

@@ -65,6 +65,12 @@ impl StateMachine {
         claims.peek().is_some() && claims.all(|claim| self.check_access(caller, Role::Read, &claim.namespace).is_ok())
     }
 
+    /// Whether a lease was acquired anonymously, so that it can be renewed and released without a token (M92).
+    #[must_use]
+    pub fn is_anonymous_lease(&self, lease: LeaseId) -> bool {
+        self.tables.owner_of_lease(lease).is_none()
+    }
+
     pub(super) fn identify(&self, principal: Option<&Principal>) -> Result<Caller, Denied> {
         match principal {
             _ if self.level() < LEVEL_ACCESS => Ok(Caller::Anybody),
