@@ -1,5 +1,5 @@
-//! `leasehold bench`: puts load on a cluster, and does the same work on other systems. crates/bench/README.md explains the
-//! numbers.
+//! `leasehold bench`: puts load on a cluster, and does the same work on other systems. crates/bench/README.md explains
+//! the numbers.
 //!
 //! The load shares the machine with the nodes that it measures, so it must be cheap. It uses the generated gRPC stubs.
 //! One task owns a connection, and all callers of the connection are small state machines in this task (`lane.rs`,

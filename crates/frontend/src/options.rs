@@ -25,7 +25,7 @@ pub struct FrontendOptions {
     /// Bytes of long answers that the client of a `Connect` stream has not read, about. Long answers are those to reads
     /// and renewals, and refusals that list holders. Beyond the bound, an error takes the place of further ones.
     pub stream_unread_bytes_max: usize,
-    /// The same for all streams of this node together.
+    /// Bytes of unread long responses on all streams of this node together.
     pub unread_bytes_max: usize,
     /// Waiting acquires of one `Connect` stream. Further ones are refused, later attempts only beyond twice as many.
     /// The stream is still read, so renewals get through.

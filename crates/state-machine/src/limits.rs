@@ -129,9 +129,10 @@ pub const CALL_MS_MAX: u64 = 60_000;
 pub const STEP_MS_MAX: u64 = 1_000;
 /// How long marks and ended requests are remembered after their last use, in ms of log time: `call_max + max_step`.
 ///
-/// It must never be shorter: an acquire carries the time after which it is rejected, and its id must be known until then.
-/// A longer time needs a format level, and no test detects a missing one. Below that level, `machine/remember.rs` and
-/// the reference model must keep the old time. Also update M16, M18, docs/correctness.md and `RequestId` in lock.proto.
+/// It must never be shorter: an acquire carries the time after which it is rejected, and its id must be known until
+/// then. A longer time needs a format level, and no test detects a missing one. Below that level, `machine/remember.rs`
+/// and the reference model must keep the old time. Also update M16, M18, docs/correctness.md and `RequestId` in
+/// lock.proto.
 pub const REMEMBER_MS: u64 = CALL_MS_MAX + STEP_MS_MAX;
 /// The highest format level that this build can apply.
 pub const LEVEL_MAX: u32 = 4;

@@ -1,7 +1,7 @@
 //! How an operator opens a cluster earlier that took the place of a lost one.
 //!
-//! Whoever restores without `--grace-period` gets the longest quiet time. A node that is restarted with a shorter one tells the
-//! cluster.
+//! Whoever restores without `--grace-period` gets the longest quiet time. A node that is restarted with a shorter one
+//! tells the cluster.
 
 use std::time::Duration;
 
