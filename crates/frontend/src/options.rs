@@ -27,14 +27,14 @@ pub struct FrontendOptions {
     pub stream_unread_bytes_max: usize,
     /// Bytes of unread long responses on all streams of this node together.
     pub unread_bytes_max: usize,
-    /// Waiting acquires of one `Connect` stream. Further ones are refused, later attempts only beyond twice as many.
+    /// Queued acquires on one `Connect` stream. Further ones are rejected, later attempts only beyond twice as many.
     /// The stream is still read, so renewals get through.
     pub stream_waits_max: usize,
-    /// Waiting acquires of this node. Further ones are refused.
+    /// Queued acquires on a node. Further ones are rejected.
     pub waits_max: usize,
-    /// Watches of one `Connect` stream. Further ones are refused.
+    /// Watches on one `Connect` stream. Further ones are rejected.
     pub stream_watches_max: usize,
-    /// Watches of this node. Further ones are refused.
+    /// Watches on a node. Further ones are rejected.
     pub watches_max: usize,
     /// Recent events that this node remembers for watches. A watch ends if its client is further behind.
     pub watch_events_max: usize,

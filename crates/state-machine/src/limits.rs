@@ -18,15 +18,15 @@ pub struct Limits {
     pub owner_bytes_max: u32,
     /// Length of a holder's metadata, in bytes.
     pub metadata_bytes_max: u32,
-    /// Shortest time to live, in ms.
+    /// Shortest TTL, in ms.
     pub ttl_ms_min: u64,
-    /// Longest time to live, in ms.
+    /// Longest TTL, in ms.
     pub ttl_ms_max: u64,
     /// Longest wait of one attempt, in ms.
     pub wait_ms_max: u64,
-    /// Leases alive at once in the namespace.
+    /// Active leases in the namespace.
     pub leases_max: u64,
-    /// Locks held and awaited under one lease. An upgrade that waits counts with its grant.
+    /// Locks held or queued for under one lease. A pending upgrade does not count twice.
     pub locks_per_lease_max: u32,
     /// Locks that one acquire may name.
     pub locks_per_acquire_max: u32,
@@ -34,11 +34,11 @@ pub struct Limits {
     pub waiters_per_lock_max: u32,
     /// Length of an actor's name, in bytes.
     pub actor_bytes_max: u32,
-    /// Longest lock-delay, in ms.
+    /// Longest lock delay, in ms.
     pub lock_delay_ms_max: u64,
     /// Length of a grant's value, in bytes.
     pub value_bytes_max: u32,
-    /// Length of the reason of a forced release, in bytes.
+    /// Length of the reason for a force-release, in bytes.
     pub reason_bytes_max: u32,
 }
 
@@ -67,7 +67,7 @@ impl Default for Limits {
 pub const NAMESPACE_BYTES_MAX: usize = 128;
 /// Renewals in one `Renew`.
 pub const RENEWALS_MAX: usize = 10_000;
-/// Lock-delays that run or may follow from locks held and awaited. Beyond this, acquires with a lock-delay are refused.
+/// Lock delays that are running, or set on held and queued locks. Further acquires with a lock delay are rejected.
 pub const LOCK_DELAYS_MAX: usize = 1_000_000;
 /// The most holders and the most waiters that a view of a lock lists, and the most grants that one of a session lists.
 /// Views also tell how many there are.
@@ -103,20 +103,19 @@ pub const SIDE_EFFECTS_PER_ENTRY_MAX: usize = 4_096;
 /// How many requests a command examines to forget those that its client has an answer for. The others are forgotten at
 /// their deadlines.
 pub const FORGOTTEN_PER_COMMAND_MAX: usize = 1_024;
-/// Client instances whose requests are remembered. If the table is full, new instances are refused, and none is
-/// forgotten.
+/// Client instances whose requests are remembered. Further ones are rejected; none is evicted.
 pub const INSTANCES_MAX: usize = 1_000_000;
-/// Requests that are remembered, whether they wait, hold or have ended. If the table is full, new ones are refused.
+/// Remembered requests, whether queued, granted or ended. Further ones are rejected.
 pub const REQUESTS_MAX: usize = 8_000_000;
-/// With so many leases, no session can be opened. Leases of acquires are bounded by [`REQUESTS_MAX`].
+/// Leases in the cluster, beyond which no session can be opened. Other leases are bounded by [`REQUESTS_MAX`].
 pub const LEASES_MAX: usize = 8_000_000;
 /// Namespaces with limits of their own.
 pub const LIMITED_NAMESPACES_MAX: usize = 10_000;
-/// Entries in the table of callers, those of revoked passwords included.
+/// Principals, including revoked passwords.
 pub const ACCESS_ENTRIES_MAX: usize = 10_000;
-/// Patterns of namespaces in one entry.
+/// Namespace patterns of one principal.
 pub const ACCESS_PATTERNS_MAX: usize = 64;
-/// Names and patterns of all callers together, in bytes. One entry founds a cluster anew with all of them.
+/// Total size of the names and namespace patterns of all principals. A restore writes them in one log entry.
 pub const ACCESS_BYTES_MAX: usize = 4 << 20;
 /// Length of a caller's name, in bytes.
 pub const ACCESS_NAME_BYTES_MAX: usize = 128;

@@ -12,6 +12,7 @@ use crate::source::{constants, evaluate, fields, without_tests};
 
 const LIMITS: &str = "crates/state-machine/src/limits.rs";
 const OPTIONS: &str = "crates/frontend/src/options.rs";
+const QUOTAS: &str = "crates/frontend/src/calls/quotas.rs";
 const CALL_LIMITS: &str = "crates/frontend/src/accept/call_limits.rs";
 
 /// Limits whose name in errors is neither that of a field of [`FrontendOptions`] nor that of a constant: the name, and
@@ -29,6 +30,13 @@ const UNNAMED: &[(&str, &str, &str)] = &[
     ("Locks in one release", LIMITS, "RELEASES_MAX"),
     ("Leases in one renewal", LIMITS, "RENEWALS_MAX"),
     ("Holders, waiters or locks of a session that a response lists; its counts are complete", LIMITS, "LISTED_MAX"),
+    ("Unauthenticated requests per second on a node; more wait", QUOTAS, "UNAUTHENTICATED_PER_SECOND"),
+    (
+        "Bytes that an unauthenticated connection may send at full speed",
+        "crates/frontend/src/accept/meter.rs",
+        "FREE_BYTES",
+    ),
+    ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/gate.rs", "OPEN_CALLS_MAX"),
     ("Size of a gRPC request", "crates/frontend/src/grpc/mod.rs", "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
@@ -109,7 +117,7 @@ fn adjustable() -> Result<String> {
 /// The value and description of a limit that is one principal's share of another.
 fn share(name: &str) -> [String; 2] {
     let of = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
-    ["a share".to_owned(), format!("The share of this node's {of} that one principal may use.")]
+    ["a share".to_owned(), format!("One principal may use three quarters of the {of} that others leave free.")]
 }
 
 /// The other limits that errors name.
@@ -137,6 +145,7 @@ fn unnamed() -> Result<String> {
     let mut rows = vec![
         ["Connections on each port".to_owned(), number(node.connections_max as u64)],
         ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_max.as_secs())],
+        ["Events per second for the watches of one principal".to_owned(), number(node.watch_events_per_second as u64)],
     ];
     for &(what, file, name) in UNNAMED {
         let [value, _] = constant(CHECKOUT.text(file), name).with_context(|| format!("{file} has no {name}"))?;

@@ -14,9 +14,9 @@ use super::gate::OpenCalls;
 use super::slots::Slot;
 use crate::CallError;
 
-/// Waiting acquires and watches that are calls of their own.
+/// Queued acquires and watches on one connection, outside `Connect` streams.
 const WAITS_MAX: usize = 1_024;
-/// `Connect` streams. Each takes thousands of waits and watches.
+/// `Connect` streams on one connection. Each carries thousands of waits and watches.
 const STREAMS_MAX: usize = 1_024;
 /// Calls for the status of the cluster that wait for a node to move. Each client has one.
 const STATUS_WAITS_MAX: usize = STREAMS_MAX;

@@ -206,6 +206,14 @@ impl Probe<'_> {
             "TransferLeader" => is_permitted(client.try_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await),
             "RemoveNode" => is_permitted(client.try_grpc(&method, v1::RemoveNodeRequest { node: 9 }).await),
             "Access.List" => client.grpc::<_, ()>("AccessService/List", ()).await.is_some(),
+            "Access.ListLocks" => {
+                let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
+                client.grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
+            }
+            "History" => {
+                let history = v1::HistoryRequest { name: self.name(), ..Default::default() };
+                client.grpc::<_, ()>("LockService/History", history).await.is_some()
+            }
             "Access.Change" => {
                 let (name, role) = (self.name(), v1::AccessRole::Read.into());
                 let token_sha256 = TokenHash::of(name.as_bytes()).0.to_vec();
@@ -234,7 +242,7 @@ impl Probe<'_> {
             "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
             "/v1/cluster" => (Some(json!({})), "peer_address"),
             "/v1/locks" | "/v1/sessions" | "/v1/events" => (Some(json!({})), ""),
-            "/v1/lock" => (Some(json!({"name": name})), ""),
+            "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
             "/v1/hold" => (Some(json!({"id": session_id(self.number), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.hold().await})), r#""released":true"#),
             "/v1/force-release" => {
