@@ -22,8 +22,8 @@ pub struct FrontendOptions {
     pub leaderless_max: Duration,
     /// Unanswered operations of one `Connect` stream, without waits. While there are so many, the stream is not read.
     pub stream_operations_max: usize,
-    /// Bytes of long answers that the client of a `Connect` stream has not read, about. Long answers are those to reads
-    /// and renewals, and refusals that list holders. Beyond the bound, an error takes the place of further ones.
+    /// Unread bytes of long responses on one `Connect` stream: those to reads and renewals, and refusals that list
+    /// holders. Further ones are replaced by an error.
     pub stream_unread_bytes_max: usize,
     /// Bytes of unread long responses on all streams of this node together.
     pub unread_bytes_max: usize,

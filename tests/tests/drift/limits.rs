@@ -21,6 +21,7 @@ const RENAMED: &[(&str, &str, &str)] = &[
     ("cluster_leases_max", LIMITS, "LEASES_MAX"),
     ("connection_streams_max", CALL_LIMITS, "STREAMS_MAX"),
     ("connection_waits_max", CALL_LIMITS, "WAITS_MAX"),
+    ("expensive_scripts_max", "crates/frontend/src/redis/server.rs", "EXPENSIVE_SCRIPTS_PER_SECOND"),
 ];
 
 /// Limits that errors do not name: what is limited, and the file and constant that have the value.

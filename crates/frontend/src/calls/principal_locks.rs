@@ -5,7 +5,6 @@ use leasehold_state_machine::FencingToken;
 
 use super::pages::{self, Page};
 use super::read::{CHUNK, passed};
-use super::rights::check_secret;
 use super::{CallTime, Calls};
 use crate::caller::Caller;
 use crate::{CallError, convert, validate};
@@ -18,7 +17,7 @@ impl Calls {
         time: CallTime,
         caller: Caller,
     ) -> Result<v1::ListPrincipalLocksResponse, CallError> {
-        check_secret(&caller)?;
+        self.check_secret(&caller)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::start(&message.page_token)?.map(|last| last.parse().map(FencingToken));
         let after = after.transpose().map_err(|_| pages::foreign())?;
