@@ -214,5 +214,8 @@ fn a_certificate_that_has_expired_fails_the_check() {
     let sound = check(2100);
     assert_eq!(sound.code, 0, "{sound:?}");
     let expired = check(2000);
-    assert!(expired.code == 64 && expired.stderr.contains("tls-cert: node-1.pem has expired"), "{expired:?}");
+    assert!(
+        expired.code == 64 && expired.stderr.contains("node-1.pem or a CA in its chain has expired"),
+        "{expired:?}"
+    );
 }
