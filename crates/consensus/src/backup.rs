@@ -297,7 +297,7 @@ fn limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
     let limit = limit.ok_or_else(|| format!("unknown limit {name}"))?;
     let LimitRange { lowest, highest, .. } = limit.range();
     if !(lowest..=highest).contains(&value) {
-        return Err(format!("{name} is {value}, must be between {lowest} and {highest}"));
+        return Err(format!("{name} is {value}, but must be between {lowest} and {highest}"));
     }
     Ok((limit, value))
 }

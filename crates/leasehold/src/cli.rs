@@ -35,12 +35,12 @@ pub(crate) struct Cli {
 
 /// The help that the author of CMD needs.
 const COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
- LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per \
- lock), LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token \
- files, if any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET \
- messages are relayed to systemd. When CMD exits or the lock is about to be lost, all processes it started are \
- stopped and reported: TERM, then KILL, before the lease expires.\n\nExit code: that of CMD (128 + signal; a \
- signal that leasehold also received terminates both); 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be \
+ LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per lock), \
+ LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
+ any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET messages are \
+ relayed to systemd. When CMD exits or the lock is about to be lost, every process CMD started gets SIGTERM, then \
+ SIGKILL, before the lease expires; leasehold reports which ones it stopped.\n\nExit code: that of CMD (128 + signal; \
+ a signal that leasehold also received terminates both); 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be \
  run.";
 
 #[derive(Debug, Subcommand)]

@@ -305,8 +305,8 @@ fn remark(variable: &str, meaning: &Meaning) -> Option<String> {
     }
     match meaning.removed {
         Some(removed) => Some(format!(
-            "{variable}: ignoring the surrounding {removed} and using {:?}. Earlier versions kept them as part of \
-             the name: upgrade every host, or remove them",
+            "{variable}: ignoring the surrounding {removed} and using {:?}. Older versions treat the {removed} as part \
+             of the name, so remove the {removed} or upgrade every host",
             meaning.text
         )),
         None => remark_on_name(variable, meaning.text.to_str()?),

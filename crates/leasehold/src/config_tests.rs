@@ -106,7 +106,7 @@ fn a_node_that_other_machines_cannot_reach_is_refused() {
     };
     for own in ["10.0.0.1", "one.example"] {
         let refusal = merged(&line(own)).unwrap_err().to_string();
-        assert!(refusal.starts_with("peer-listen: is required") && refusal.contains(own), "{refusal}");
+        assert!(refusal.starts_with("peer-listen: required") && refusal.contains(own), "{refusal}");
         // The address may be the end of a tunnel.
         assert!(merged(&(line(own) + " --peer-listen 127.0.0.1:9")).is_ok());
     }
@@ -181,14 +181,14 @@ fn the_redis_table_is_read_whole() {
 fn bad_redis_settings_name_their_field_and_show_no_password() {
     for (text, field) in [
         ("del-without-owner-check = 'cap'", "redis.del-without-owner-check: \"cap\" does not apply to deletions"),
-        ("set-without-ttl = 'cap'", "redis.set-without-ttl-cap: is required"),
+        ("set-without-ttl = 'cap'", "redis.set-without-ttl-cap: required"),
         ("set-without-ttl = 'cap'\nset-without-ttl-cap = 'soon'", "redis.set-without-ttl-cap: \"soon\""),
         ("set-without-ttl = 'cap'\nset-without-ttl-cap = '0s'", "redis.set-without-ttl-cap: must be"),
         ("set-without-ttl = 'allow'\nset-without-ttl-cap = '1h'", "redis.set-without-ttl-cap: only applies with"),
         ("namespace = ''", "redis.namespace:"),
         ("connections-max = 0", "redis.connections-max:"),
-        ("[[redis.passwords]]\nuser = 'ann'", "redis.passwords[0]: has neither"),
-        ("[[redis.passwords]]\npassword = 'a'\npassword-file = 'b'", "redis.passwords[0]: has both"),
+        ("[[redis.passwords]]\nuser = 'ann'", "redis.passwords[0]: neither password nor"),
+        ("[[redis.passwords]]\npassword = 'a'\npassword-file = 'b'", "redis.passwords[0]: both password and"),
         ("[[redis.passwords]]\npassword-file = '/nonexistent'", "redis.passwords[0].password-file: /nonexistent"),
         ("[[redis.passwords]]\npassword = ''", "redis.passwords.password:"),
     ] {

@@ -208,7 +208,7 @@ impl Running {
             self.node.shutdown().await;
         };
         if tokio::time::timeout(STOP_MAX, stopped).await.is_err() {
-            warn!(after = ?STOP_MAX, "the node did not stop in time, exiting without it");
+            warn!(after = ?STOP_MAX, "the node did not stop in time; exiting anyway");
         }
         info!("stopped");
         ended.map(|()| Exit::Ok)
@@ -280,7 +280,7 @@ fn pass_over(mut signals: Signals) {
     runtime::spawn(async move {
         loop {
             let signal = signals.next().await;
-            info!(?signal, "signal ignored: logs go to stderr, settings are read only at startup");
+            info!(?signal, "signal ignored: logs go to stderr, and settings are read only at startup");
         }
     });
 }

@@ -76,8 +76,8 @@ impl AccessToken {
         match URL_SAFE_NO_PAD.decode(rest) {
             Ok(bytes) if bytes.len() == RANDOM_BYTES => Ok(Self(line.to_owned())),
             _ => Err(format!(
-                "is corrupt: it is incomplete or was modified (a token has {} characters, this one has {}). Copy it \
-                 again",
+                "is corrupt: it is incomplete or was modified (a token has {} characters, but this one has {}). Copy \
+                 it again",
                 PREFIX.len() + CHARACTERS,
                 line.chars().count()
             )),

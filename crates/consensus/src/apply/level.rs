@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 /// Something needs a format level that this node does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} needs format level {needed}, this node supports level {level_max}: it cannot follow its cluster. Start a \
-     build that supports level {needed} on this data directory (this build supports levels up to {built})"
+    "{what} needs format level {needed}, but this node supports level {level_max}: the node cannot follow its cluster. \
+     Start a build that supports level {needed} on this data directory (this build supports levels up to {built})"
 )]
 pub(crate) struct AboveLevel {
     pub(crate) what: String,
@@ -110,7 +110,7 @@ mod tests {
             assert_eq!((error.needed, error.level_max), (2, 1));
         }
         let text = guard.refused().unwrap().to_string();
-        assert!(text.starts_with("log entry 7 needs format level 2, this node supports level 1"), "{text}");
+        assert!(text.starts_with("log entry 7 needs format level 2, but this node supports level 1"), "{text}");
         let able = LevelGuard::new(2);
         assert_eq!(able.check_batch(7, &batch(open()), &state), Ok(()));
     }

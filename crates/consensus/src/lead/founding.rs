@@ -25,7 +25,7 @@ pub(super) const BUILT_AFTER: Duration = Duration::from_secs(1_776_124_800);
 pub(crate) enum ClockBehind {
     #[error(
         "this node's clock is wrong: it is {days} days behind this build. Fencing tokens start from the clock, so the \
-         cluster cannot be bootstrapped until it is corrected: check `date` and NTP"
+         cluster cannot be bootstrapped until the clock is corrected: check `date` and NTP"
     )]
     Build { days: u64 },
     #[error(

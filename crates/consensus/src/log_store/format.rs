@@ -97,7 +97,7 @@ impl Record {
             let (length, max) = (payload.len(), codec::VALUE_BYTES_MAX);
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("an entry is {length} bytes long, the maximum is {max}"),
+                format!("an entry is {length} bytes long, but the maximum is {max}"),
             ));
         }
         let start = out.len();

@@ -86,9 +86,9 @@ impl Old {
                  Stop one of them, or give the new one a unique ID"
             )),
             Self::Silent(silent) => Err(format!(
-                "node {slot} was last seen at {address} {} s ago, and this node has a different address. It will \
-                 replace that node once that node has been unreachable for {} minutes. To skip the wait, start it at \
-                 {address}, or run `leasehold cluster remove {slot}` and start it with --join",
+                "node {slot} was last seen at {address} {} s ago, and this node has a different address. This node \
+                 will replace that node once that node has been unreachable for {} minutes. To skip the wait, start \
+                 this node at {address}, or run `leasehold cluster remove {slot}` and start it with --join",
                 silent.as_secs(),
                 SILENCE_MAX.as_secs() / 60
             )),
@@ -138,8 +138,8 @@ impl Admission {
         let level = self.shared.level_in_force();
         if candidate.member.level_max < level {
             let why = format!(
-                "the cluster is at format level {level}, this node supports level {}: it cannot join. Install the \
-                 same build as on the other nodes",
+                "the cluster is at format level {level}, but this node supports level {}: the node cannot join. \
+                 Install the same build as on the other nodes",
                 candidate.member.level_max
             );
             return told(State::TooOld, why);

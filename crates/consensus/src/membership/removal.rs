@@ -128,7 +128,7 @@ fn farewell(slot: u64, has_successor: bool, date: Option<String>) -> String {
              node stopped, or stop the other one and move this directory aside so that node {slot} can join from here"
         )
     } else {
-        format!("node {slot} was removed from the cluster, along with this data directory")
+        format!("node {slot} was removed from the cluster, so this data directory can no longer be used")
     }
 }
 

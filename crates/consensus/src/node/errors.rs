@@ -42,7 +42,7 @@ pub enum SubmitError {
     #[error(transparent)]
     Denied(Box<Denial>),
     /// The command is larger than a log entry may be.
-    #[error("the request is {bytes} bytes long, at most {max} are allowed")]
+    #[error("the request is {bytes} bytes, but the limit is {max}")]
     TooLarge {
         /// Encoded size.
         bytes: usize,

@@ -89,8 +89,8 @@ impl IdentityFile {
         let owner = slot_of(identity.node_id);
         if owner != node_id && identity.node_id != node_id {
             return Err(StartError::Identity(format!(
-                "data directory {} belongs to node {owner}, not to node {node_id}. Start node {owner} on it, or give \
-                 node {node_id} its own directory",
+                "data directory {} belongs to node {owner}, not to node {node_id}. Give node {node_id} its own \
+                 directory, or start node {owner} on this one",
                 data_dir.display(),
             )));
         }

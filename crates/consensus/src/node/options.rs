@@ -140,7 +140,7 @@ impl NodeOptions {
             if self.level_max < needed {
                 return refuse(
                     field,
-                    format!("needs format level {needed}, this node supports level {}", self.level_max),
+                    format!("needs format level {needed}, but this node supports level {}", self.level_max),
                 );
             }
         }

@@ -24,8 +24,8 @@ pub(super) fn if_outrun(data_dir: &Path, storage: &Storage) -> Result<(), StartE
     })?;
     tracing::warn!(
         data = %target.display(),
-        "this node is rejoining, and its old data was moved aside. Delete it once you are sure that no lock is \
-         missing. The reason was: {why}"
+        "this node is rejoining, and its old data was moved aside. Delete the old data once you are sure that no lock \
+         is missing. The reason was: {why}"
     );
     Ok(())
 }

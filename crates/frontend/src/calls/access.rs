@@ -52,7 +52,7 @@ impl Calls {
         time: CallTime,
         caller: Caller,
     ) -> Result<v1::ChangeAccessResponse, CallError> {
-        let change = message.change.ok_or_else(|| CallError::invalid("change", "is required"))?;
+        let change = message.change.ok_or_else(|| CallError::invalid("change", "required"))?;
         let is_rehearsal = matches!(&change, Change::Require(require) if require.dry_run);
         let change = read_change(change)?;
         let name = name_of(&change).map(str::to_owned);
@@ -179,7 +179,7 @@ fn read_change(change: Change) -> Result<ChangeAccess, CallError> {
 fn token_hash(bytes: &[u8]) -> Result<TokenHash, CallError> {
     let hash = bytes.try_into().map(TokenHash);
     hash.map_err(|_| {
-        let problem = format!("is {} bytes long, but the SHA-256 of a token is 32 bytes", bytes.len());
+        let problem = format!("got {} bytes, but the SHA-256 of a token is 32 bytes", bytes.len());
         CallError::invalid("token_sha256", problem)
     })
 }

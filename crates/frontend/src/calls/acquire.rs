@@ -328,7 +328,7 @@ impl Calls {
         caller: Caller,
     ) -> Result<v1::CancelAcquireResponse, CallError> {
         self.check_health()?;
-        let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "is required"))?;
+        let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "required"))?;
         let cancel = CancelAcquire {
             request: validate::request_id(id)?,
             attempt: validate::attempt(message.attempt),

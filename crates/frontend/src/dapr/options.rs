@@ -181,7 +181,7 @@ pub(crate) fn check_part(text: &str) -> Result<(), String> {
         return Err("must not be empty".into());
     }
     if text.len() > PART_BYTES_MAX {
-        return Err(format!("is {} bytes long, at most {PART_BYTES_MAX} are allowed", text.len()));
+        return Err(format!("must be at most {PART_BYTES_MAX} bytes long, not {}", text.len()));
     }
     if text.chars().any(char::is_control) {
         return Err("must not contain control characters".into());
@@ -201,7 +201,7 @@ impl DaprOptions {
             ("dapr.listeners", self.listeners.len(), LISTENERS_MAX),
         ] {
             if count > max {
-                return Err(DaprOptionsError::new(field, format!("has {count} entries, at most {max} are allowed")));
+                return Err(DaprOptionsError::new(field, format!("must have at most {max} entries, not {count}")));
             }
         }
         let mut names = HashSet::new();
@@ -219,7 +219,7 @@ impl DaprOptions {
             match token.token.len() {
                 0 => return refuse("must not be empty".into()),
                 long if long > TOKEN_BYTES_MAX => {
-                    return refuse(format!("is {long} bytes long, at most {TOKEN_BYTES_MAX} are allowed"));
+                    return refuse(format!("must be at most {TOKEN_BYTES_MAX} bytes long, not {long}"));
                 }
                 _ => {}
             }
@@ -233,7 +233,7 @@ impl DaprOptions {
         for (i, listener) in self.listeners.iter().enumerate() {
             check_app_id(&format!("dapr.listeners[{i}]"), listener.app_id.as_ref())?;
             if listener.grpc.is_none() && listener.http.is_none() {
-                let problem = "has neither grpc nor http: set one or both to HOST:PORT";
+                let problem = "needs grpc or http: set one or both to HOST:PORT";
                 return Err(DaprOptionsError::new(format!("dapr.listeners[{i}]"), problem));
             }
         }
@@ -272,11 +272,9 @@ impl DaprOptions {
             return Ok(());
         }
         match store.app_id_from {
-            AppIdFrom::Fixed | AppIdFrom::Header => {
-                refuse("app-id", "is required when app-id-from is \"fixed\"".into())
-            }
+            AppIdFrom::Fixed | AppIdFrom::Header => refuse("app-id", "required when app-id-from is \"fixed\"".into()),
             from => {
-                let problem = format!("is \"{from}\", but no {from} has an app-id: no call could acquire a lock");
+                let problem = format!("set to \"{from}\", but no {from} has an app-id: no call could acquire a lock");
                 refuse("app-id-from", problem)
             }
         }

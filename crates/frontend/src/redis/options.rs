@@ -102,7 +102,7 @@ impl RedisOptions {
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
         namespace("redis.namespace", &self.namespace)?;
         if self.passwords.len() > PASSWORDS_MAX {
-            let problem = format!("lists {}, at most {PASSWORDS_MAX} are allowed", self.passwords.len());
+            let problem = format!("must have at most {PASSWORDS_MAX} entries, not {}", self.passwords.len());
             return refuse("redis.passwords", problem);
         }
         for (i, password) in self.passwords.iter().enumerate() {
@@ -145,7 +145,7 @@ impl RedisPassword {
     fn validate(&self) -> Result<(), FrontendOptionsError> {
         let length = self.password.len();
         if !(1..=PASSWORD_BYTES_MAX).contains(&length) {
-            let problem = format!("is {length} bytes long, between 1 and {PASSWORD_BYTES_MAX} are allowed");
+            let problem = format!("must be between 1 and {PASSWORD_BYTES_MAX} bytes long, not {length}");
             return refuse("redis.passwords.password", problem);
         }
         if let Some(user) = &self.user {
@@ -161,7 +161,7 @@ fn namespace(field: &'static str, value: &str) -> Result<(), FrontendOptionsErro
 
 fn text(field: &'static str, value: &str, bytes_max: usize) -> Result<(), FrontendOptionsError> {
     if !(1..=bytes_max).contains(&value.len()) {
-        return refuse(field, format!("is {} bytes long, between 1 and {bytes_max} are allowed", value.len()));
+        return refuse(field, format!("must be between 1 and {bytes_max} bytes long, not {}", value.len()));
     }
     if value.chars().any(char::is_control) {
         return refuse(field, "must not contain control characters".into());

@@ -133,14 +133,14 @@ pub(super) fn locks(requested: &[v1::LockRequest], limits: &Limits) -> Result<Ve
     }
     let max = limits.locks_per_acquire_max as usize;
     if requested.len() > max {
-        return Err(CallError::invalid("locks", format!("names {} locks, at most {max} are allowed", requested.len())));
+        return Err(CallError::invalid("locks", format!("must name at most {max} locks, not {}", requested.len())));
     }
     let mut locks: Vec<LockRequest> = Vec::with_capacity(requested.len());
     for (i, lock) in requested.iter().enumerate() {
         text(format_args!("locks[{i}].name"), &lock.name, limits.name_bytes_max)?;
         let mode = mode(i, lock)?;
         if locks.iter().any(|earlier| earlier.name == lock.name) {
-            return Err(CallError::invalid(format!("locks[{i}].name"), "is named twice in this request"));
+            return Err(CallError::invalid(format!("locks[{i}].name"), "named twice in this request"));
         }
         locks.push(LockRequest { name: lock.name.clone(), mode });
     }
@@ -163,7 +163,7 @@ fn mode(i: usize, lock: &v1::LockRequest) -> Result<Mode, CallError> {
     };
     for (field, value) in [("permits", permits), ("limit", limit)] {
         if value != 0 {
-            return bad(field, "is valid only with MODE_PERMITS".into());
+            return bad(field, "valid only with MODE_PERMITS".into());
         }
     }
     Ok(plain)

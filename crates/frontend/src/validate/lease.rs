@@ -37,7 +37,7 @@ pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, Cal
     if leases.len() > RENEWALS_MAX {
         return Err(CallError::invalid(
             "leases",
-            format!("names {} leases, at most {RENEWALS_MAX} are allowed", leases.len()),
+            format!("must name at most {RENEWALS_MAX} leases, not {}", leases.len()),
         ));
     }
     let one = |(i, renewal): (usize, &v1::RenewLease)| {
@@ -48,7 +48,7 @@ pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, Cal
             exact => Some(token("exact_for_token", exact)?),
         };
         if exact.is_some() && ttl_ms.is_none() {
-            let problem = "is required with `exact_for_token`: it sets the exact time from now until the lease expires";
+            let problem = "required with `exact_for_token`: it sets the exact time from now until the lease expires";
             return Err(CallError::invalid(format!("leases[{i}].ttl_ms"), problem));
         }
         Ok(RenewLease { lease, ttl_ms, exact })

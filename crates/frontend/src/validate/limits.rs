@@ -18,7 +18,7 @@ pub(crate) fn limit_changes(
     for change in changes {
         let limit = named(&change.name, fixed)?;
         if checked.iter().any(|earlier| earlier.limit == limit) {
-            return Err(CallError::invalid(limit.name(), "is named twice in this request"));
+            return Err(CallError::invalid(limit.name(), "named twice in this request"));
         }
         // Builds may differ in the limits of a new cluster. So the log has the value.
         let default = || namespace.is_none().then(|| limit.of(&Limits::default()));
@@ -34,7 +34,7 @@ fn named(name: &str, fixed: &[ClusterUse]) -> Result<Limit, CallError> {
         return Ok(limit);
     }
     if let Some(fixed) = fixed.iter().find(|fixed| fixed.limit == name) {
-        return Err(CallError::invalid(fixed.limit, format!("is always {}, and cannot be changed", fixed.max)));
+        return Err(CallError::invalid(fixed.limit, format!("always {}; it cannot be changed", fixed.max)));
     }
     let known = Limit::ALL.map(Limit::name).join(", ");
     Err(CallError::invalid("changes", format!("{name:?} is not a known limit; the limits are {known}")))

@@ -50,7 +50,7 @@ fn length(field: impl Display, length: usize, bytes_max: u32) -> Result<(), Call
     if length <= bytes_max as usize {
         return Ok(());
     }
-    Err(CallError::invalid(field.to_string(), format!("is {length} bytes long, at most {bytes_max} are allowed")))
+    Err(CallError::invalid(field.to_string(), format!("must be at most {bytes_max} bytes long, not {length}")))
 }
 
 /// The namespace of a request. Empty means the default one.
@@ -161,7 +161,7 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
     }
     let count = message.locks.len();
     if count > RELEASES_MAX {
-        return Err(CallError::invalid("locks", format!("names {count} locks, at most {RELEASES_MAX} are allowed")));
+        return Err(CallError::invalid("locks", format!("must name at most {RELEASES_MAX} locks, not {count}")));
     }
     let mut tokens = std::collections::BTreeSet::new();
     let one = |(i, lock): (usize, &v1::HeldLock)| {
@@ -169,7 +169,7 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
         let field = format!("locks[{i}].token");
         let token = token(&field, lock.token)?;
         if !tokens.insert(token) {
-            return Err(CallError::invalid(field, "is named twice in this request"));
+            return Err(CallError::invalid(field, "named twice in this request"));
         }
         Ok(HeldLock { name: lock.name.clone(), token })
     };

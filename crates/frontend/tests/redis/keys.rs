@@ -91,10 +91,10 @@ async fn what_no_lock_can_be_named_or_last_is_refused_with_the_limit() {
         (vec![b"GET".as_slice(), b"a\xff"], "'a\\xff' is not a valid lock name: it must be UTF-8"),
         (vec![b"SET", b"a\nb", b"v", b"NX", b"PX", b"1000"], "'a\\nb'"),
         (vec![b"GET", b""], "key: must not be empty"),
-        (vec![b"GET", long.as_bytes()], "key: is 600 bytes long, at most 512"),
+        (vec![b"GET", long.as_bytes()], "key: must be at most 512 bytes long, not 600"),
         (vec![b"SET", b"k", b"v", b"NX", b"PX", b"50"], "ttl_ms: 50"),
         (vec![b"SET", b"k", b"v", b"NX", b"EX", b"900000"], "ttl_ms: 900000000"),
-        (vec![b"SET", b"k", long.as_bytes(), b"NX", b"PX", b"1000"], "owner: is 600 bytes long, at most 256"),
+        (vec![b"SET", b"k", long.as_bytes(), b"NX", b"PX", b"1000"], "owner: must be at most 256 bytes long, not 600"),
     ] {
         let refused = client.call_words(&words).await;
         assert!(refused.error().starts_with("ERR ") && refused.error().contains(told), "{told}: {refused:?}");

@@ -29,8 +29,8 @@ impl Listen {
         let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
         if let Some(own) = own.filter(|own| !says_peer && !is_loopback(own)) {
             let problem = format!(
-                "is required: peers lists this node at {own}, but by default it listens on {PEER_LISTEN_DEFAULT}, \
-                 which other machines cannot reach"
+                "required: peers lists this node at {own}, but by default it listens on {PEER_LISTEN_DEFAULT}, which \
+                 other machines cannot reach"
             );
             return Err(ConfigError::new("peer-listen", problem));
         }

@@ -114,7 +114,7 @@ impl EncryptionArgs {
                 let lacking: Vec<&str> = own.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
                 let field = lacking.first().copied().unwrap_or("tls-cert");
                 let problem = format!(
-                    "is required: tls-cert, tls-key and tls-ca must be set together, and {} is missing",
+                    "required: tls-cert, tls-key and tls-ca must be set together, and {} is missing",
                     lacking.join(" and ")
                 );
                 return Err(ConfigError::new(field, problem));

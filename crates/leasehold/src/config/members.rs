@@ -65,9 +65,8 @@ impl Members {
 }
 
 fn missing_folder() -> ConfigError {
-    let problem = "is required: `leasehold serve --data-dir DIR` runs a single node with persistent data, and \
-     `leasehold dev` one with temporary data. A cluster member also needs node-id and peers, from flags, \
-     variables or --config";
+    let problem = "required: `leasehold serve --data-dir DIR` runs a single node with persistent data, and `leasehold \
+     dev` one with temporary data. A cluster member also needs node-id and peers, from flags, variables or --config";
     ConfigError::new("data-dir", problem)
 }
 
@@ -77,7 +76,7 @@ fn missing(needed: [(&str, bool); 3]) -> ConfigError {
     let first = lacking.next().unwrap_or("peers");
     let rest: Vec<&str> = lacking.collect();
     let others = if rest.is_empty() { String::new() } else { format!(" (also missing: {})", rest.join(" and ")) };
-    ConfigError::new(first, format!("is required for a cluster member{others}"))
+    ConfigError::new(first, format!("required for a cluster member{others}"))
 }
 
 /// The data folder, after quotes were removed from its variable. `as_typed` is the variable's own text. If the node

@@ -113,7 +113,7 @@ impl FileRedis {
         };
         match (self.set_without_ttl, cap) {
             (Some(Policy::Cap), None) => {
-                refuse(field, "is required with set-without-ttl = \"cap\": set the TTL for those locks, such as \"1h\"")
+                refuse(field, "required with set-without-ttl = \"cap\": set the TTL for those locks, such as \"1h\"")
             }
             (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => refuse(field, "must be at least 1ms"),
             (Some(Policy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
@@ -173,8 +173,8 @@ impl FilePassword {
                     return refuse(&format!("{entry}.password-file"), format!("{} {problem}", shown_path(&path)));
                 }
             },
-            (None, None) => return refuse(&entry, "has neither password nor password-file"),
-            (Some(_), Some(_)) => return refuse(&entry, "has both password and password-file"),
+            (None, None) => return refuse(&entry, "neither password nor password-file is set"),
+            (Some(_), Some(_)) => return refuse(&entry, "both password and password-file are set"),
         };
         if let Some(user) = &self.user {
             let meant = settings::trimmed(user);

@@ -181,7 +181,7 @@ fn a_node_that_keeps_its_data_takes_one_setting() {
         "{lacking:?}"
     );
     let lacking = run(leasehold().args(["serve", "--node-id", "2"]));
-    assert!(lacking.stderr.contains("data-dir: is required for a cluster member (also missing: peers)"), "{lacking:?}");
+    assert!(lacking.stderr.contains("data-dir: required for a cluster member (also missing: peers)"), "{lacking:?}");
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn a_folder_that_cannot_be_used_is_named() {
 fn bad_settings_are_refused_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let (code, said) = refusal(leasehold().arg("serve").args(["--node-id", "1"]));
-    assert_eq!((code, said.contains("data-dir: is required")), (64, true), "{said}");
+    assert_eq!((code, said.contains("data-dir: required")), (64, true), "{said}");
     let (code, said) = refusal(serve(folder.path()).args(["--advertise", "nonsense"]));
     assert_eq!((code, said.contains("advertise:")), (64, true), "{said}");
     let (code, said) = refusal(serve(folder.path()).env("LEASEHOLD_LOG", "a=b=c"));

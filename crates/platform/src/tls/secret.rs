@@ -73,8 +73,8 @@ impl ClusterSecret {
         };
         let damaged = || {
             format!(
-                "is corrupt: it is incomplete or was modified (a secret has {} characters, this one has {}). Copy it \
-                 again",
+                "is corrupt: it is incomplete or was modified (a secret has {} characters, but this one has {}). Copy \
+                 it again",
                 PREFIX.len() + KEY_BYTES / 3 * 4,
                 line.len()
             )

@@ -176,7 +176,7 @@ impl StreamTask {
     fn queue(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
         let count = request.operations.len();
         if count > MESSAGE_OPERATIONS_MAX {
-            let problem = format!("{count} in one message, at most {MESSAGE_OPERATIONS_MAX} are allowed");
+            let problem = format!("{count} in one message exceeds the limit of {MESSAGE_OPERATIONS_MAX}");
             return Err(CallError::invalid("operations", problem));
         }
         let bytes = request.encoded_len();
@@ -184,7 +184,7 @@ impl StreamTask {
             self.queued = request.operations.into();
         } else {
             // Only these operations fail. The stream has others, and waits, which need not end with them.
-            let problem = format!("the message is {bytes} bytes long, at most {REQUEST_BYTES_MAX} are allowed");
+            let problem = format!("the message is {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}");
             self.refuse_all(request.operations, &CallError::invalid("operations", problem));
         }
         Ok(())
@@ -209,7 +209,7 @@ impl StreamTask {
         }
         self.ids.insert(id);
         let Some(request) = operation.operation else {
-            return self.refuse(id, &CallError::invalid("operation", "is missing"));
+            return self.refuse(id, &CallError::invalid("operation", "missing"));
         };
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
         // A later attempt ends the wait of the one before, which is still counted if it came on this stream.

@@ -40,7 +40,7 @@ impl Fields {
         let Some(at) = self.left.iter().position(|(written, _)| is_same(written, name)) else { return Ok(None) };
         let (written, value) = self.left.swap_remove(at);
         if let Some((again, _)) = self.left.iter().find(|(again, _)| is_same(again, name)) {
-            return Err(self.bad(name, format!("is given twice, as {} and {}", shown(&written), shown(again))));
+            return Err(self.bad(name, format!("given twice, as {} and {}", shown(&written), shown(again))));
         }
         Ok(Some(value).filter(|value| !value.is_null()))
     }
@@ -51,7 +51,7 @@ impl Fields {
             None => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
             Some(Value::Number(number)) if !number.is_f64() => Ok(number.to_string()),
-            Some(other) => Err(self.bad(name, format!("is {}, but must be a string", kind(&other)))),
+            Some(other) => Err(self.bad(name, format!("must be a string, not {}", kind(&other)))),
         }
     }
 
@@ -65,7 +65,7 @@ impl Fields {
             _ => None,
         };
         let of_what = if name.ends_with("_ms") { " of milliseconds" } else { "" };
-        let wanted = || format!("is {}, but must be a non-negative whole number{of_what}", shown_value(&value));
+        let wanted = || format!("must be a non-negative whole number{of_what}, not {}", shown_value(&value));
         number.map(Some).ok_or_else(|| self.bad(name, wanted()))
     }
 
@@ -82,7 +82,7 @@ impl Fields {
         match word.as_str() {
             "true" | "1" => Ok(true),
             "false" | "0" | "" => Ok(false),
-            _ => Err(self.bad(name, format!("is {}, but must be true or false", shown_value(&value)))),
+            _ => Err(self.bad(name, format!("must be true or false, not {}", shown_value(&value)))),
         }
     }
 
@@ -97,7 +97,7 @@ impl Fields {
         let meant = near.map_or(String::new(), |near| format!(": did you mean {near}?"));
         let all = if self.known.is_empty() { "none".to_owned() } else { self.known.join(", ") };
         let name = shown(written);
-        Err(CallError::invalid(format!("{}{name}", self.place), format!("is not a known field{meant} (fields: {all})")))
+        Err(CallError::invalid(format!("{}{name}", self.place), format!("not a known field{meant} (fields: {all})")))
     }
 
     /// An error about a field.
@@ -167,7 +167,7 @@ mod tests {
             assert_eq!(fields(&format!(r#"{{"{name}": 5}}"#)).whole("ttl_ms"), Ok(Some(5)), "{name}");
         }
         let twice = fields(r#"{"ttl_ms": 5, "ttlMs": 6}"#).whole("ttl_ms").unwrap_err().to_string();
-        assert!(twice.starts_with("ttl_ms: is given twice") && twice.contains("ttlMs"), "{twice}");
+        assert!(twice.starts_with("ttl_ms: given twice") && twice.contains("ttlMs"), "{twice}");
     }
 
     #[test]
@@ -182,16 +182,16 @@ mod tests {
             assert_eq!(whole(absent), Ok(None), "{absent}");
         }
         for (bad, came) in [
-            ("-1", "is -1, "),
-            ("1.5", "is 1.5, "),
-            ("\"30s\"", "is \"30s\", "),
-            ("true", "is true, "),
-            ("[15]", "is a list, "),
-            ("1e300", "is 1e+300, "),
+            ("-1", ", not -1"),
+            ("1.5", ", not 1.5"),
+            ("\"30s\"", ", not \"30s\""),
+            ("true", ", not true"),
+            ("[15]", ", not a list"),
+            ("1e300", ", not 1e+300"),
         ] {
             let told = whole(bad).unwrap_err().to_string();
             assert!(
-                told.contains(came) && told.contains("a non-negative whole number of milliseconds"),
+                told.ends_with(came) && told.contains("a non-negative whole number of milliseconds"),
                 "{bad}: {told}"
             );
         }
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(fields(r#"{"a": 42}"#).text("a").as_deref(), Ok("42"));
         assert_eq!(fields(r#"{"a": null}"#).text("a").as_deref(), Ok(""));
         let refused = fields(r#"{"id": ["sesame"]}"#).text("id").unwrap_err().to_string();
-        assert_eq!(refused, "id: is a list, but must be a string");
+        assert_eq!(refused, "id: must be a string, not a list");
         for (truth, is_true) in
             [("true", true), ("\"True\"", true), ("1", true), ("false", false), ("\"false\"", false)]
         {
@@ -222,9 +222,9 @@ mod tests {
         };
         for (written, meant) in [("ttl", "ttl_ms"), ("tll_ms", "ttl_ms"), ("Nam", "namespace")] {
             let told = refused(written);
-            assert!(told.starts_with(&format!("{written}: is not a known field: did you mean {meant}?")), "{told}");
+            assert!(told.starts_with(&format!("{written}: not a known field: did you mean {meant}?")), "{told}");
         }
-        assert_eq!(refused("colour"), "colour: is not a known field (fields: ttl_ms, namespace)");
+        assert_eq!(refused("colour"), "colour: not a known field (fields: ttl_ms, namespace)");
         assert!(refused(&"x".repeat(1_000)).len() < 200);
     }
 }

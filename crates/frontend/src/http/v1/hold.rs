@@ -149,7 +149,7 @@ fn lock(place: String, value: Value) -> Result<v1::LockRequest, CallError> {
         }
         Value::Object(object) => Fields::new(format!("{place}."), object),
         other => {
-            let problem = format!("is {}, but must be a name or an object with a name", kind(&other));
+            let problem = format!("must be a name or an object with a name, not {}", kind(&other));
             return Err(CallError::invalid(place, problem));
         }
     };
@@ -193,14 +193,11 @@ mod tests {
     #[test]
     fn errors_name_the_place_in_the_list() {
         for (json, told) in [
-            (r#"{"locks": ["a", true]}"#, "locks[1]: is true, but must be a name"),
-            (
-                r#"{"locks": [{"name": "a", "mod": "shared"}]}"#,
-                "locks[0].mod: is not a known field: did you mean mode?",
-            ),
+            (r#"{"locks": ["a", true]}"#, "locks[1]: must be a name or an object with a name, not true"),
+            (r#"{"locks": [{"name": "a", "mod": "shared"}]}"#, "locks[0].mod: not a known field: did you mean mode?"),
             (r#"{"locks": [{"name": "a", "mode": "read"}]}"#, "locks[0].mode: must be one of"),
             (r#"{"lock": "a", "locks": ["b"]}"#, "lock: cannot be combined with"),
-            (r#"{"lock": "a", "ttl": 5}"#, "ttl: is not a known field: did you mean ttl_ms?"),
+            (r#"{"lock": "a", "ttl": 5}"#, "ttl: not a known field: did you mean ttl_ms?"),
         ] {
             let refused = read(json).unwrap_err();
             assert!(refused.starts_with(told), "{json}: {refused}");

@@ -151,7 +151,8 @@ pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
         Format::Table => {
             output::table(["REVOKED"], [[name]]);
             note(
-                "leasehold: its locks stay held until their leases expire; to release one now, use `leasehold force-release`",
+                "leasehold: the principal's locks stay held until their leases expire; to release one now, use \
+                 `leasehold force-release`",
             );
         }
     }
