@@ -17,8 +17,17 @@ fn anew(backup: &Backup, quiet: Option<Duration>) -> Anew {
 }
 
 async fn save(cluster: &Cluster, through: u64) -> Backup {
-    let saved = cluster.running[&through].backup(deadline_after(SOON)).await;
-    let saved = saved.unwrap().expect("the cluster is founded");
+    let deadline = deadline_after(SOON);
+    // A first leader answers reads a moment before it has founded the cluster.
+    let founded = async {
+        loop {
+            if let Some(saved) = cluster.running[&through].backup(deadline).await.unwrap() {
+                break saved;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let saved = tokio::time::timeout_at(deadline, founded).await.expect("the cluster is founded");
     assert_eq!(Backup::parse(&saved.to_text()), Ok(saved.clone()));
     saved
 }

@@ -139,9 +139,12 @@ impl Server {
 
     /// Copies what is on the disk now, as after a power cut: the log is synced, and the checkpoint may be old.
     pub(crate) fn folder_as_it_is(&self) -> Arc<TempDir> {
-        let copy = tempfile::tempdir().unwrap();
-        copy_folder(&self.folder.path().join("node"), &copy.path().join("node"));
-        Arc::new(copy)
+        // The node may rename a file while it is being copied.
+        let whole = (0..100).find_map(|_| {
+            let copy = tempfile::tempdir().unwrap();
+            copy_folder(&self.folder.path().join("node"), &copy.path().join("node")).ok().map(|()| copy)
+        });
+        Arc::new(whole.expect("the data directory can be copied"))
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -204,17 +207,18 @@ impl Server {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
+fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
         let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_folder(&entry.path(), &target);
+        if entry.file_type()?.is_dir() {
+            copy_folder(&entry.path(), &target)?;
         } else {
-            std::fs::copy(entry.path(), target).unwrap();
+            std::fs::copy(entry.path(), target)?;
         }
     }
+    Ok(())
 }
 
 /// Polls until `condition` holds.

@@ -26,6 +26,7 @@ impl Held {
     /// Waits until the state is `so`, and begins then.
     fn hold_once(node: &Node, so: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
         let (node, (release, released), (began, begun)) = (node.clone(), mpsc::channel(), mpsc::channel());
+        let runtime = tokio::runtime::Handle::current();
         let thread = std::thread::spawn(move || {
             let _state = loop {
                 let state = node.state();
@@ -36,8 +37,12 @@ impl Held {
                 std::thread::yield_now();
             };
             began.send(()).unwrap();
-            let released = released.recv_timeout(Duration::from_secs(30));
-            assert!(released.is_ok(), "held for longer than a test takes");
+            // A worker that blocks on the state may be the one that polls the sockets. A new task wakes another worker.
+            let is_released = |_| {
+                drop(runtime.spawn(async {}));
+                released.recv_timeout(Duration::from_millis(10)).is_ok()
+            };
+            assert!((0..3_000).any(is_released), "held for longer than a test takes");
         });
         begun.recv().unwrap();
         Self { release, thread }
@@ -78,9 +83,9 @@ async fn until_read(client: &mut Resp, before: u64) {
 /// Sends an acquire, lets `go` end the connection before it is applied, and returns once it was applied and undone.
 async fn acquire_and_go(server: &Server, mut client: Resp, go: impl FnOnce(Resp)) {
     let before = token(server, "before").await;
-    let held = Held::hold(&server.node);
     let mut other = Resp::to(server).await;
     let commands = commands(&mut other).await;
+    let held = Held::hold(&server.node);
     client.send(&line("SET k me NX PX 3600000")).await;
     until_read(&mut other, commands).await;
     go(client);
@@ -180,9 +185,9 @@ async fn a_client_that_has_its_answer_keeps_the_lock_when_it_goes() {
 async fn a_stop_in_the_middle_of_an_acquire_is_bounded() {
     let (mut server, mut client) = start_and_connect().await;
     client.call("PING").await;
-    let held = Held::hold(&server.node);
     let mut other = Resp::to(&server).await;
     let commands = commands(&mut other).await;
+    let held = Held::hold(&server.node);
     client.send(&line("SET k me NX PX 3600000")).await;
     until_read(&mut other, commands).await;
     server.stop.cancel();
