@@ -118,10 +118,13 @@ async fn everything_killed_and_restarted() -> Result<()> {
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).start()?;
     }
+    // The leases run again from here on. Under load, all nodes may need longer than that to show the same index.
+    run.cluster.wait_leader().await?;
+    let locks = futures_util::future::try_join_all(held.iter().map(|grant| client.get(&grant.name))).await?;
     run.cluster.wait_all_applied().await?;
     run.fault_ends(fault);
-    for grant in &held {
-        let holders = client.get(&grant.name).await?.holders;
+    for (grant, lock) in held.iter().zip(locks) {
+        let holders = lock.holders;
         ensure!(
             holders.len() == 1 && holders[0].token == grant.token.0,
             "{}: {holders:?} after {:?}",
