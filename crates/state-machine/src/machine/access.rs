@@ -1,6 +1,6 @@
 //! The table of callers, and how it changes.
 //!
-//! Each caller has a number that no other one ever gets, and what it takes is marked with that ([`super::owners`]). So
+//! Each caller has a number that no other one ever gets, and what it takes is marked with that ([`crate::tables::owners`]). So
 //! a name that is granted again is another caller. To revoke one removes its entry and ends its waits. What it holds is
 //! not touched, so it costs the same however much that is.
 
@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::StateMachine;
 use super::callers::Caller;
-use super::keys::RowKey;
-use super::ledger::Stamp;
 use super::restore::{RestoreError, inconsistent};
-use super::tables::Tables;
 use super::validate::{self, invalid, limit_reached};
-use super::{StateMachine, owners::CallerNumber};
+use crate::tables::all::Tables;
+use crate::tables::keys::RowKey;
+use crate::tables::ledger::Stamp;
+use crate::tables::owners::CallerNumber;
 use crate::{
     ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Denied, LossReason, Outcome, Refusal, Role,
     TokenHash, codec,
@@ -22,25 +23,25 @@ use crate::{
 
 /// What holds for all callers. There is no such row before the first change of access.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Rules {
+pub(crate) struct Rules {
     /// Nobody may do anything without a token.
     required: bool,
     /// How often access has changed. New callers get their numbers from it.
     changes: u64,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) entry: AccessEntry,
-    pub(super) stamp: Stamp,
+pub(crate) struct Entry {
+    pub(crate) entry: AccessEntry,
+    pub(crate) stamp: Stamp,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Access {
+pub(crate) struct Access {
     entries: BTreeMap<CallerNumber, Entry>,
-    pub(super) rules: Option<Rules>,
+    pub(crate) rules: Option<Rules>,
     by_name: BTreeMap<String, CallerNumber>,
     by_token: BTreeMap<TokenHash, CallerNumber>,
     /// See [`ACCESS_BYTES_MAX`].
@@ -52,33 +53,33 @@ fn bytes_of(name: &str, namespaces: &[String]) -> usize {
 }
 
 impl Access {
-    pub(super) fn required(&self) -> bool {
+    pub(crate) fn required(&self) -> bool {
         self.rules.as_ref().is_some_and(|rules| rules.required)
     }
 
     /// Whether it matters who calls.
-    pub(super) fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         !self.entries.is_empty() || self.required()
     }
 
-    pub(super) fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.rules.as_ref().map_or(0, |rules| rules.changes)
     }
 
-    pub(super) fn get(&self, caller: CallerNumber) -> Option<&Entry> {
+    pub(crate) fn get(&self, caller: CallerNumber) -> Option<&Entry> {
         self.entries.get(&caller)
     }
 
-    pub(super) fn get_mut(&mut self, caller: CallerNumber) -> Option<&mut Entry> {
+    pub(crate) fn get_mut(&mut self, caller: CallerNumber) -> Option<&mut Entry> {
         self.entries.get_mut(&caller)
     }
 
-    pub(super) fn with_token(&self, token: &TokenHash) -> Option<CallerNumber> {
+    pub(crate) fn with_token(&self, token: &TokenHash) -> Option<CallerNumber> {
         self.by_token.get(token).copied()
     }
 
     /// All rows in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (CallerNumber, &AccessEntry)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (CallerNumber, &AccessEntry)> {
         self.entries.iter().map(|(number, entry)| (*number, &entry.entry))
     }
 
@@ -101,7 +102,7 @@ impl Access {
     }
 
     /// Adds a row that is read back.
-    pub(super) fn restore(&mut self, number: CallerNumber, entry: AccessEntry) -> Result<(), RestoreError> {
+    pub(crate) fn restore(&mut self, number: CallerNumber, entry: AccessEntry) -> Result<(), RestoreError> {
         if number == 0 || !self.can_have(&entry) {
             return Err(inconsistent(format!(
                 "caller {number}, {:?}, has another's name or tokens, or none",
@@ -114,7 +115,7 @@ impl Access {
     }
 
     /// Checks what no single row can show.
-    pub(super) fn check(&self) -> Result<(), RestoreError> {
+    pub(crate) fn check(&self) -> Result<(), RestoreError> {
         match self.entries.last_key_value() {
             Some((last, _)) if *last > self.changes() => {
                 Err(inconsistent(format!("caller {last} has a number to come")))
@@ -169,7 +170,7 @@ impl Tables {
     }
 
     /// Takes over who may do what in a cluster that is lost.
-    pub(super) fn found_access(&mut self, entries: &[AccessEntry], required: bool) {
+    pub(crate) fn found_access(&mut self, entries: &[AccessEntry], required: bool) {
         let since = self.now();
         for entry in entries {
             if self.access.can_have(entry) {
@@ -212,7 +213,7 @@ impl StateMachine {
         self.tables.access.changes()
     }
 
-    pub(super) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Refusal> {
+    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Refusal> {
         if self.caller != Caller::Secret {
             return Err(Denied::SecretNeeded.into());
         }
@@ -324,7 +325,7 @@ impl StateMachine {
         if has_room { Ok(()) } else { Err(limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64)) }
     }
 
-    pub(super) fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
+    pub(crate) fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
         let found = self.tables.access.by_name.get(name).copied();
         found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: `leasehold access ls` lists them")))
     }

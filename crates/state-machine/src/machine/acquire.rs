@@ -4,10 +4,11 @@
 //! several locks keeps all of them idle, so all requests have the same bound.
 
 use super::StateMachine;
-use super::keys::{LockKey, WaiterId};
-use super::ledger::{BodyHash, Stamp, salted_hash};
-use super::rows::{Claim, Extra, Extras, RememberedRefusal, Request, RequestState, Waiter, Wanted};
-use super::{rows, validate, validate::limit_reached};
+use super::{validate, validate::limit_reached};
+use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::ledger::{BodyHash, Stamp, salted_hash};
+use crate::tables::rows;
+use crate::tables::rows::{Claim, Extra, Extras, RememberedRefusal, Request, RequestState, Waiter, Wanted};
 use crate::{
     Acquire, Ended, EventKind, HELD_HOLDERS_MAX, Held, HolderView, LEVEL_HOLD_ORDER, LEVEL_REPEATS, LeaseId,
     LeaseRequest, LockRequest, LossReason, Outcome, Queued, Refusal, Wait, codec,

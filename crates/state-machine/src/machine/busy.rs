@@ -2,8 +2,8 @@
 
 use super::StateMachine;
 use super::acquire::wanted;
-use super::keys::LockKey;
-use super::load::Load;
+use crate::tables::keys::LockKey;
+use crate::tables::load::Load;
 use crate::{Acquire, FencingToken, HELD_HOLDERS_MAX, Held, LeaseRequest, LogTime, Mode, Wait};
 
 /// How many holders are examined to find a lock held. If that is not enough, the log decides.

@@ -5,10 +5,10 @@
 //! one test for each command.
 
 use super::StateMachine;
-use super::keys::WaiterId;
-use super::owners::{CallerNumber, SECRET};
-use super::rows::RequestState;
-use super::tables::ACROSS_HOLDS;
+use crate::tables::all::ACROSS_HOLDS;
+use crate::tables::keys::WaiterId;
+use crate::tables::owners::{CallerNumber, SECRET};
+use crate::tables::rows::RequestState;
 use crate::{
     Command, Denied, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX, Refusal,
     Release, RequestId, Role,

@@ -4,9 +4,9 @@
 //! old token back would let tokens go back. So the cancel is answered with the token that counts now.
 
 use super::StateMachine;
-use super::ledger::BodyHash;
-use super::rows::{self, Request, RequestState};
 use super::validate::{self, invalid};
+use crate::tables::ledger::BodyHash;
+use crate::tables::rows::{self, Request, RequestState};
 use crate::{AbandonAcquire, CancelAcquire, Cancelled, FencingToken, LossReason, Outcome, Refusal, RequestId};
 
 impl StateMachine {

@@ -1,5 +1,5 @@
 use super::StateMachine;
-use super::tables::Tables;
+use crate::tables::all::Tables;
 use crate::{CloseLease, Closed, LeaseId, LossReason, Outcome};
 
 impl Tables {

@@ -1,11 +1,11 @@
 //! Converts a grant from shared to exclusive or back, without letting go of the lock.
 
 use super::StateMachine;
-use super::keys::LockKey;
-use super::ledger::{BodyHash, Stamp};
 use super::named::NamedGrant;
-use super::rows::{Claim, Grant, Places, RememberedRefusal, Wanted};
 use super::validate::invalid;
+use crate::tables::keys::LockKey;
+use crate::tables::ledger::{BodyHash, Stamp};
+use crate::tables::rows::{Claim, Grant, Places, RememberedRefusal, Wanted};
 use crate::{
     Acquire, Attempt, Deadlock, DeadlockStep, EventKind, FencingToken, Granted, GrantedLock, LossReason, Mode, Outcome,
     Refusal, Wait,

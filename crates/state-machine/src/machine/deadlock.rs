@@ -18,9 +18,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::keys::{LockKey, WaiterId};
-use super::rows::{Claim, Grant, Waiter, Wanted};
-use super::tables::{ACROSS_HOLDS, Actor, Tables};
+use crate::tables::all::{ACROSS_HOLDS, Actor, Tables};
+use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::rows::{Claim, Grant, Waiter, Wanted};
 use crate::{
     DEADLOCK_CYCLE_MAX, DEADLOCK_SEARCH_MAX, DEADLOCK_SEARCH_MIN, Deadlock, DeadlockStep, FencingToken,
     LEVEL_SHORT_ENTRIES, LeaseId, Mode,

@@ -2,8 +2,8 @@
 
 use super::StateMachine;
 use super::callers::{Act, Caller};
-use super::keys::LockKey;
-use super::rows::RequestState;
+use crate::tables::keys::LockKey;
+use crate::tables::rows::RequestState;
 use crate::{Denial, Denied, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
 
 /// A namespace and a lock in it.

@@ -1,13 +1,13 @@
 //! Ends grants, leases and waits, whatever the reason.
 
 use super::StateMachine;
-use super::keys::WaiterId;
-use super::ledger::Stamp;
-use super::queue::Lock;
-use super::releases::Releases;
-use super::rows::{Grant, Lease, LeaseEnd, Loss, RequestState, Wanted};
-use super::slots::SlotId;
-use super::table::Row;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Row;
+use crate::tables::keys::WaiterId;
+use crate::tables::ledger::Stamp;
+use crate::tables::queue::Lock;
+use crate::tables::releases::Releases;
+use crate::tables::rows::{Grant, Lease, LeaseEnd, Loss, RequestState, Wanted};
 use crate::{EventKind, FencingToken, LeaseId, LossReason};
 
 impl StateMachine {

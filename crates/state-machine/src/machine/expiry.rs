@@ -10,10 +10,10 @@
 //! harms no caller. Only those that already wait for its lock have to wait for its turn.
 
 use super::StateMachine;
-use super::deadlines::Item;
-use super::keys::{LockKey, WaiterId};
-use super::rows::RequestState;
-use super::tables::Tables;
+use crate::tables::all::Tables;
+use crate::tables::deadlines::Item;
+use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::rows::RequestState;
 use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
 
 impl Tables {

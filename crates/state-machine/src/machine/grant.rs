@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::StateMachine;
-use super::keys::WaiterId;
-use super::ledger::{BodyHash, Stamp};
-use super::owners::CallerNumber;
-use super::queue::Lock;
-use super::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Waiter, Wanted};
-use super::slots::SlotId;
-use super::tokens::Tokens;
+use crate::containers::slots::SlotId;
+use crate::containers::tokens::Tokens;
+use crate::tables::keys::WaiterId;
+use crate::tables::ledger::{BodyHash, Stamp};
+use crate::tables::owners::CallerNumber;
+use crate::tables::queue::Lock;
+use crate::tables::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Waiter, Wanted};
 use crate::{
     Attempt, EventKind, FencingToken, Granted, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LeaseRequest, LogTime,
     LossReason, RequestId,

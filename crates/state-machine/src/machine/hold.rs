@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 
 use super::StateMachine;
-use super::ledger::BodyHash;
-use super::rows::{self, Request, RequestState};
 use super::validate::{self, invalid};
+use crate::tables::ledger::BodyHash;
+use crate::tables::rows::{self, Request, RequestState};
 use crate::{
     Acquire, Attempt, Denied, EARLY_RELEASES_SHARE, EndHold, Ended, FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest,
     LogTime, LossReason, Outcome, REMEMBER_EARLY_RELEASE_MS, Refusal, Released, RenewLease, Renewed, RequestId, Wait,

@@ -4,17 +4,15 @@
 //! the commands. Each command has a file of its own. What frees a lock adds it to `freed`, and
 //! [`StateMachine::hand_over`] empties that list at fixed points. So nothing is granted in the middle of an expiry.
 
-mod access;
+pub(crate) mod access;
 mod acquire;
 mod awaited;
 mod bounds;
 mod busy;
 mod callers;
 mod cancel;
-mod clients;
 mod close_lease;
 mod convert;
-mod deadlines;
 mod deadlock;
 mod denials;
 mod ending;
@@ -23,41 +21,18 @@ mod force_release;
 mod founding;
 mod grant;
 mod hold;
-mod keys;
-mod lease_ends;
-mod ledger;
-mod load;
-mod lock_delays;
-mod locks;
 mod longest_lease;
-mod losses;
 mod named;
 mod open_session;
-mod origin;
-mod own_limits;
-mod owners;
+pub(crate) mod origin;
 mod principal_grants;
-mod queue;
 mod raise_counters;
-mod rebuild;
 mod release;
-mod released_tokens;
-mod releases;
 mod remember;
 mod renew;
-mod requests;
-mod restore;
-mod rows;
+pub(crate) mod restore;
 mod set_value;
 mod settings;
-mod settling;
-mod slots;
-mod small_map;
-mod stored;
-mod table;
-mod tables;
-mod texts;
-mod tokens;
 mod usage;
 mod validate;
 mod views;
@@ -65,17 +40,17 @@ mod views;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use crate::containers::table::seed_tables;
+pub use crate::tables::all::ACROSS_HOLDS;
+use crate::tables::all::Tables;
+pub use crate::tables::keys::HEADER_KEY;
+use crate::tables::keys::LockKey;
+pub(crate) use crate::tables::keys::{GROUP_ROWS, row_group};
 pub use bounds::Bounds;
 use callers::Caller;
-pub use keys::HEADER_KEY;
-use keys::LockKey;
-pub(crate) use keys::{GROUP_ROWS, row_group};
 pub use longest_lease::LongestLease;
 pub(crate) use restore::RowsCheck;
 pub use restore::{RestoreError, StateHead, Taken, decode_head};
-pub use table::seed_tables;
-pub use tables::ACROSS_HOLDS;
-use tables::Tables;
 
 use crate::{
     Batch, ClusterId, Command, DEADLOCK_SEARCHES_MAX, EntryId, Event, EventKind, HELD_BYTES_PER_ENTRY_MAX, LogTime,

@@ -1,7 +1,7 @@
-use super::ledger::{Stamp, salted_hash};
-use super::rows::{HolderContact, Lease, Session};
-use super::tokens::Tokens;
 use super::{StateMachine, validate, validate::invalid, validate::limit_reached};
+use crate::containers::tokens::Tokens;
+use crate::tables::ledger::{Stamp, salted_hash};
+use crate::tables::rows::{HolderContact, Lease, Session};
 use crate::{EventKind, LogTime, OpenSession, Opened, Outcome, Refusal, codec};
 
 impl StateMachine {

@@ -7,24 +7,24 @@
 use serde::{Deserialize, Serialize};
 
 use super::StateMachine;
-use super::keys::RowKey;
-use super::ledger::Stamp;
-use super::own_limits::Own;
+use crate::tables::keys::RowKey;
+use crate::tables::ledger::Stamp;
+use crate::tables::own_limits::Own;
 use crate::{LEVEL_REFOUND, LogTime, Outcome, Refound, Refusal, Replaced, codec};
 
 /// What the cluster remembers of its founding. One that took nobody's place has no such row.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Origin {
+pub(crate) struct Origin {
     /// The last moment of the quiet time. None once the cluster has opened.
     quiet_until: Option<LogTime>,
     replaced: Vec<Replaced>,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 impl StateMachine {
     /// Founds the cluster with what was saved of a lost one. Only the first founding counts.
-    pub(super) fn refound(&mut self, refound: &Refound) -> Outcome {
+    pub(crate) fn refound(&mut self, refound: &Refound) -> Outcome {
         if self.cluster().is_none() {
             self.found(&refound.found);
             let tables = &mut self.tables;
@@ -41,7 +41,7 @@ impl StateMachine {
     }
 
     /// Ends the quiet time, if it is over. A repeated command is answered alike.
-    pub(super) fn open(&mut self) -> Result<Outcome, Refusal> {
+    pub(crate) fn open(&mut self) -> Result<Outcome, Refusal> {
         match self.quiet_left_ms() {
             None => {}
             Some(0) => {
@@ -56,7 +56,7 @@ impl StateMachine {
     }
 
     /// Brings the end of the quiet time forward. It cannot be put off, because the cluster may open at any moment.
-    pub(super) fn shorten_quiet(&mut self, until: LogTime) -> Outcome {
+    pub(crate) fn shorten_quiet(&mut self, until: LogTime) -> Outcome {
         let tables = &mut self.tables;
         if let Some(origin) = tables.origin.as_mut().filter(|origin| origin.quiet_until.is_some_and(|end| until < end))
         {
@@ -66,7 +66,7 @@ impl StateMachine {
         Outcome::Done
     }
 
-    pub(super) fn quiet_until(&self) -> Option<LogTime> {
+    pub(crate) fn quiet_until(&self) -> Option<LogTime> {
         self.tables.origin.as_ref()?.quiet_until
     }
 
@@ -79,7 +79,7 @@ impl StateMachine {
     }
 
     /// Refuses what would give somebody a right during the quiet time.
-    pub(super) fn check_open(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_open(&self) -> Result<(), Refusal> {
         self.quiet_left_ms().map_or(Ok(()), |left_ms| Err(Refusal::Quiet { left_ms }))
     }
 

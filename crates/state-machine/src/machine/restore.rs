@@ -3,15 +3,15 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{HEADER_KEY, RowKey};
-use super::ledger::{Stamp, TakenRows, row_hash};
-use super::own_limits::Own;
-use super::owners::Owner;
-use super::rows::Header;
-use super::stored::StoredGrant;
-use super::tables::Tables;
 use super::{Changes, RowChange, StateMachine};
 use crate::codec::{self, DecodeError};
+use crate::tables::all::Tables;
+use crate::tables::keys::{HEADER_KEY, RowKey};
+use crate::tables::ledger::{Stamp, TakenRows, row_hash};
+use crate::tables::own_limits::Own;
+use crate::tables::owners::Owner;
+use crate::tables::rows::Header;
+use crate::tables::stored::StoredGrant;
 use crate::{ClusterId, EntryId, FencingToken, LogTime, Revision};
 
 /// The rows do not make a state machine.
@@ -208,7 +208,7 @@ impl StateMachine {
     }
 }
 
-pub(super) fn inconsistent(what: impl Into<String>) -> RestoreError {
+pub(crate) fn inconsistent(what: impl Into<String>) -> RestoreError {
     RestoreError::Inconsistent(what.into())
 }
 
@@ -231,7 +231,7 @@ fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result
 }
 
 /// A grant that is not in the tables yet.
-pub(super) type RestoredGrant = (FencingToken, StoredGrant<'static>);
+pub(crate) type RestoredGrant = (FencingToken, StoredGrant<'static>);
 
 impl Tables {
     /// Adds one row without indexes. Grants are collected and added later, because they need the rows that they refer

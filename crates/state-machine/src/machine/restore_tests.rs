@@ -1,10 +1,10 @@
 //! Rows that agree with their hash and contradict each other: no node writes them, so a defect made them.
 
-use super::super::keys::{Age, WaiterId};
-use super::super::rows::{LeaseEnd, RequestState, Waiter, Wanted};
-use super::super::tables::Tables;
 use super::log::*;
 use super::*;
+use crate::tables::all::Tables;
+use crate::tables::keys::{Age, WaiterId};
+use crate::tables::rows::{LeaseEnd, RequestState, Waiter, Wanted};
 use crate::{AccessEntry, CloseLease, FencingToken, LeaseId, LeaseRequest, Mode, Operation, Role, TokenHash};
 
 /// What the rows below are about.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::own_limits::Own;
 use super::{StateMachine, validate};
+use crate::tables::own_limits::Own;
 use crate::{
     ChangeLimits, Limit, LimitChange, LimitChanged, LimitRange, Limits, Outcome, Refusal, SetLevel, SetLimits,
 };

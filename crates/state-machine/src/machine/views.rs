@@ -6,10 +6,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::StateMachine;
-use super::keys::LockKey;
-use super::queue::Lock;
-use super::rows::{self, Loss, RequestState};
-use super::table::Row;
+use crate::containers::table::Row;
+use crate::tables::keys::LockKey;
+use crate::tables::queue::Lock;
+use crate::tables::rows::{self, Loss, RequestState};
 use crate::{
     Attempt, Ended, FencingToken, HolderView, Holding, LISTED_MAX, LeaseId, Limits, LockView, LossReason, LossView,
     Mode, Occupant, RequestId, RequestView, SessionGrantView, SessionView, Sizes, TokenView, WaiterView,

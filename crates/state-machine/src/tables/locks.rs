@@ -8,8 +8,8 @@ use std::ops::Bound;
 
 use super::keys::LockKey;
 use super::queue::Lock;
-use super::slots::SlotId;
-use super::table::Table;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Table;
 
 /// How many new or removed names may wait to be sorted. A listing looks at each of them. To sort half a million at once
 /// stops a node for half a second, and the cluster elects another leader.
@@ -24,7 +24,7 @@ struct NamedLock {
 
 /// See the documentation of this module.
 #[derive(Debug, Default)]
-pub(super) struct Locks {
+pub(crate) struct Locks {
     found: Table<LockKey, NamedLock>,
     /// The sorted names: those of all locks that are `listed`, and those in `gone`.
     order: BTreeSet<LockKey>,
@@ -34,42 +34,42 @@ pub(super) struct Locks {
 }
 
 impl Locks {
-    pub(super) fn find(&self, name: &LockKey) -> Option<SlotId> {
+    pub(crate) fn find(&self, name: &LockKey) -> Option<SlotId> {
         self.found.find(name)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.found.len()
     }
 
-    pub(super) fn is_known(&self, namespace: &str, name: &str) -> bool {
+    pub(crate) fn is_known(&self, namespace: &str, name: &str) -> bool {
         LockKey::with_text(namespace, name, |text| self.found.find(text).is_some())
     }
 
-    pub(super) fn at(&self, at: SlotId) -> &Lock {
+    pub(crate) fn at(&self, at: SlotId) -> &Lock {
         &self.found.at(at).lock
     }
 
-    pub(super) fn get(&self, name: &LockKey) -> Option<&Lock> {
+    pub(crate) fn get(&self, name: &LockKey) -> Option<&Lock> {
         self.find(name).map(|at| self.at(at))
     }
 
     /// For changes after which the lock is not idle.
-    pub(super) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
+    pub(crate) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.found.get_mut(name).map(|named| &mut named.lock)
     }
 
-    pub(super) fn name(&self, at: SlotId) -> &LockKey {
+    pub(crate) fn name(&self, at: SlotId) -> &LockKey {
         &self.found.row(at).key
     }
 
     /// The name in the allocation that this table has for it.
-    pub(super) fn known_name(&self, name: &LockKey) -> Option<&LockKey> {
+    pub(crate) fn known_name(&self, name: &LockKey) -> Option<&LockKey> {
         self.find(name).map(|at| self.name(at))
     }
 
     /// Changes a lock. If there is none of this name, a new one is added. It must not be idle afterwards.
-    pub(super) fn change_or_add(&mut self, name: &LockKey, change: impl FnOnce(&mut Lock)) -> SlotId {
+    pub(crate) fn change_or_add(&mut self, name: &LockKey, change: impl FnOnce(&mut Lock)) -> SlotId {
         let came = &mut self.came;
         let at = self.found.find_or_add(name, || {
             came.push(name.clone());
@@ -81,7 +81,7 @@ impl Locks {
     }
 
     /// Changes a lock, and removes it if it is idle afterwards.
-    pub(super) fn change(&mut self, at: SlotId, change: impl FnOnce(&mut Lock)) {
+    pub(crate) fn change(&mut self, at: SlotId, change: impl FnOnce(&mut Lock)) {
         let lock = &mut self.found.row_mut(at).value.lock;
         change(lock);
         if !lock.is_idle() {
@@ -120,7 +120,7 @@ impl Locks {
     }
 
     /// The locks whose names begin with `prefix`, in order. `from` does not lie before the prefix.
-    pub(super) fn range<'a>(
+    pub(crate) fn range<'a>(
         &'a self,
         from: Bound<&'a LockKey>,
         prefix: &'a LockKey,

@@ -8,12 +8,12 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::vec_deque::VecDeque;
 
+use super::all::Tables;
 use super::keys::{Age, RowKey};
 use super::ledger::{Ledger, Stamp};
-use super::restore::{RestoreError, inconsistent};
 use super::rows::LeaseEnd;
-use super::table::Table;
-use super::tables::Tables;
+use crate::containers::table::Table;
+use crate::machine::restore::{RestoreError, inconsistent};
 use crate::{LeaseId, codec};
 
 /// Ages that share a row. Losses of locks are numbered together with them, so a row has about half as many ends.
@@ -21,14 +21,14 @@ const AGES_PER_CHUNK: u64 = 128;
 
 /// The ends that share a row.
 #[derive(Debug, Default)]
-pub(super) struct Chunk {
+pub(crate) struct Chunk {
     /// In the order of their ages.
-    pub(super) ends: VecDeque<(LeaseId, LeaseEnd)>,
-    pub(super) stamp: Stamp,
+    pub(crate) ends: VecDeque<(LeaseId, LeaseEnd)>,
+    pub(crate) stamp: Stamp,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct LeaseEnds {
+pub(crate) struct LeaseEnds {
     ages: Table<LeaseId, Age>,
     /// None of them is empty.
     chunks: BTreeMap<u64, Chunk>,
@@ -39,27 +39,27 @@ fn place(chunk: &Chunk, age: Age) -> Option<usize> {
 }
 
 impl LeaseEnds {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.ages.len()
     }
 
-    pub(super) fn get(&self, lease: LeaseId) -> Option<LeaseEnd> {
+    pub(crate) fn get(&self, lease: LeaseId) -> Option<LeaseEnd> {
         let age = *self.ages.get(&lease)?;
         let chunk = self.chunks.get(&(age.0 / AGES_PER_CHUNK))?;
         Some(chunk.ends[place(chunk, age)?].1)
     }
 
-    pub(super) fn oldest(&self) -> Option<LeaseId> {
+    pub(crate) fn oldest(&self) -> Option<LeaseId> {
         self.chunks.first_key_value().and_then(|(_, chunk)| chunk.ends.front()).map(|(lease, _)| *lease)
     }
 
     /// The greatest age.
-    pub(super) fn newest(&self) -> Option<u64> {
+    pub(crate) fn newest(&self) -> Option<u64> {
         self.chunks.last_key_value().and_then(|(_, chunk)| chunk.ends.back()).map(|(_, end)| end.number)
     }
 
     /// Adds the end of a lease. It must be younger than all others, and the first one of its lease.
-    pub(super) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, ledger: &mut Ledger) {
+    pub(crate) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, ledger: &mut Ledger) {
         self.ages.add(lease, Age(end.number));
         let key = end.number / AGES_PER_CHUNK;
         match self.chunks.entry(key) {
@@ -75,7 +75,7 @@ impl LeaseEnds {
     }
 
     /// Forgets the end of a lease, if it is known.
-    pub(super) fn remove(&mut self, lease: LeaseId, ledger: &mut Ledger) {
+    pub(crate) fn remove(&mut self, lease: LeaseId, ledger: &mut Ledger) {
         let Some(age) = self.ages.remove(&lease) else { return };
         let key = age.0 / AGES_PER_CHUNK;
         let Entry::Occupied(mut chunk) = self.chunks.entry(key) else { return };
@@ -90,21 +90,21 @@ impl LeaseEnds {
         }
     }
 
-    pub(super) fn chunk(&self, chunk: u64) -> Option<&Chunk> {
+    pub(crate) fn chunk(&self, chunk: u64) -> Option<&Chunk> {
         self.chunks.get(&chunk)
     }
 
-    pub(super) fn chunk_mut(&mut self, chunk: u64) -> Option<&mut Chunk> {
+    pub(crate) fn chunk_mut(&mut self, chunk: u64) -> Option<&mut Chunk> {
         self.chunks.get_mut(&chunk)
     }
 
     /// All rows in order.
-    pub(super) fn chunks(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = u64> + '_ {
         self.chunks.keys().copied()
     }
 
     /// Adds a row that was read back.
-    pub(super) fn restore(&mut self, chunk: u64, ends: Vec<(LeaseId, LeaseEnd)>) -> Result<(), RestoreError> {
+    pub(crate) fn restore(&mut self, chunk: u64, ends: Vec<(LeaseId, LeaseEnd)>) -> Result<(), RestoreError> {
         for (lease, end) in &ends {
             let known = self.ages.contains_key(lease) || self.newest().is_some_and(|newest| newest >= end.number);
             if known || end.number / AGES_PER_CHUNK != chunk {
@@ -124,12 +124,12 @@ impl Chunk {
 }
 
 impl Tables {
-    pub(super) fn put_lease_end(&mut self, lease: LeaseId, end: LeaseEnd) {
+    pub(crate) fn put_lease_end(&mut self, lease: LeaseId, end: LeaseEnd) {
         self.lease_ends.remove(lease, &mut self.ledger);
         self.lease_ends.insert(lease, end, &mut self.ledger);
     }
 
-    pub(super) fn remove_lease_end(&mut self, lease: LeaseId) {
+    pub(crate) fn remove_lease_end(&mut self, lease: LeaseId) {
         self.lease_ends.remove(lease, &mut self.ledger);
     }
 }

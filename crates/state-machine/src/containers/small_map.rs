@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 const LISTED_MAX: usize = 256;
 
 #[derive(Debug)]
-pub(super) enum SmallMap<K, V = ()> {
+pub(crate) enum SmallMap<K, V = ()> {
     /// In the order of the keys.
     List(Vec<(K, V)>),
     Tree(BTreeMap<K, V>),
@@ -20,7 +20,7 @@ impl<K, V> Default for SmallMap<K, V> {
 
 impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     /// Adds a new member.
-    pub(super) fn add(&mut self, key: K, value: V) {
+    pub(crate) fn add(&mut self, key: K, value: V) {
         match self {
             // They mostly come in order.
             Self::List(list) if list.len() < LISTED_MAX => {
@@ -40,7 +40,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         }
     }
 
-    pub(super) fn get(&self, key: K) -> Option<V> {
+    pub(crate) fn get(&self, key: K) -> Option<V> {
         match self {
             Self::List(list) => place(list, key).map(|at| list[at].1),
             Self::Tree(tree) => tree.get(&key).copied(),
@@ -48,7 +48,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 
     /// Returns whether it was there.
-    pub(super) fn remove(&mut self, key: K) -> bool {
+    pub(crate) fn remove(&mut self, key: K) -> bool {
         match self {
             Self::List(list) => {
                 let Some(at) = place(list, key) else { return false };
@@ -69,7 +69,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::List(list) => list.is_empty(),
             Self::Tree(tree) => tree.is_empty(),
@@ -77,7 +77,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 
     /// The least key.
-    pub(super) fn first(&self) -> Option<K> {
+    pub(crate) fn first(&self) -> Option<K> {
         match self {
             Self::List(list) => list.first().map(|(key, _)| *key),
             Self::Tree(tree) => tree.first_key_value().map(|(key, _)| *key),
@@ -85,7 +85,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 
     /// The values from one key up to another, which is not included, in order.
-    pub(super) fn between(&self, from: K, to: K) -> impl Iterator<Item = V> {
+    pub(crate) fn between(&self, from: K, to: K) -> impl Iterator<Item = V> {
         let (list, tree) = match self {
             Self::List(list) => {
                 let first = list.partition_point(|(key, _)| *key < from);

@@ -2,7 +2,7 @@
 
 /// The slot of a row, for as long as the row exists.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct SlotId(u32);
+pub(crate) struct SlotId(u32);
 
 /// Slots whose memory is freed together.
 const CHUNK: u32 = 512;
@@ -33,7 +33,7 @@ impl<T> Default for Chunk<T> {
 
 /// See the documentation of this module.
 #[derive(Debug)]
-pub(super) struct Slots<T> {
+pub(crate) struct Slots<T> {
     chunks: Vec<Chunk<T>>,
     /// Chunks with free slots. The last one is filled first.
     roomy: Vec<u32>,
@@ -48,7 +48,7 @@ impl<T> Default for Slots<T> {
 const MISSING: &str = "a row lies in its slot";
 
 impl<T> Slots<T> {
-    pub(super) fn get(&self, SlotId(slot): SlotId) -> &T {
+    pub(crate) fn get(&self, SlotId(slot): SlotId) -> &T {
         match &self.chunks[(slot / CHUNK) as usize].slots[(slot % CHUNK) as usize] {
             Slot::Used(row) => row,
             Slot::Free(_) => unreachable!("{MISSING}"),
@@ -56,14 +56,14 @@ impl<T> Slots<T> {
     }
 
     /// The row that lies there now, which may be another one than before.
-    pub(super) fn peek(&self, SlotId(slot): SlotId) -> Option<&T> {
+    pub(crate) fn peek(&self, SlotId(slot): SlotId) -> Option<&T> {
         match self.chunks.get((slot / CHUNK) as usize)?.slots.get((slot % CHUNK) as usize)? {
             Slot::Used(row) => Some(row),
             Slot::Free(_) => None,
         }
     }
 
-    pub(super) fn get_mut(&mut self, SlotId(slot): SlotId) -> &mut T {
+    pub(crate) fn get_mut(&mut self, SlotId(slot): SlotId) -> &mut T {
         match &mut self.chunks[(slot / CHUNK) as usize].slots[(slot % CHUNK) as usize] {
             Slot::Used(row) => row,
             Slot::Free(_) => unreachable!("{MISSING}"),
@@ -71,7 +71,7 @@ impl<T> Slots<T> {
     }
 
     /// Puts a row into a free slot.
-    pub(super) fn insert(&mut self, row: T) -> SlotId {
+    pub(crate) fn insert(&mut self, row: T) -> SlotId {
         let at = match self.roomy.last() {
             Some(at) => *at,
             None => {
@@ -99,7 +99,7 @@ impl<T> Slots<T> {
     }
 
     /// Removes a row.
-    pub(super) fn remove(&mut self, SlotId(slot): SlotId) -> T {
+    pub(crate) fn remove(&mut self, SlotId(slot): SlotId) -> T {
         let at = slot / CHUNK;
         let chunk = &mut self.chunks[at as usize];
         let Slot::Used(row) = std::mem::replace(&mut chunk.slots[(slot % CHUNK) as usize], Slot::Free(chunk.free))
@@ -129,7 +129,7 @@ impl<T> Slots<T> {
     }
 
     /// All rows, in an order without meaning.
-    pub(super) fn into_rows(self) -> impl Iterator<Item = T> {
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = T> {
         self.chunks.into_iter().flat_map(|chunk| chunk.slots).filter_map(|slot| match slot {
             Slot::Used(row) => Some(row),
             Slot::Free(_) => None,
@@ -137,12 +137,12 @@ impl<T> Slots<T> {
     }
 
     /// The same without removing them.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         (0..self.chunks.len()).filter_map(move |part| self.part(part)).flatten()
     }
 
     /// The rows of one chunk. None: there are fewer chunks.
-    pub(super) fn part(&self, part: usize) -> Option<impl Iterator<Item = &T>> {
+    pub(crate) fn part(&self, part: usize) -> Option<impl Iterator<Item = &T>> {
         let slots = &self.chunks.get(part)?.slots;
         Some(slots.iter().filter_map(|slot| match slot {
             Slot::Used(row) => Some(row),

@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use super::all::Tables;
 use super::keys::RowKey;
 use super::ledger::{Ledger, Stamp};
 use super::releases::{Bits, Row, place};
-use super::tables::Tables;
 use crate::{FencingToken, LogTime, REMEMBER_MS, codec};
 
 /// How many old rows a release forgets. With more than one, there are ever fewer of them.
@@ -21,14 +21,14 @@ const FORGOTTEN_PER_RELEASE: usize = 2;
 
 /// The period of a release, and the row of its token within it. The oldest period comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Place {
-    pub(super) period: u64,
-    pub(super) row: u64,
+pub(crate) struct Place {
+    pub(crate) period: u64,
+    pub(crate) row: u64,
 }
 
 impl Place {
     /// Whether its period has begun.
-    pub(super) fn is_begun(self, now: LogTime) -> bool {
+    pub(crate) fn is_begun(self, now: LogTime) -> bool {
         self.period <= period(now)
     }
 }
@@ -39,10 +39,10 @@ fn period(at: LogTime) -> u64 {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ReleasedTokens(BTreeMap<Place, Row>);
+pub(crate) struct ReleasedTokens(BTreeMap<Place, Row>);
 
 impl ReleasedTokens {
-    pub(super) fn contains(&self, token: FencingToken, now: LogTime) -> bool {
+    pub(crate) fn contains(&self, token: FencingToken, now: LogTime) -> bool {
         let ((row, word, bit), now) = (place(token.0), period(now));
         let in_period = |period| self.0.get(&Place { period, row }).is_some_and(|row| row.bits[word] & bit != 0);
         in_period(now) || now.checked_sub(1).is_some_and(in_period)
@@ -64,33 +64,33 @@ impl ReleasedTokens {
         bits[word] |= bit;
     }
 
-    pub(super) fn row(&self, key: Place) -> Option<&Row> {
+    pub(crate) fn row(&self, key: Place) -> Option<&Row> {
         self.0.get(&key)
     }
 
-    pub(super) fn row_mut(&mut self, key: Place) -> Option<&mut Row> {
+    pub(crate) fn row_mut(&mut self, key: Place) -> Option<&mut Row> {
         self.0.get_mut(&key)
     }
 
     /// All rows in order.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Place> + '_ {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Place> + '_ {
         self.0.keys().copied()
     }
 
     /// All tokens that are remembered, each with the row that it lies in.
-    pub(super) fn tokens(&self) -> impl Iterator<Item = (Place, FencingToken)> + '_ {
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = (Place, FencingToken)> + '_ {
         self.0.iter().flat_map(|(key, row)| row.numbers(key.row).map(|token| (*key, FencingToken(token))))
     }
 
     /// Adds a row that was read back.
-    pub(super) fn restore(&mut self, key: Place, bits: Bits) {
+    pub(crate) fn restore(&mut self, key: Place, bits: Bits) {
         self.0.insert(key, Row { bits, stamp: Stamp::default() });
     }
 }
 
 impl Tables {
     /// Remembers that a grant was released.
-    pub(super) fn put_released_token(&mut self, token: FencingToken) {
+    pub(crate) fn put_released_token(&mut self, token: FencingToken) {
         self.released_tokens.insert(token, self.header.now, &mut self.ledger);
     }
 }

@@ -37,12 +37,12 @@ pub fn seed_tables(seed: [u64; 2]) {
 }
 
 /// The key of a row.
-pub(super) trait Key: Clone + Ord + Hash + fmt::Debug {}
+pub(crate) trait Key: Clone + Ord + Hash + fmt::Debug {}
 
 impl<K: Clone + Ord + Hash + fmt::Debug> Key for K {}
 
 /// The hash of a key, with the seed of this process.
-pub(super) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
+pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
     let (first, factors) = SEED.get_or_init(|| seed_of(NO_SECRET));
     let mut hasher = FoldHasher::with_seed(*first, factors);
     key.hash(&mut hasher);
@@ -62,13 +62,13 @@ fn spread(hash: u32) -> u64 {
 
 /// One row.
 #[derive(Debug)]
-pub(super) struct Row<K, V> {
-    pub(super) key: K,
-    pub(super) value: V,
+pub(crate) struct Row<K, V> {
+    pub(crate) key: K,
+    pub(crate) value: V,
 }
 
 /// See the documentation of this module.
-pub(super) struct Table<K, V> {
+pub(crate) struct Table<K, V> {
     index: HashTable<IndexEntry>,
     rows: Slots<Row<K, V>>,
 }
@@ -86,11 +86,11 @@ impl<K: Key, V: fmt::Debug> fmt::Debug for Table<K, V> {
 }
 
 impl<K: Key, V> Table<K, V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.index.len()
     }
 
-    pub(super) fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<SlotId>
+    pub(crate) fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<SlotId>
     where
         K: Borrow<Q>,
     {
@@ -100,7 +100,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// The same for a key that is likely to lie at `guess`.
-    pub(super) fn find_near<Q: Hash + Eq + ?Sized>(&self, guess: SlotId, key: &Q) -> Option<SlotId>
+    pub(crate) fn find_near<Q: Hash + Eq + ?Sized>(&self, guess: SlotId, key: &Q) -> Option<SlotId>
     where
         K: Borrow<Q>,
     {
@@ -108,32 +108,32 @@ impl<K: Key, V> Table<K, V> {
         if is_there { Some(guess) } else { self.find(key) }
     }
 
-    pub(super) fn at(&self, at: SlotId) -> &V {
+    pub(crate) fn at(&self, at: SlotId) -> &V {
         &self.rows.get(at).value
     }
 
-    pub(super) fn row(&self, at: SlotId) -> &Row<K, V> {
+    pub(crate) fn row(&self, at: SlotId) -> &Row<K, V> {
         self.rows.get(at)
     }
 
-    pub(super) fn row_mut(&mut self, at: SlotId) -> &mut Row<K, V> {
+    pub(crate) fn row_mut(&mut self, at: SlotId) -> &mut Row<K, V> {
         self.rows.get_mut(at)
     }
 
-    pub(super) fn contains_key(&self, key: &K) -> bool {
+    pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.find(key).is_some()
     }
 
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.find(key).map(|at| self.at(at))
     }
 
-    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.find(key).map(|at| &mut self.row_mut(at).value)
     }
 
     /// The row of this key. If there is none, one is added with the value that `first` returns.
-    pub(super) fn find_or_add(&mut self, key: &K, first: impl FnOnce() -> V) -> SlotId {
+    pub(crate) fn find_or_add(&mut self, key: &K, first: impl FnOnce() -> V) -> SlotId {
         let hash = hash(key);
         let Self { index, rows } = self;
         let is = |entry: &IndexEntry| entry.hash == hash && rows.get(entry.at).key == *key;
@@ -148,7 +148,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Adds a row with a new key.
-    pub(super) fn add(&mut self, key: K, value: V) -> SlotId {
+    pub(crate) fn add(&mut self, key: K, value: V) -> SlotId {
         debug_assert!(!self.contains_key(&key), "{key:?} is new");
         let hash = hash(&key);
         let at = self.rows.insert(Row { key, value });
@@ -157,7 +157,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Inserts a value, and returns the one that it replaces.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Some(at) => Some(std::mem::replace(&mut self.row_mut(at).value, value)),
             None => {
@@ -168,43 +168,43 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Removes a row.
-    pub(super) fn take(&mut self, at: SlotId) -> Row<K, V> {
+    pub(crate) fn take(&mut self, at: SlotId) -> Row<K, V> {
         let row = self.rows.remove(at);
         let entry = self.index.find_entry(spread(hash(&row.key)), |entry| entry.at == at);
         entry.expect("a row is in the index").remove();
         row
     }
 
-    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         self.find(key).map(|at| self.take(at).value)
     }
 
     /// All rows in the order of their keys.
-    pub(super) fn into_sorted(self) -> Vec<(K, V)> {
+    pub(crate) fn into_sorted(self) -> Vec<(K, V)> {
         let mut rows: Vec<_> = self.rows.into_rows().map(|row| (row.key, row.value)).collect();
         rows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         rows
     }
 
     /// The same without removing them.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let mut rows: Vec<_> = self.rows.iter().collect();
         rows.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         rows.into_iter().map(|row| (&row.key, &row.value))
     }
 
     /// All rows in no order, for what does not depend on one.
-    pub(super) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
         self.rows.iter().map(|row| (&row.key, &row.value))
     }
 
     /// Some hundred rows in no order. None: there are fewer parts.
-    pub(super) fn part(&self, part: usize) -> Option<impl Iterator<Item = (&K, &V)>> {
+    pub(crate) fn part(&self, part: usize) -> Option<impl Iterator<Item = (&K, &V)>> {
         self.rows.part(part).map(|rows| rows.map(|row| (&row.key, &row.value)))
     }
 
     /// All keys in order.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
 }

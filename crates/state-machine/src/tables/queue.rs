@@ -31,7 +31,7 @@ struct PermitLimit {
 
 /// A lock with a holder, a waiter or a lock-delay. All of it is derived from grants, waiters and lock-delays.
 #[derive(Debug, Default)]
-pub(super) enum Lock {
+pub(crate) enum Lock {
     #[default]
     Free,
     /// Held by one holder, and not asked for since. Most locks are in this state, so it needs no allocation.
@@ -88,7 +88,7 @@ struct DueScan {
 
 /// The holders of a lock, and its waiters.
 #[derive(Debug, Default)]
-pub(super) struct LockQueue {
+pub(crate) struct LockQueue {
     /// In ascending order, from `first_holder` on. Those before it have left.
     holders: Vec<FencingToken>,
     first_holder: usize,
@@ -199,7 +199,7 @@ impl Lock {
         queue
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         match self {
             Self::Free => true,
             Self::Sole(..) => false,
@@ -208,7 +208,7 @@ impl Lock {
     }
 
     /// In ascending order.
-    pub(super) fn holders(&self) -> &[FencingToken] {
+    pub(crate) fn holders(&self) -> &[FencingToken] {
         match self {
             Self::Free => &[],
             Self::Sole(token, _) => std::slice::from_ref(token),
@@ -217,7 +217,7 @@ impl Lock {
     }
 
     /// What the holders take together.
-    pub(super) fn load(&self) -> Load {
+    pub(crate) fn load(&self) -> Load {
         match self {
             Self::Free => Load::default(),
             Self::Sole(_, mode) => Load::of(*mode),
@@ -225,36 +225,36 @@ impl Lock {
         }
     }
 
-    pub(super) fn is_delayed(&self) -> bool {
+    pub(crate) fn is_delayed(&self) -> bool {
         self.busy().is_some_and(|queue| queue.delayed)
     }
 
-    pub(super) fn set_delayed(&mut self, delayed: bool) {
+    pub(crate) fn set_delayed(&mut self, delayed: bool) {
         let queue = self.busy_mut();
         queue.delayed = delayed;
         queue.reopened |= !delayed;
     }
 
-    pub(super) fn waiter_count(&self) -> usize {
+    pub(crate) fn waiter_count(&self) -> usize {
         self.busy().map_or(0, |queue| queue.waiters.len() + usize::from(queue.upgrade.is_some()))
     }
 
     /// The waiter that has waited longest. An upgrade can be younger than those behind it.
-    pub(super) fn oldest_waiter(&self) -> Option<WaiterId> {
+    pub(crate) fn oldest_waiter(&self) -> Option<WaiterId> {
         let queue = self.busy()?;
         let first = queue.waiters.first_key_value().map(|(waiter, _)| *waiter);
         first.into_iter().chain(queue.upgrade).min()
     }
 
     /// In queue order.
-    pub(super) fn queue(&self) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
+    pub(crate) fn queue(&self) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
         let upgrade = self.upgrade().map(|waiter| (waiter, Mode::Exclusive));
         let waiters = self.busy().into_iter().flat_map(|queue| &queue.waiters);
         upgrade.into_iter().chain(waiters.map(|(waiter, queued)| (*waiter, queued.mode)))
     }
 
     /// Those of the first `max` holders that this entry has not checked yet. From now on they count as checked.
-    pub(super) fn holders_to_check(&mut self, entry: u64, max: usize) -> Vec<FencingToken> {
+    pub(crate) fn holders_to_check(&mut self, entry: u64, max: usize) -> Vec<FencingToken> {
         let Self::Busy(queue) = self else { return self.holders().to_vec() };
         let due_scan = queue.due_scan_of(entry);
         let first = &queue.holders()[..queue.holders().len().min(max)];
@@ -264,7 +264,7 @@ impl Lock {
     }
 
     /// The same for the waiters of the queue, without an upgrade.
-    pub(super) fn waiters_to_check(&mut self, entry: u64, max: usize) -> Vec<WaiterId> {
+    pub(crate) fn waiters_to_check(&mut self, entry: u64, max: usize) -> Vec<WaiterId> {
         let Self::Busy(queue) = self else { return Vec::new() };
         let due_scan = queue.due_scan_of(entry);
         let behind = (due_scan.last_waiter.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -277,7 +277,7 @@ impl Lock {
     }
 
     /// The waiters ahead of a waiter, in queue order.
-    pub(super) fn ahead_of(&self, waiter: WaiterId) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
+    pub(crate) fn ahead_of(&self, waiter: WaiterId) -> impl Iterator<Item = (WaiterId, Mode)> + '_ {
         let first = self.upgrade().filter(|upgrade| *upgrade != waiter).map(|upgrade| (upgrade, Mode::Exclusive));
         let is_upgrade = self.upgrade() == Some(waiter);
         let queued = self.busy().into_iter().flat_map(move |queue| queue.waiters.range(..waiter));
@@ -286,24 +286,24 @@ impl Lock {
     }
 
     /// How many waiters are ahead of a waiter.
-    pub(super) fn count_ahead_of(&self, waiter: WaiterId) -> usize {
+    pub(crate) fn count_ahead_of(&self, waiter: WaiterId) -> usize {
         let queue = self.busy().filter(|queue| queue.upgrade != Some(waiter));
         queue.map_or(0, |queue| usize::from(queue.upgrade.is_some()) + queue.position(waiter))
     }
 
-    pub(super) fn upgrade(&self) -> Option<WaiterId> {
+    pub(crate) fn upgrade(&self) -> Option<WaiterId> {
         self.busy()?.upgrade
     }
 
     /// Adds a holder. Its token is greater than all others.
-    pub(super) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(crate) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
         match self {
             Self::Free => *self = Self::Sole(token, mode),
             Self::Sole(..) | Self::Busy(_) => self.busy_mut().add_holder(token, mode),
         }
     }
 
-    pub(super) fn remove_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(crate) fn remove_holder(&mut self, token: FencingToken, mode: Mode) {
         match self {
             Self::Free => {}
             Self::Sole(..) => *self = Self::Free,
@@ -315,7 +315,7 @@ impl Lock {
         }
     }
 
-    pub(super) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
+    pub(crate) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
         let queue = self.busy_mut();
         if upgrade {
             assert!(queue.upgrade.is_none(), "one upgrade waits for a lock");
@@ -331,7 +331,7 @@ impl Lock {
         queue.count_permit_user(mode);
     }
 
-    pub(super) fn dequeue(&mut self, waiter: WaiterId) {
+    pub(crate) fn dequeue(&mut self, waiter: WaiterId) {
         let queue = self.busy_mut();
         if queue.upgrade == Some(waiter) {
             queue.upgrade = None;
@@ -347,7 +347,7 @@ impl Lock {
     }
 
     /// The limit of permits in force, if this mode names another one.
-    pub(super) fn conflicting_limit(&self, mode: Mode) -> Option<u32> {
+    pub(crate) fn conflicting_limit(&self, mode: Mode) -> Option<u32> {
         let asked = mode.limit()?;
         let in_force = match self {
             Self::Free => None,
@@ -358,7 +358,7 @@ impl Lock {
     }
 
     /// Whether a new request can hold the lock at once without overtaking a waiter.
-    pub(super) fn admits_newcomer(&self, mode: Mode) -> bool {
+    pub(crate) fn admits_newcomer(&self, mode: Mode) -> bool {
         match self {
             Self::Free => true,
             Self::Sole(_, held) => Load::of(*held).admits(mode),
@@ -369,18 +369,18 @@ impl Lock {
     }
 
     /// Whether the holders alone, or a lock-delay, block a waiter in this mode.
-    pub(super) fn excludes(&self, mode: Mode) -> bool {
+    pub(crate) fn excludes(&self, mode: Mode) -> bool {
         self.is_delayed() || !self.load().admits(mode)
     }
 
     /// Whether this lock lets a waiter of its queue have it now. Ask only after [`Self::wake`], before anything else
     /// leaves the lock.
-    pub(super) fn admits_waiter(&self, waiter: WaiterId) -> bool {
+    pub(crate) fn admits_waiter(&self, waiter: WaiterId) -> bool {
         self.busy().is_some_and(|queue| !queue.is_closed() && Some(waiter) <= queue.unblocked.last)
     }
 
     /// Whether a shared holder could become the exclusive one now.
-    pub(super) fn admits_upgrade(&self) -> bool {
+    pub(crate) fn admits_upgrade(&self) -> bool {
         let mut others = self.load();
         others.remove(Mode::Shared);
         !self.is_delayed() && others.admits(Mode::Exclusive)
@@ -388,19 +388,19 @@ impl Lock {
 
     /// Whether a waiter may follow when a holder or another waiter leaves. (The end of a lock-delay always frees the
     /// lock.)
-    pub(super) fn holds_back(&self) -> bool {
+    pub(crate) fn holds_back(&self) -> bool {
         self.busy().is_some_and(|queue| queue.upgrade.is_some() || !queue.all_unblocked())
     }
 
     /// Sets whether this lock has the waiter examined again, or another lock does.
-    pub(super) fn set_woken_here(&mut self, waiter: WaiterId, woken_here: bool) {
+    pub(crate) fn set_woken_here(&mut self, waiter: WaiterId, woken_here: bool) {
         if let Some(waiting) = self.busy_mut().waiters.get_mut(&waiter) {
             waiting.woken_here = woken_here;
         }
     }
 
     /// Adds the waiters that this lock blocked until now.
-    pub(super) fn wake(&mut self, woken: &mut BTreeSet<WaiterId>) {
+    pub(crate) fn wake(&mut self, woken: &mut BTreeSet<WaiterId>) {
         woken.extend(self.upgrade().filter(|_| self.admits_upgrade()));
         let Self::Busy(queue) = self else { return };
         let is_open = !queue.is_closed();

@@ -1,13 +1,13 @@
 //! Requests, found by client and then by counter.
 
 use super::rows::Request;
-use super::slots::{SlotId, Slots};
-use super::small_map::SmallMap;
-use super::table::{Row, Table};
 use crate::RequestId;
+use crate::containers::slots::{SlotId, Slots};
+use crate::containers::small_map::SmallMap;
+use crate::containers::table::{Row, Table};
 
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     rows: Slots<Row<RequestId, Request>>,
     len: usize,
     /// The requests of each client by counter.
@@ -17,24 +17,24 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn contains_key(&self, id: &RequestId) -> bool {
+    pub(crate) fn contains_key(&self, id: &RequestId) -> bool {
         self.find(id).is_some()
     }
 
-    pub(super) fn get(&self, id: &RequestId) -> Option<&Request> {
+    pub(crate) fn get(&self, id: &RequestId) -> Option<&Request> {
         self.find(id).map(|at| &self.row(at).value)
     }
 
-    pub(super) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {
+    pub(crate) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {
         self.find(id).map(|at| &mut self.row_mut(at).value)
     }
 
     /// Sets the client whose requests are looked up next.
-    pub(super) fn set_current_client(&mut self, client: u64) {
+    pub(crate) fn set_current_client(&mut self, client: u64) {
         self.current_client = self.by_client.find(&client).unwrap_or_default();
     }
 
@@ -42,20 +42,20 @@ impl Requests {
         self.by_client.find_near(self.current_client, &client)
     }
 
-    pub(super) fn find(&self, id: &RequestId) -> Option<SlotId> {
+    pub(crate) fn find(&self, id: &RequestId) -> Option<SlotId> {
         self.by_client.at(self.find_client(id.client)?).get(id.counter)
     }
 
-    pub(super) fn row(&self, at: SlotId) -> &Row<RequestId, Request> {
+    pub(crate) fn row(&self, at: SlotId) -> &Row<RequestId, Request> {
         self.rows.get(at)
     }
 
-    pub(super) fn row_mut(&mut self, at: SlotId) -> &mut Row<RequestId, Request> {
+    pub(crate) fn row_mut(&mut self, at: SlotId) -> &mut Row<RequestId, Request> {
         self.rows.get_mut(at)
     }
 
     /// Adds a new request.
-    pub(super) fn add(&mut self, id: RequestId, request: Request) -> SlotId {
+    pub(crate) fn add(&mut self, id: RequestId, request: Request) -> SlotId {
         let at = self.rows.insert(Row { key: id, value: request });
         self.len += 1;
         self.current_client =
@@ -64,7 +64,7 @@ impl Requests {
         at
     }
 
-    pub(super) fn take(&mut self, at: SlotId) -> Row<RequestId, Request> {
+    pub(crate) fn take(&mut self, at: SlotId) -> Row<RequestId, Request> {
         let row = self.rows.remove(at);
         self.len -= 1;
         let found = self.find_client(row.key.client).expect("a known request is among its client's");
@@ -77,12 +77,12 @@ impl Requests {
     }
 
     /// The known requests of a client from one counter up to another, which is not included.
-    pub(super) fn between(&self, client: u64, from: u64, to: u64) -> impl Iterator<Item = SlotId> {
+    pub(crate) fn between(&self, client: u64, from: u64, to: u64) -> impl Iterator<Item = SlotId> {
         self.by_client.get(&client).map(|counters| counters.between(from, to)).into_iter().flatten()
     }
 
     /// All requests of these clients.
-    pub(super) fn of_clients(
+    pub(crate) fn of_clients(
         &self,
         is_asked_for: impl Fn(u64) -> bool,
     ) -> impl Iterator<Item = &Row<RequestId, Request>> {
@@ -91,7 +91,7 @@ impl Requests {
     }
 
     /// All requests in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&RequestId, &Request)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&RequestId, &Request)> {
         let mut rows: Vec<_> = self.rows.iter().collect();
         rows.sort_unstable_by_key(|row| row.key);
         rows.into_iter().map(|row| (&row.key, &row.value))

@@ -8,12 +8,12 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::fmt;
 
 use super::keys::WaiterId;
-use super::small_map::SmallMap;
+use crate::containers::small_map::SmallMap;
 use crate::{LeaseId, LogTime, RequestId};
 
 /// An item that expires. Of several with the same deadline, the kind decides, then the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Item {
+pub(crate) enum Item {
     /// The two halves of a lease id. They need less alignment than a `u128`, which keeps the index small.
     Lease(u64, u64),
     Waiter(WaiterId),
@@ -24,7 +24,7 @@ pub(super) enum Item {
 }
 
 impl Item {
-    pub(super) fn lease(id: LeaseId) -> Self {
+    pub(crate) fn lease(id: LeaseId) -> Self {
         Self::Lease((id.0 >> 64) as u64, id.0 as u64)
     }
 }
@@ -72,21 +72,21 @@ impl<T: Copy + Ord + fmt::Debug> Times<T> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Deadlines {
+pub(crate) struct Deadlines {
     /// Leases that are no sessions, by number. There can be a million of them.
     own: Times<u64>,
     others: Times<Item>,
 }
 
 impl Deadlines {
-    pub(super) fn insert(&mut self, deadline: LogTime, item: Item) {
+    pub(crate) fn insert(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.insert(deadline, number),
             item => self.others.insert(deadline, item),
         }
     }
 
-    pub(super) fn remove(&mut self, deadline: LogTime, item: Item) {
+    pub(crate) fn remove(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.remove(deadline, number),
             item => self.others.remove(deadline, item),
@@ -94,7 +94,7 @@ impl Deadlines {
     }
 
     /// Moves an item from one deadline to another. None: it has no deadline.
-    pub(super) fn replace(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: Item) {
+    pub(crate) fn replace(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: Item) {
         if before == after {
             return;
         }
@@ -106,13 +106,13 @@ impl Deadlines {
         }
     }
 
-    pub(super) fn earliest(&self) -> Option<LogTime> {
+    pub(crate) fn earliest(&self) -> Option<LogTime> {
         let earliest = self.own.earliest.min(self.others.earliest);
         (earliest != NEVER).then_some(earliest)
     }
 
     /// The first item, with its indexed deadline.
-    pub(super) fn first(&self) -> Option<(LogTime, Item)> {
+    pub(crate) fn first(&self) -> Option<(LogTime, Item)> {
         let earliest = self.earliest()?;
         // Sessions have greater ids.
         let own = || self.own.first().map(|number| Item::Lease(0, number));

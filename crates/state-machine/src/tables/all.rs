@@ -7,35 +7,35 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
-use super::access::Access;
 use super::deadlines::{Deadlines, Item};
 use super::keys::{LockKey, RowKey, WaiterId};
 use super::lease_ends::LeaseEnds;
 use super::ledger::Ledger;
 use super::locks::Locks;
 use super::losses::Losses;
-use super::origin::Origin;
 use super::own_limits::OwnLimits;
 use super::owners::Owners;
 use super::released_tokens::ReleasedTokens;
 use super::releases::Releases;
 use super::requests::Requests;
 use super::rows::{Claim, Delay, Grant, Header, Instance, Lease, Waiter};
-use super::slots::SlotId;
-use super::table::{Row, Table};
-use super::texts::Texts;
+use crate::containers::slots::SlotId;
+use crate::containers::table::{Row, Table};
+use crate::containers::texts::Texts;
+use crate::machine::access::Access;
+use crate::machine::origin::Origin;
 use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, codec};
 
 /// A namespace with leases or waiters.
 #[derive(Debug, Default)]
-pub(super) struct Namespace {
+pub(crate) struct Namespace {
     /// Leases, and waiters that will make one.
-    pub(super) leases: u64,
-    pub(super) sessions: BTreeSet<LeaseId>,
+    pub(crate) leases: u64,
+    pub(crate) sessions: BTreeSet<LeaseId>,
 }
 
 /// A task of a session. The deadlock search asks which actor waits for which.
-pub(super) type Actor = (LeaseId, Box<str>);
+pub(crate) type Actor = (LeaseId, Box<str>);
 
 /// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
 /// id.
@@ -43,60 +43,60 @@ pub const ACROSS_HOLDS: LeaseId = LeaseId(0);
 
 /// The grants and waits of an actor.
 #[derive(Debug, Default)]
-pub(super) struct ActorUse {
-    pub(super) grants: usize,
-    pub(super) waits: BTreeSet<WaiterId>,
+pub(crate) struct ActorUse {
+    pub(crate) grants: usize,
+    pub(crate) waits: BTreeSet<WaiterId>,
 }
 
-pub(super) type Leases = Table<LeaseId, Lease>;
-pub(super) type Namespaces = Table<Arc<str>, Namespace>;
+pub(crate) type Leases = Table<LeaseId, Lease>;
+pub(crate) type Namespaces = Table<Arc<str>, Namespace>;
 
 #[derive(Debug, Default)]
-pub(super) struct Tables {
-    pub(super) header: Header,
-    pub(super) leases: Leases,
-    pub(super) grants: Table<FencingToken, Grant>,
-    pub(super) waiters: Table<WaiterId, Waiter>,
-    pub(super) requests: Requests,
-    pub(super) instances: Table<u64, Instance>,
+pub(crate) struct Tables {
+    pub(crate) header: Header,
+    pub(crate) leases: Leases,
+    pub(crate) grants: Table<FencingToken, Grant>,
+    pub(crate) waiters: Table<WaiterId, Waiter>,
+    pub(crate) requests: Requests,
+    pub(crate) instances: Table<u64, Instance>,
     /// The instance of the client whose command runs: see [`Requests::set_current_client`].
-    pub(super) current_instance: SlotId,
-    pub(super) losses: Losses,
-    pub(super) lease_ends: LeaseEnds,
-    pub(super) releases: Releases,
-    pub(super) released_tokens: ReleasedTokens,
-    pub(super) delays: Table<LockKey, Delay>,
-    pub(super) own_limits: Table<Arc<str>, OwnLimits>,
-    pub(super) origin: Option<Origin>,
-    pub(super) access: Access,
-    pub(super) owners: Owners,
+    pub(crate) current_instance: SlotId,
+    pub(crate) losses: Losses,
+    pub(crate) lease_ends: LeaseEnds,
+    pub(crate) releases: Releases,
+    pub(crate) released_tokens: ReleasedTokens,
+    pub(crate) delays: Table<LockKey, Delay>,
+    pub(crate) own_limits: Table<Arc<str>, OwnLimits>,
+    pub(crate) origin: Option<Origin>,
+    pub(crate) access: Access,
+    pub(crate) owners: Owners,
 
     // From here on everything is derived from the rows above.
-    pub(super) namespaces: Namespaces,
+    pub(crate) namespaces: Namespaces,
     /// The namespace that was used last. The next command mostly names the same.
     last_namespace: SlotId,
-    pub(super) locks: Locks,
-    pub(super) deadlines: Deadlines,
-    pub(super) delays_by_number: BTreeMap<u64, LockKey>,
+    pub(crate) locks: Locks,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) delays_by_number: BTreeMap<u64, LockKey>,
     /// Lock-delays that run, and those that grants and waiters may cause.
-    pub(super) lock_delays: usize,
+    pub(crate) lock_delays: usize,
     /// Leases that are sessions.
-    pub(super) sessions: usize,
-    pub(super) actors: BTreeMap<Actor, ActorUse>,
-    pub(super) owner_texts: Texts,
+    pub(crate) sessions: usize,
+    pub(crate) actors: BTreeMap<Actor, ActorUse>,
+    pub(crate) owner_texts: Texts,
     /// Another one after each change of limits, and in each process and machine.
-    pub(super) limits_in_force: Arc<()>,
-    pub(super) ledger: Ledger,
+    pub(crate) limits_in_force: Arc<()>,
+    pub(crate) ledger: Ledger,
 }
 
 impl Tables {
-    pub(super) fn now(&self) -> LogTime {
+    pub(crate) fn now(&self) -> LogTime {
         self.header.now
     }
 
     // ---- namespaces ----
 
-    pub(super) fn namespace(&self, name: &str) -> Option<&Namespace> {
+    pub(crate) fn namespace(&self, name: &str) -> Option<&Namespace> {
         self.find_namespace(name).map(|at| self.namespaces.at(at))
     }
 
@@ -105,24 +105,24 @@ impl Tables {
     }
 
     /// The text of a namespace. All rows of a namespace share one allocation.
-    pub(super) fn intern_namespace(&self, name: &str) -> Arc<str> {
+    pub(crate) fn intern_namespace(&self, name: &str) -> Arc<str> {
         self.find_namespace(name).map_or_else(|| name.into(), |at| self.namespaces.row(at).key.clone())
     }
 
     /// The slot of a namespace. A new one is added for the lease that follows.
-    pub(super) fn find_or_add_namespace(&mut self, name: &Arc<str>) -> SlotId {
+    pub(crate) fn find_or_add_namespace(&mut self, name: &Arc<str>) -> SlotId {
         let at = self.find_namespace(name).unwrap_or_else(|| self.namespaces.add(name.clone(), Namespace::default()));
         self.last_namespace = at;
         at
     }
 
     /// The namespace of a lease.
-    pub(super) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {
+    pub(crate) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {
         &self.namespaces.row(lease.namespace).key
     }
 
     /// The leases of a namespace, with those that its waiters will make.
-    pub(super) fn leases_in(&self, namespace: &str) -> u64 {
+    pub(crate) fn leases_in(&self, namespace: &str) -> u64 {
         self.namespace(namespace).map_or(0, |n| n.leases)
     }
 
@@ -136,7 +136,7 @@ impl Tables {
 
     // ---- leases ----
 
-    pub(super) fn insert_lease(&mut self, id: LeaseId, mut lease: Lease) -> SlotId {
+    pub(crate) fn insert_lease(&mut self, id: LeaseId, mut lease: Lease) -> SlotId {
         lease.stamp = self.ledger.note_added(RowKey::Lease(id));
         let at = self.leases.add(id, lease);
         self.index_lease(at);
@@ -144,7 +144,7 @@ impl Tables {
     }
 
     /// Adds a lease to the indexes.
-    pub(super) fn index_lease(&mut self, at: SlotId) {
+    pub(crate) fn index_lease(&mut self, at: SlotId) {
         let Row { key: id, value: lease } = self.leases.row_mut(at);
         lease.indexed_deadline = lease.deadline;
         self.deadlines.insert(lease.deadline, Item::lease(*id));
@@ -157,7 +157,7 @@ impl Tables {
     }
 
     /// Renews a lease.
-    pub(super) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
+    pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
         let at = self.leases.find(&id).expect("a renewed lease exists");
         let lease = &mut self.leases.row_mut(at).value;
         lease.stamp = self.ledger.note_change(lease.stamp, || RowKey::Lease(id), || lease.encoded(&self.namespaces));
@@ -172,13 +172,13 @@ impl Tables {
     }
 
     /// Counts a grant that was ended by force. The next renewal tells the holder.
-    pub(super) fn count_forced(&mut self, at: SlotId) {
+    pub(crate) fn count_forced(&mut self, at: SlotId) {
         let Row { key: id, value: lease } = self.leases.row_mut(at);
         lease.stamp = self.ledger.note_change(lease.stamp, || RowKey::Lease(*id), || lease.encoded(&self.namespaces));
         lease.forced = lease.forced.saturating_add(1);
     }
 
-    pub(super) fn remove_lease(&mut self, at: SlotId) {
+    pub(crate) fn remove_lease(&mut self, at: SlotId) {
         let Row { key: id, value: lease } = self.leases.take(at);
         self.ledger.note_removed(lease.stamp, || RowKey::Lease(id), || lease.encoded(&self.namespaces));
         self.remove_lease_owner(id);
@@ -193,28 +193,28 @@ impl Tables {
     // ---- grants and locks ----
 
     /// The name of a lock, in the allocation that the table of locks has for it.
-    pub(super) fn intern_lock(&self, lock: LockKey) -> LockKey {
+    pub(crate) fn intern_lock(&self, lock: LockKey) -> LockKey {
         self.locks.known_name(&lock).cloned().unwrap_or(lock)
     }
 
     /// The lock of a grant.
-    pub(super) fn lock_of(&self, grant: &Grant) -> &LockKey {
+    pub(crate) fn lock_of(&self, grant: &Grant) -> &LockKey {
         self.locks.name(grant.places.lock)
     }
 
     /// The lease of a grant.
-    pub(super) fn lease_of(&self, grant: &Grant) -> &Row<LeaseId, Lease> {
+    pub(crate) fn lease_of(&self, grant: &Grant) -> &Row<LeaseId, Lease> {
         self.leases.row(grant.places.lease)
     }
 
     /// Adds a grant, which names the slots of its lease and its request.
-    pub(super) fn insert_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
+    pub(crate) fn insert_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
         grant.stamp = self.ledger.note_added(RowKey::Grant(token));
         self.index_grant(token, lock, grant);
     }
 
     /// `insert_grant` without the ledger, for rows that are read back.
-    pub(super) fn index_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
+    pub(crate) fn index_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
         grant.places.lock = self.locks.change_or_add(lock, |lock| lock.add_holder(token, grant.mode));
         let Row { key: lease, value } = self.leases.row_mut(grant.places.lease);
         value.grants.push(token);
@@ -226,7 +226,7 @@ impl Tables {
         self.grants.add(token, grant);
     }
 
-    pub(super) fn remove_grant(&mut self, at: SlotId) -> Grant {
+    pub(crate) fn remove_grant(&mut self, at: SlotId) -> Grant {
         let Row { key: token, value: grant } = self.grants.take(at);
         let encoded = || grant.encoded(&self.locks, &self.leases, &self.requests);
         self.ledger.note_removed(grant.stamp, || RowKey::Grant(token), encoded);
@@ -242,7 +242,7 @@ impl Tables {
     }
 
     /// Changes the value of a grant.
-    pub(super) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8]) {
+    pub(crate) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8]) {
         let at = self.grants.find(&token).expect("a grant whose value is set exists");
         let grant = &mut self.grants.row_mut(at).value;
         let encoded = || grant.encoded(&self.locks, &self.leases, &self.requests);
@@ -261,14 +261,14 @@ impl Tables {
 
     // ---- waiters ----
 
-    pub(super) fn insert_waiter(&mut self, id: WaiterId, mut waiter: Waiter) {
+    pub(crate) fn insert_waiter(&mut self, id: WaiterId, mut waiter: Waiter) {
         self.index_waiter(id, &waiter);
         waiter.stamp = self.ledger.note_added(RowKey::Waiter(id));
         self.waiters.add(id, waiter);
     }
 
     /// Adds a waiter to the indexes.
-    pub(super) fn index_waiter(&mut self, id: WaiterId, waiter: &Waiter) {
+    pub(crate) fn index_waiter(&mut self, id: WaiterId, waiter: &Waiter) {
         let claim = &waiter.claim;
         self.deadlines.insert(waiter.deadline, Item::Waiter(id));
         let upgrade = claim.converts().is_some();
@@ -295,11 +295,11 @@ impl Tables {
     }
 
     /// The lease that the grants of a claim will hang on, if it exists already.
-    pub(super) fn lease_of_claim(&self, claim: &Claim) -> Option<LeaseId> {
+    pub(crate) fn lease_of_claim(&self, claim: &Claim) -> Option<LeaseId> {
         self.lease_of_request(claim.lease)
     }
 
-    pub(super) fn lease_of_request(&self, lease: LeaseRequest) -> Option<LeaseId> {
+    pub(crate) fn lease_of_request(&self, lease: LeaseRequest) -> Option<LeaseId> {
         match lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
             LeaseRequest::Session { session } => Some(session),
@@ -308,7 +308,7 @@ impl Tables {
     }
 
     /// Whether a lock is held under a lease.
-    pub(super) fn holds(&self, lease: LeaseId, lock: &LockKey) -> bool {
+    pub(crate) fn holds(&self, lease: LeaseId, lock: &LockKey) -> bool {
         let (Some(lease), Some(lock)) = (self.leases.find(&lease), self.locks.find(lock)) else { return false };
         let (under, holders) = (self.leases.at(lease).grants.as_slice(), self.locks.at(lock).holders());
         let fewer = if under.len() < holders.len() { under } else { holders };
@@ -317,19 +317,19 @@ impl Tables {
     }
 
     /// How many locks are held and awaited under a session.
-    pub(super) fn locks_under(&self, session: LeaseId) -> usize {
+    pub(crate) fn locks_under(&self, session: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&session) else { return 0 };
         let awaited = lease.session.as_ref().map_or(0, |session| session.awaited);
         lease.grants.as_slice().len() + awaited as usize
     }
 
     /// The actor of a claim, for the deadlock search.
-    pub(super) fn actor_of(&self, claim: &Claim) -> Option<Actor> {
+    pub(crate) fn actor_of(&self, claim: &Claim) -> Option<Actor> {
         self.task_of(claim).map(|(lease, actor)| (lease, actor.into()))
     }
 
     /// The same without a copy.
-    pub(super) fn task_of<'a>(&self, claim: &'a Claim) -> Option<(LeaseId, &'a str)> {
+    pub(crate) fn task_of<'a>(&self, claim: &'a Claim) -> Option<(LeaseId, &'a str)> {
         let actor = claim.extras.actor()?;
         let lease = match claim.lease {
             LeaseRequest::Own { .. } => return None,
@@ -343,7 +343,7 @@ impl Tables {
         Some((lease, actor))
     }
 
-    pub(super) fn set_waiter_deadline(&mut self, id: WaiterId, deadline: LogTime) {
+    pub(crate) fn set_waiter_deadline(&mut self, id: WaiterId, deadline: LogTime) {
         let at = self.waiters.find(&id).expect("a waiter that is re-armed exists");
         let waiter = &mut self.waiters.row_mut(at).value;
         waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || codec::encode(waiter));
@@ -352,13 +352,13 @@ impl Tables {
     }
 
     /// Replaces the lease that a waiter will get with its grant by another one of the same kind.
-    pub(super) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
+    pub(crate) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
         let waiter = self.waiters.get_mut(&id).expect("a waiter that is re-armed exists");
         waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || codec::encode(waiter));
         waiter.claim.lease = lease;
     }
 
-    pub(super) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
+    pub(crate) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
         let waiter = self.waiters.remove(&id)?;
         self.ledger.note_removed(waiter.stamp, || RowKey::Waiter(id), || codec::encode(&waiter));
         self.remove_waiter_owner(id);
@@ -392,7 +392,7 @@ impl Tables {
     }
 
     /// The waiting request that would convert this grant.
-    pub(super) fn upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
+    pub(crate) fn upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
         let upgrade = self.locks.at(self.grants.get(&token)?.places.lock).upgrade()?;
         self.waiters.get(&upgrade).is_some_and(|waiter| waiter.claim.converts() == Some(token)).then_some(upgrade)
     }

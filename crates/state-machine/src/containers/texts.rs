@@ -8,11 +8,11 @@ use super::table::hash;
 const KEPT: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Texts(Vec<Option<Arc<str>>>);
+pub(crate) struct Texts(Vec<Option<Arc<str>>>);
 
 impl Texts {
     /// A text, in the allocation that it has already if it was used lately.
-    pub(super) fn share(&mut self, text: &str) -> Arc<str> {
+    pub(crate) fn share(&mut self, text: &str) -> Arc<str> {
         if self.0.is_empty() {
             self.0.resize(KEPT, None);
         }

@@ -9,24 +9,24 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::all::{Leases, Namespaces};
 use super::keys::LockKey;
 use super::rows::{Extras, Grant, HolderContact, Lease, Session};
-use super::tables::{Leases, Namespaces};
 use super::{locks::Locks, requests::Requests};
 use crate::{LeaseId, LogTime, Mode, RequestId, codec};
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct StoredLease<'a> {
-    pub(super) namespace: Arc<str>,
-    pub(super) ttl_ms: u64,
-    pub(super) deadline: LogTime,
-    pub(super) contact: HolderContact,
-    pub(super) forced: u32,
-    pub(super) session: Option<Cow<'a, Session>>,
+pub(crate) struct StoredLease<'a> {
+    pub(crate) namespace: Arc<str>,
+    pub(crate) ttl_ms: u64,
+    pub(crate) deadline: LogTime,
+    pub(crate) contact: HolderContact,
+    pub(crate) forced: u32,
+    pub(crate) session: Option<Cow<'a, Session>>,
 }
 
 impl Lease {
-    pub(super) fn encoded(&self, namespaces: &Namespaces) -> Vec<u8> {
+    pub(crate) fn encoded(&self, namespaces: &Namespaces) -> Vec<u8> {
         codec::encode(&StoredLease {
             namespace: namespaces.row(self.namespace).key.clone(),
             ttl_ms: self.ttl_ms,
@@ -39,18 +39,18 @@ impl Lease {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct StoredGrant<'a> {
-    pub(super) lock: LockKey,
-    pub(super) lease: LeaseId,
-    pub(super) request: RequestId,
-    pub(super) mode: Mode,
-    pub(super) since: LogTime,
-    pub(super) owner: Arc<str>,
-    pub(super) extras: Cow<'a, Extras>,
+pub(crate) struct StoredGrant<'a> {
+    pub(crate) lock: LockKey,
+    pub(crate) lease: LeaseId,
+    pub(crate) request: RequestId,
+    pub(crate) mode: Mode,
+    pub(crate) since: LogTime,
+    pub(crate) owner: Arc<str>,
+    pub(crate) extras: Cow<'a, Extras>,
 }
 
 impl Grant {
-    pub(super) fn encoded(&self, locks: &Locks, leases: &Leases, requests: &Requests) -> Vec<u8> {
+    pub(crate) fn encoded(&self, locks: &Locks, leases: &Leases, requests: &Requests) -> Vec<u8> {
         codec::encode(&StoredGrant {
             lock: locks.name(self.places.lock).clone(),
             lease: leases.row(self.places.lease).key,

@@ -9,35 +9,35 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use super::all::Tables;
 use super::keys::RowKey;
 use super::ledger::Stamp;
-use super::restore::{RestoreError, inconsistent};
-use super::tables::Tables;
+use crate::machine::restore::{RestoreError, inconsistent};
 use crate::{Limit, Limits, codec};
 
 /// The limits that a namespace does not share with the cluster.
 #[derive(Debug)]
-pub(super) enum Own {
+pub(crate) enum Own {
     All(Box<Limits>),
     /// Never empty.
     Some(BTreeMap<Limit, u64>),
 }
 
 #[derive(Debug)]
-pub(super) struct OwnLimits {
-    pub(super) own: Own,
-    pub(super) stamp: Stamp,
+pub(crate) struct OwnLimits {
+    pub(crate) own: Own,
+    pub(crate) stamp: Stamp,
 }
 
 impl Own {
-    pub(super) fn key(&self, namespace: Arc<str>) -> RowKey {
+    pub(crate) fn key(&self, namespace: Arc<str>) -> RowKey {
         match self {
             Self::All(_) => RowKey::Limits(namespace),
             Self::Some(_) => RowKey::SomeLimits(namespace),
         }
     }
 
-    pub(super) fn encoded(&self) -> Vec<u8> {
+    pub(crate) fn encoded(&self) -> Vec<u8> {
         match self {
             Self::All(limits) => codec::encode(limits),
             Self::Some(limits) => codec::encode(limits),
@@ -47,7 +47,7 @@ impl Own {
 
 impl Tables {
     /// The limits in force for a namespace.
-    pub(super) fn limits(&self, namespace: &str) -> Cow<'_, Limits> {
+    pub(crate) fn limits(&self, namespace: &str) -> Cow<'_, Limits> {
         let cluster = &self.header.limits;
         // The usual case, and an acquire asks several times.
         if self.own_limits.len() == 0 {
@@ -65,7 +65,7 @@ impl Tables {
     }
 
     /// The limits that are a namespace's own.
-    pub(super) fn limits_of_its_own(&self, namespace: &str) -> BTreeMap<Limit, u64> {
+    pub(crate) fn limits_of_its_own(&self, namespace: &str) -> BTreeMap<Limit, u64> {
         match self.own_limits.find(namespace).map(|at| &self.own_limits.at(at).own) {
             None => BTreeMap::new(),
             Some(Own::All(limits)) => Limit::ALL.into_iter().map(|limit| (limit, limit.of(limits))).collect(),
@@ -74,7 +74,7 @@ impl Tables {
     }
 
     /// Replaces all that is a namespace's own. None: it shares all limits with the cluster.
-    pub(super) fn put_own_limits(&mut self, namespace: &str, own: Option<Own>) {
+    pub(crate) fn put_own_limits(&mut self, namespace: &str, own: Option<Own>) {
         let namespace = self.intern_namespace(namespace);
         let found = self.own_limits.find(&*namespace);
         match (found, own) {
@@ -97,7 +97,7 @@ impl Tables {
     }
 
     /// Adds a row that is read back.
-    pub(super) fn restore_own_limits(&mut self, namespace: Arc<str>, own: Own) -> Result<(), RestoreError> {
+    pub(crate) fn restore_own_limits(&mut self, namespace: Arc<str>, own: Own) -> Result<(), RestoreError> {
         if matches!(&own, Own::Some(own) if own.is_empty()) || self.own_limits.contains_key(&namespace) {
             return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty, or there twice")));
         }

@@ -7,36 +7,36 @@
 
 use std::collections::BTreeMap;
 
+use super::all::Tables;
 use super::keys::RowKey;
 use super::ledger::{Ledger, Stamp};
-use super::tables::Tables;
 use crate::{LeaseId, codec};
 
 /// Numbers whose bits share a row.
 const NUMBERS_PER_ROW: u64 = 1_024;
 
 /// A bit for each number of a row.
-pub(super) type Bits = [u64; (NUMBERS_PER_ROW / 64) as usize];
+pub(crate) type Bits = [u64; (NUMBERS_PER_ROW / 64) as usize];
 
 #[derive(Debug, Default)]
-pub(super) struct Row {
-    pub(super) bits: Bits,
-    pub(super) stamp: Stamp,
+pub(crate) struct Row {
+    pub(crate) bits: Bits,
+    pub(crate) stamp: Stamp,
 }
 
 impl Row {
     /// The numbers whose bits are set, in order. `key` is the row that [`place`] gives for them.
-    pub(super) fn numbers(&self, key: u64) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn numbers(&self, key: u64) -> impl Iterator<Item = u64> + '_ {
         let set = (0..NUMBERS_PER_ROW).filter(|at| self.bits[(at / 64) as usize] >> (at % 64) & 1 == 1);
         set.map(move |at| key * NUMBERS_PER_ROW + at)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Releases(BTreeMap<u64, Row>);
+pub(crate) struct Releases(BTreeMap<u64, Row>);
 
 /// The row of a number, the word in it, and the bit.
-pub(super) fn place(number: u64) -> (u64, usize, u64) {
+pub(crate) fn place(number: u64) -> (u64, usize, u64) {
     let within = number % NUMBERS_PER_ROW;
     (number / NUMBERS_PER_ROW, (within / 64) as usize, 1 << (within % 64))
 }
@@ -48,17 +48,17 @@ fn is_kept(row: u64, next: u64, max: usize) -> bool {
 
 impl Releases {
     /// Whether the release of a lease is remembered here when `next` is the next lease. Those of sessions are not.
-    pub(super) fn remembers(lease: LeaseId, next: u64, max: usize) -> bool {
+    pub(crate) fn remembers(lease: LeaseId, next: u64, max: usize) -> bool {
         !lease.is_session() && is_kept(place(lease.0 as u64).0, next, max)
     }
 
-    pub(super) fn contains(&self, lease: LeaseId, next: u64, max: usize) -> bool {
+    pub(crate) fn contains(&self, lease: LeaseId, next: u64, max: usize) -> bool {
         let (row, word, bit) = place(lease.0 as u64);
         Self::remembers(lease, next, max) && self.0.get(&row).is_some_and(|row| row.bits[word] & bit != 0)
     }
 
     /// Remembers a release, and forgets the rows that are too old.
-    pub(super) fn insert(&mut self, lease: LeaseId, next: u64, max: usize, ledger: &mut Ledger) {
+    pub(crate) fn insert(&mut self, lease: LeaseId, next: u64, max: usize, ledger: &mut Ledger) {
         while let Some(oldest) = self.0.first_entry()
             && !is_kept(*oldest.key(), next, max)
         {
@@ -72,33 +72,33 @@ impl Releases {
         bits[word] |= bit;
     }
 
-    pub(super) fn row(&self, key: u64) -> Option<&Row> {
+    pub(crate) fn row(&self, key: u64) -> Option<&Row> {
         self.0.get(&key)
     }
 
-    pub(super) fn row_mut(&mut self, key: u64) -> Option<&mut Row> {
+    pub(crate) fn row_mut(&mut self, key: u64) -> Option<&mut Row> {
         self.0.get_mut(&key)
     }
 
     /// All rows in order.
-    pub(super) fn rows(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = u64> + '_ {
         self.0.keys().copied()
     }
 
     /// All remembered leases in order.
-    pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
         self.0.iter().flat_map(|(key, row)| row.numbers(*key)).map(|number| LeaseId(u128::from(number)))
     }
 
     /// Adds a row that was read back.
-    pub(super) fn restore(&mut self, key: u64, bits: Bits) {
+    pub(crate) fn restore(&mut self, key: u64, bits: Bits) {
         self.0.insert(key, Row { bits, stamp: Stamp::default() });
     }
 }
 
 impl Tables {
     /// Remembers that a lease was given back, if [`Releases::remembers`] says that it belongs here.
-    pub(super) fn put_release(&mut self, lease: LeaseId, max: usize) {
+    pub(crate) fn put_release(&mut self, lease: LeaseId, max: usize) {
         self.releases.insert(lease, self.header.next_lease, max, &mut self.ledger);
     }
 }

@@ -10,7 +10,7 @@ impl Mode {
     }
 
     /// The limit of permits that this mode names.
-    pub(super) fn limit(self) -> Option<u32> {
+    pub(crate) fn limit(self) -> Option<u32> {
         match self {
             Self::Permits { limit, .. } => Some(limit),
             Self::Exclusive | Self::Shared => None,
@@ -21,7 +21,7 @@ impl Mode {
 /// What the holders of a lock, and waiters counted as holders, take of it together. It counts by mode, so removing one
 /// of them takes constant time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Load {
+pub(crate) struct Load {
     exclusive: u32,
     shared: u32,
     /// The sum of all permits.
@@ -29,7 +29,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn of(mode: Mode) -> Self {
+    pub(crate) fn of(mode: Mode) -> Self {
         let mut load = Self::default();
         load.add(mode);
         load
@@ -37,7 +37,7 @@ impl Load {
 
     /// Whether one more in this mode fits beside them. Only this function decides who may hold together. A waiter that
     /// does not fit itself still counts like a holder for those behind it.
-    pub(super) fn admits(self, mode: Mode) -> bool {
+    pub(crate) fn admits(self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self == Self::default(),
             Mode::Shared => self.exclusive == 0 && self.permits == 0,
@@ -47,7 +47,7 @@ impl Load {
         }
     }
 
-    pub(super) fn add(&mut self, mode: Mode) {
+    pub(crate) fn add(&mut self, mode: Mode) {
         match mode {
             Mode::Exclusive => self.exclusive += 1,
             Mode::Shared => self.shared += 1,
@@ -55,7 +55,7 @@ impl Load {
         }
     }
 
-    pub(super) fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             exclusive: self.exclusive + other.exclusive,
             shared: self.shared + other.shared,
@@ -63,7 +63,7 @@ impl Load {
         }
     }
 
-    pub(super) fn remove(&mut self, mode: Mode) {
+    pub(crate) fn remove(&mut self, mode: Mode) {
         match mode {
             Mode::Exclusive => self.exclusive -= 1,
             Mode::Shared => self.shared -= 1,

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::all::ACROSS_HOLDS;
 use super::keys::{LockKey, WaiterId};
 use super::ledger::{BodyHash, Stamp};
-use super::slots::SlotId;
-use super::tables::ACROSS_HOLDS;
-use super::tokens::Tokens;
+use crate::containers::slots::SlotId;
+use crate::containers::tokens::Tokens;
 use crate::{
     Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LeaseId, LeaseRequest, Limits,
     LogTime, LossReason, Mode, Refusal, RequestId,
@@ -22,19 +22,19 @@ use crate::{
 
 /// All state that is in no table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
-    pub(super) cluster: Option<ClusterId>,
-    pub(super) applied: Option<EntryId>,
-    pub(super) membership: Option<(EntryId, Vec<u8>)>,
-    pub(super) now: LogTime,
-    pub(super) level: u32,
-    pub(super) next_token: u64,
-    pub(super) next_lease: u64,
-    pub(super) next_waiter: u64,
-    pub(super) next_loss: u64,
-    pub(super) next_delay: u64,
+pub(crate) struct Header {
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) applied: Option<EntryId>,
+    pub(crate) membership: Option<(EntryId, Vec<u8>)>,
+    pub(crate) now: LogTime,
+    pub(crate) level: u32,
+    pub(crate) next_token: u64,
+    pub(crate) next_lease: u64,
+    pub(crate) next_waiter: u64,
+    pub(crate) next_loss: u64,
+    pub(crate) next_delay: u64,
     /// For every namespace without limits of its own.
-    pub(super) limits: Limits,
+    pub(crate) limits: Limits,
 }
 
 impl Default for Header {
@@ -57,24 +57,24 @@ impl Default for Header {
 
 /// The right to hold locks for a limited time. Grants hang on it.
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) namespace: SlotId,
-    pub(super) ttl_ms: u64,
-    pub(super) deadline: LogTime,
-    pub(super) contact: HolderContact,
+pub(crate) struct Lease {
+    pub(crate) namespace: SlotId,
+    pub(crate) ttl_ms: u64,
+    pub(crate) deadline: LogTime,
+    pub(crate) contact: HolderContact,
     /// How many of its grants were ended by force.
-    pub(super) forced: u32,
+    pub(crate) forced: u32,
     /// Set for a session, which is a lease that a client opened itself.
-    pub(super) session: Option<Box<Session>>,
-    pub(super) grants: Tokens,
+    pub(crate) session: Option<Box<Session>>,
+    pub(crate) grants: Tokens,
     /// The deadline in the index, which can be an earlier one: see [`super::deadlines`].
-    pub(super) indexed_deadline: LogTime,
-    pub(super) stamp: Stamp,
+    pub(crate) indexed_deadline: LogTime,
+    pub(crate) stamp: Stamp,
 }
 
 impl Lease {
     /// The lease by which the actors of its grants are known. `own` is its id.
-    pub(super) fn of_actors(&self, own: LeaseId) -> LeaseId {
+    pub(crate) fn of_actors(&self, own: LeaseId) -> LeaseId {
         if self.contact.is_of_hold() { ACROSS_HOLDS } else { own }
     }
 }
@@ -82,28 +82,28 @@ impl Lease {
 /// The contact with the holder of a lease. From 2 on, the number counts its renewals. (It is encoded like an enum,
 /// which it was before renewals were counted.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct HolderContact(u32);
+pub(crate) struct HolderContact(u32);
 
 impl HolderContact {
     /// It was answered at once, and has sent nothing since.
-    pub(super) const ANSWERED: Self = Self(0);
+    pub(crate) const ANSWERED: Self = Self(0);
     /// Its grant ended a wait, and it has sent nothing since. Never for a session.
-    pub(super) const UNCONFIRMED: Self = Self(1);
+    pub(crate) const UNCONFIRMED: Self = Self(1);
     /// The same as [`Self::ANSWERED`], for the lease of a hold. Each send of its client renews it, so none need be
     /// confirmed. The bit stays for the life of the lease.
-    pub(super) const OF_HOLD: Self = Self(1 << 31);
+    pub(crate) const OF_HOLD: Self = Self(1 << 31);
 
     /// Whether the lease ends with the first of its grants that ends.
-    pub(super) fn is_of_hold(self) -> bool {
+    pub(crate) fn is_of_hold(self) -> bool {
         self.0 & Self::OF_HOLD.0 != 0
     }
 
-    /// See [`super::StateMachine::renewals`].
-    pub(super) fn renewals(self) -> u32 {
+    /// See [`crate::StateMachine::renewals`].
+    pub(crate) fn renewals(self) -> u32 {
         (self.0 & !Self::OF_HOLD.0).saturating_sub(1)
     }
 
-    pub(super) fn after_renewal(self, level: u32) -> Self {
+    pub(crate) fn after_renewal(self, level: u32) -> Self {
         let counted = if level >= LEVEL_RENEWALS { self.renewals() } else { 0 };
         let kind = self.0 & Self::OF_HOLD.0;
         Self((counted + 2).min(Self::OF_HOLD.0 - 1) | kind)
@@ -112,57 +112,57 @@ impl HolderContact {
 
 /// See [`Lease::session`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Session {
-    pub(super) owner: Arc<str>,
-    pub(super) metadata: Box<str>,
-    pub(super) since: LogTime,
+pub(crate) struct Session {
+    pub(crate) owner: Arc<str>,
+    pub(crate) metadata: Box<str>,
+    pub(crate) since: LogTime,
     /// Hash of the command that opened it.
-    pub(super) body: BodyHash,
+    pub(crate) body: BodyHash,
     /// Its waiting requests. An upgrade is not among them: it hangs on its grant.
     #[serde(skip)]
-    pub(super) waits: BTreeSet<WaiterId>,
+    pub(crate) waits: BTreeSet<WaiterId>,
     /// How many locks these requests await.
     #[serde(skip)]
-    pub(super) awaited: u32,
+    pub(crate) awaited: u32,
 }
 
 /// A lock that is held.
 #[derive(Debug)]
-pub(super) struct Grant {
-    pub(super) places: Places,
-    pub(super) mode: Mode,
-    pub(super) since: LogTime,
-    pub(super) owner: Arc<str>,
-    pub(super) extras: Extras,
-    pub(super) stamp: Stamp,
+pub(crate) struct Grant {
+    pub(crate) places: Places,
+    pub(crate) mode: Mode,
+    pub(crate) since: LogTime,
+    pub(crate) owner: Arc<str>,
+    pub(crate) extras: Extras,
+    pub(crate) stamp: Stamp,
 }
 
 /// The slots of the rows that a grant refers to. They exist as long as the grant does.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Places {
-    pub(super) lock: SlotId,
-    pub(super) lease: SlotId,
-    pub(super) request: SlotId,
+pub(crate) struct Places {
+    pub(crate) lock: SlotId,
+    pub(crate) lease: SlotId,
+    pub(crate) request: SlotId,
 }
 
 /// Metadata and [`Extra`], which most grants do without. None: all of it has its default value. The grants
 /// of one request share them until one gets another value: a request can have 64 locks and 5 KB of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Extras(Option<Arc<(Box<str>, Extra)>>);
+pub(crate) struct Extras(Option<Arc<(Box<str>, Extra)>>);
 
 /// See [`Extras`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Extra {
+pub(crate) struct Extra {
     /// The task of the session.
-    pub(super) actor: Option<Box<str>>,
-    pub(super) lock_delay_ms: u64,
+    pub(crate) actor: Option<Box<str>>,
+    pub(crate) lock_delay_ms: u64,
     /// The version of the value.
-    pub(super) version: u64,
-    pub(super) value: Box<[u8]>,
+    pub(crate) version: u64,
+    pub(crate) value: Box<[u8]>,
 }
 
 impl Extras {
-    pub(super) fn new(metadata: Box<str>, extra: Extra) -> Self {
+    pub(crate) fn new(metadata: Box<str>, extra: Extra) -> Self {
         let is_some = !metadata.is_empty() || extra != Extra::default();
         Self(is_some.then(|| Arc::new((metadata, extra))))
     }
@@ -171,27 +171,27 @@ impl Extras {
         self.0.as_ref().map(|extras| &extras.1)
     }
 
-    pub(super) fn metadata(&self) -> &str {
+    pub(crate) fn metadata(&self) -> &str {
         self.0.as_ref().map_or("", |extras| &extras.0)
     }
 
-    pub(super) fn actor(&self) -> Option<&str> {
+    pub(crate) fn actor(&self) -> Option<&str> {
         self.extra()?.actor.as_deref()
     }
 
-    pub(super) fn lock_delay_ms(&self) -> u64 {
+    pub(crate) fn lock_delay_ms(&self) -> u64 {
         self.extra().map_or(0, |extra| extra.lock_delay_ms)
     }
 
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.extra().map_or(0, |extra| extra.version)
     }
 
-    pub(super) fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         self.extra().map_or(&[], |extra| &extra.value)
     }
 
-    pub(super) fn set_value(&mut self, version: u64, value: &[u8]) {
+    pub(crate) fn set_value(&mut self, version: u64, value: &[u8]) {
         let extra = &mut Arc::make_mut(self.0.get_or_insert_default()).1;
         (extra.version, extra.value) = (version, value.into());
     }
@@ -213,27 +213,27 @@ impl<'de> Deserialize<'de> for Extras {
 
 /// A lock that an acquire asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Wanted {
-    pub(super) lock: LockKey,
-    pub(super) mode: Mode,
+pub(crate) struct Wanted {
+    pub(crate) lock: LockKey,
+    pub(crate) mode: Mode,
 }
 
 /// What an acquire asks for. A waiter keeps it, and grants are made from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claim {
-    pub(super) request: RequestId,
-    pub(super) namespace: Arc<str>,
+pub(crate) struct Claim {
+    pub(crate) request: RequestId,
+    pub(crate) namespace: Arc<str>,
     /// Distinct locks, at least one.
-    pub(super) wanted: Box<[Wanted]>,
-    pub(super) lease: LeaseRequest,
+    pub(crate) wanted: Box<[Wanted]>,
+    pub(crate) lease: LeaseRequest,
     /// Empty for a convert, like all that follows except the actor: its grant keeps what it has.
-    pub(super) owner: Arc<str>,
-    pub(super) extras: Extras,
+    pub(crate) owner: Arc<str>,
+    pub(crate) extras: Extras,
 }
 
 impl Claim {
     /// The token of the grant that this one is to replace.
-    pub(super) fn converts(&self) -> Option<FencingToken> {
+    pub(crate) fn converts(&self) -> Option<FencingToken> {
         match self.lease {
             LeaseRequest::Convert { token } => Some(token),
             LeaseRequest::Own { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
@@ -241,30 +241,30 @@ impl Claim {
     }
 
     /// How many lock-delays it may cause.
-    pub(super) fn lock_delays(&self) -> usize {
+    pub(crate) fn lock_delays(&self) -> usize {
         if self.extras.lock_delay_ms() == 0 { 0 } else { self.wanted.len() }
     }
 }
 
 /// A queued acquire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Waiter {
-    pub(super) claim: Claim,
-    pub(super) since: LogTime,
-    pub(super) deadline: LogTime,
+pub(crate) struct Waiter {
+    pub(crate) claim: Claim,
+    pub(crate) since: LogTime,
+    pub(crate) deadline: LogTime,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 /// What is known of a request id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Request {
+pub(crate) struct Request {
     /// The last attempt that was applied or cancelled.
-    pub(super) attempt: Attempt,
+    pub(crate) attempt: Attempt,
     /// Hash of the acquire's body. None: only its cancel was seen.
-    pub(super) body: Option<BodyHash>,
-    pub(super) state: RequestState,
-    pub(super) stamp: Stamp,
+    pub(crate) body: Option<BodyHash>,
+    pub(crate) state: RequestState,
+    pub(crate) stamp: Stamp,
 }
 
 /// Added to the stored attempt if the request was [asked again](Request::asked_again). A row without it has the same
@@ -287,7 +287,7 @@ impl<'de> Deserialize<'de> for Request {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum RequestState {
+pub(crate) enum RequestState {
     Waiting {
         waiter: WaiterId,
         /// See [`Request::asked_again`].
@@ -318,7 +318,7 @@ pub(super) enum RequestState {
 
 impl RequestState {
     /// The same state with this value of [`Request::asked_again`].
-    pub(super) fn asked_again(mut self, again: bool) -> Self {
+    pub(crate) fn asked_again(mut self, again: bool) -> Self {
         if let Self::Waiting { asked_again, .. } | Self::Granted { asked_again, .. } = &mut self {
             *asked_again = again;
         }
@@ -327,28 +327,28 @@ impl RequestState {
 }
 
 /// Never 0, so that an optional token takes no more room.
-pub(super) type TokenNumber = NonZeroU64;
+pub(crate) type TokenNumber = NonZeroU64;
 
-pub(super) fn token(number: Option<TokenNumber>) -> Option<FencingToken> {
+pub(crate) fn token(number: Option<TokenNumber>) -> Option<FencingToken> {
     number.map(|number| FencingToken(number.get()))
 }
 
 /// A refusal that could turn out differently later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum RememberedRefusal {
+pub(crate) enum RememberedRefusal {
     Refused(Refusal),
     Deadlock(Deadlock),
 }
 
 impl Request {
-    pub(super) fn new(attempt: Attempt, body: Option<BodyHash>, state: RequestState) -> Self {
+    pub(crate) fn new(attempt: Attempt, body: Option<BodyHash>, state: RequestState) -> Self {
         Self { attempt, body, state, stamp: Stamp::default() }
     }
 
     /// Whether another send of the request was applied: while it waits, of the same attempt, and since its grant, of
     /// any. Then several calls may tell the client of the grant, so none of them may take it back alone. (The state has
     /// room for this.)
-    pub(super) fn asked_again(&self) -> bool {
+    pub(crate) fn asked_again(&self) -> bool {
         matches!(
             self.state,
             RequestState::Waiting { asked_again: true, .. } | RequestState::Granted { asked_again: true, .. }
@@ -356,7 +356,7 @@ impl Request {
     }
 
     /// The last moment at which this is remembered. None while it waits or holds.
-    pub(super) fn forget_after(&self) -> Option<LogTime> {
+    pub(crate) fn forget_after(&self) -> Option<LogTime> {
         match &self.state {
             RequestState::Waiting { .. } | RequestState::Granted { .. } => None,
             RequestState::Held { until } | RequestState::Refused { until, .. } | RequestState::Ended { until, .. } => {
@@ -367,57 +367,57 @@ impl Request {
 }
 
 impl RequestState {
-    pub(super) fn ended(reason: LossReason, token: Option<FencingToken>, until: LogTime) -> Self {
+    pub(crate) fn ended(reason: LossReason, token: Option<FencingToken>, until: LogTime) -> Self {
         Self::Ended { reason, token: token.and_then(|token| TokenNumber::new(token.0)), until }
     }
 
     /// Whether it waits or holds.
-    pub(super) fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         matches!(self, Self::Waiting { .. } | Self::Granted { .. })
     }
 }
 
 /// The mark of a client instance. Requests with lower counters are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Instance {
-    pub(super) mark: u64,
-    pub(super) until: LogTime,
+pub(crate) struct Instance {
+    pub(crate) mark: u64,
+    pub(crate) until: LogTime,
     /// See [`Lease::indexed_deadline`].
     #[serde(skip)]
-    pub(super) indexed_deadline: LogTime,
+    pub(crate) indexed_deadline: LogTime,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 /// Why a lock was last lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Loss {
+pub(crate) struct Loss {
     /// Its age: the lowest number is forgotten first.
-    pub(super) number: u64,
-    pub(super) token: FencingToken,
-    pub(super) reason: LossReason,
-    pub(super) at: LogTime,
+    pub(crate) number: u64,
+    pub(crate) token: FencingToken,
+    pub(crate) reason: LossReason,
+    pub(crate) at: LogTime,
     /// The reason that a forced release gave.
-    pub(super) note: Option<Box<str>>,
+    pub(crate) note: Option<Box<str>>,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 /// A lock that cannot be granted for now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Delay {
+pub(crate) struct Delay {
     /// Names it in the deadline index.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Its last moment.
-    pub(super) until: LogTime,
+    pub(crate) until: LogTime,
     #[serde(skip)]
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
 }
 
 /// Why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LeaseEnd {
+pub(crate) struct LeaseEnd {
     /// Its age: the lowest number is forgotten first.
-    pub(super) number: u64,
-    pub(super) reason: LossReason,
+    pub(crate) number: u64,
+    pub(crate) reason: LossReason,
 }

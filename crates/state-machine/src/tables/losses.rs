@@ -5,16 +5,16 @@
 
 use std::collections::VecDeque;
 
+use super::all::Tables;
 use super::keys::{Age, LockKey, RowKey};
-use super::restore::{RestoreError, inconsistent};
 use super::rows::Loss;
-use super::slots::SlotId;
-use super::table::Table;
-use super::tables::Tables;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Table;
+use crate::machine::restore::{RestoreError, inconsistent};
 use crate::{FencingToken, codec};
 
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(crate) struct Losses {
     by_age: Table<Age, (LockKey, Loss)>,
     by_lock: Table<LockKey, SlotId>,
     by_token: Table<FencingToken, SlotId>,
@@ -23,21 +23,21 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_age.len()
     }
 
-    pub(super) fn of_lock(&self, lock: &LockKey) -> Option<&Loss> {
+    pub(crate) fn of_lock(&self, lock: &LockKey) -> Option<&Loss> {
         self.by_lock.get(lock).map(|at| &self.by_age.at(*at).1)
     }
 
     /// The loss of the grant with this token, and its lock.
-    pub(super) fn of_token(&self, token: FencingToken) -> Option<&(LockKey, Loss)> {
+    pub(crate) fn of_token(&self, token: FencingToken) -> Option<&(LockKey, Loss)> {
         self.by_token.get(&token).map(|at| self.by_age.at(*at))
     }
 
     /// The lowest age. There must be a loss.
-    pub(super) fn oldest(&mut self) -> Age {
+    pub(crate) fn oldest(&mut self) -> Age {
         loop {
             match self.oldest.front() {
                 Some(age) if self.by_age.contains_key(age) => return *age,
@@ -48,21 +48,21 @@ impl Losses {
         }
     }
 
-    pub(super) fn row(&self, age: Age) -> Option<&(LockKey, Loss)> {
+    pub(crate) fn row(&self, age: Age) -> Option<&(LockKey, Loss)> {
         self.by_age.get(&age)
     }
 
-    pub(super) fn row_mut(&mut self, age: Age) -> Option<&mut (LockKey, Loss)> {
+    pub(crate) fn row_mut(&mut self, age: Age) -> Option<&mut (LockKey, Loss)> {
         self.by_age.get_mut(&age)
     }
 
-    pub(super) fn ages(&self) -> impl Iterator<Item = Age> + '_ {
+    pub(crate) fn ages(&self) -> impl Iterator<Item = Age> + '_ {
         self.by_age.keys().copied()
     }
 
     /// Adds a loss with a new age and a new token. Returns the earlier loss of the lock, which is removed.
     #[must_use]
-    pub(super) fn insert(&mut self, lock: LockKey, loss: Loss) -> Option<(LockKey, Loss)> {
+    pub(crate) fn insert(&mut self, lock: LockKey, loss: Loss) -> Option<(LockKey, Loss)> {
         let (age, token) = (Age(loss.number), loss.token);
         let at = self.by_age.add(age, (lock.clone(), loss));
         self.by_token.add(token, at);
@@ -71,7 +71,7 @@ impl Losses {
         Some(before)
     }
 
-    pub(super) fn remove(&mut self, age: Age) -> Option<(LockKey, Loss)> {
+    pub(crate) fn remove(&mut self, age: Age) -> Option<(LockKey, Loss)> {
         let (lock, loss) = self.by_age.remove(&age)?;
         self.by_token.remove(&loss.token);
         self.by_lock.remove(&lock);
@@ -79,7 +79,7 @@ impl Losses {
     }
 
     /// Adds a row that was read back.
-    pub(super) fn restore(&mut self, age: Age, (lock, loss): (LockKey, Loss)) -> Result<(), RestoreError> {
+    pub(crate) fn restore(&mut self, age: Age, (lock, loss): (LockKey, Loss)) -> Result<(), RestoreError> {
         let known = self.by_lock.contains_key(&lock) || self.by_token.contains_key(&loss.token);
         if known || loss.number != age.0 {
             return Err(inconsistent(format!("loss {} has the lock, token or number of another", age.0)));
@@ -91,14 +91,14 @@ impl Losses {
 }
 
 impl Tables {
-    pub(super) fn put_loss(&mut self, lock: LockKey, mut loss: Loss) {
+    pub(crate) fn put_loss(&mut self, lock: LockKey, mut loss: Loss) {
         loss.stamp = self.ledger.note_added(RowKey::Loss(Age(loss.number)));
         if let Some(before) = self.losses.insert(lock, loss) {
             self.forget_loss(&before);
         }
     }
 
-    pub(super) fn remove_loss(&mut self, age: Age) {
+    pub(crate) fn remove_loss(&mut self, age: Age) {
         if let Some(old) = self.losses.remove(age) {
             self.forget_loss(&old);
         }
@@ -113,7 +113,7 @@ impl Tables {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::ledger::Stamp;
+    use crate::tables::ledger::Stamp;
     use crate::{LogTime, LossReason};
 
     /// With few locks, years can pass before the oldest is asked for, and any number of ages can lie between two

@@ -5,7 +5,7 @@ use crate::FencingToken;
 
 /// Tokens in ascending order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum Tokens {
+pub(crate) enum Tokens {
     #[default]
     None,
     One(FencingToken),
@@ -15,7 +15,7 @@ pub(super) enum Tokens {
 }
 
 impl Tokens {
-    pub(super) fn as_slice(&self) -> &[FencingToken] {
+    pub(crate) fn as_slice(&self) -> &[FencingToken] {
         match self {
             Self::None => &[],
             Self::One(token) => std::slice::from_ref(token),
@@ -23,12 +23,12 @@ impl Tokens {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.as_slice().is_empty()
     }
 
     /// Adds a token, which must be greater than all others.
-    pub(super) fn push(&mut self, token: FencingToken) {
+    pub(crate) fn push(&mut self, token: FencingToken) {
         assert!(self.as_slice().last().is_none_or(|last| *last < token), "tokens ascend");
         match self {
             Self::None => *self = Self::One(token),
@@ -37,7 +37,7 @@ impl Tokens {
         }
     }
 
-    pub(super) fn remove(&mut self, token: FencingToken) {
+    pub(crate) fn remove(&mut self, token: FencingToken) {
         match self {
             Self::One(only) if *only == token => *self = Self::None,
             Self::Many(tokens) => {

@@ -15,13 +15,13 @@ use siphasher::sip;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::keys::RowKey;
-use super::table::Table;
+use crate::containers::table::Table;
 
 /// These never change: the hash must be the same in every build and on every platform.
 const HASH_KEYS: (u64, u64) = (0x6c65_6173_6568_6f6c, 0x6420_726f_7720_6831);
 
 /// Hash of one row.
-pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
+pub(crate) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     let mut hasher = SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1);
     hasher.write(&(key.len() as u64).to_le_bytes());
     hasher.write(key);
@@ -31,16 +31,16 @@ pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
 }
 
 /// Never 0, so that an optional hash takes no more room.
-pub(super) type BodyHash = NonZeroU64;
+pub(crate) type BodyHash = NonZeroU64;
 
 /// Hash of an acquire's body. Rows contain it, so it never changes either.
-pub(super) fn body_hash(body: &[u8]) -> BodyHash {
+pub(crate) fn body_hash(body: &[u8]) -> BodyHash {
     let hash = sip::SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1).hash(body);
     BodyHash::new(hash).unwrap_or(BodyHash::MIN)
 }
 
 /// The same for a body that only this caller may send again.
-pub(super) fn salted_hash(mut body: Vec<u8>, caller: Option<u64>) -> BodyHash {
+pub(crate) fn salted_hash(mut body: Vec<u8>, caller: Option<u64>) -> BodyHash {
     caller.into_iter().for_each(|caller| body.extend_from_slice(&caller.to_le_bytes()));
     body_hash(&body)
 }
@@ -48,7 +48,7 @@ pub(super) fn salted_hash(mut body: Vec<u8>, caller: Option<u64>) -> BodyHash {
 /// What the ledger knows of a row. By default the row is as it is in the checkpoint. Otherwise this is [`LISTED`] with
 /// a place, or the number of the checkpoint after which the row was counted again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Stamp(u32);
+pub(crate) struct Stamp(u32);
 
 /// The row changed since it was counted. The low bits are its place on the list of such rows.
 const LISTED: u32 = 1 << 31;
@@ -56,7 +56,7 @@ const LISTED: u32 = 1 << 31;
 const NEW: u32 = 1 << 30;
 
 impl Stamp {
-    pub(super) fn is_listed(self) -> bool {
+    pub(crate) fn is_listed(self) -> bool {
         self.0 & LISTED != 0
     }
 
@@ -105,7 +105,7 @@ struct Change {
 
 /// See the documentation of this module.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     sum: Counted,
     /// The number of the last checkpoint.
     checkpoint: u32,
@@ -133,7 +133,7 @@ impl Default for Ledger {
 }
 
 /// What settling finds for a row on the list.
-pub(super) enum Found {
+pub(crate) enum Found {
     Gone,
     /// It was settled already, because it is on the list twice.
     Settled,
@@ -144,7 +144,7 @@ pub(super) enum Found {
 impl Ledger {
     /// Notes a new row. Returns the stamp that it is to carry.
     #[must_use]
-    pub(super) fn note_added(&mut self, key: RowKey) -> Stamp {
+    pub(crate) fn note_added(&mut self, key: RowKey) -> Stamp {
         self.new += 1;
         Stamp(LISTED | NEW | self.list(key))
     }
@@ -162,7 +162,7 @@ impl Ledger {
     /// Notes that a row changes. Returns the stamp that it is to carry. `before` encodes the row as it was, and is
     /// called only at the first change since the checkpoint.
     #[must_use]
-    pub(super) fn note_change(
+    pub(crate) fn note_change(
         &mut self,
         stamp: Stamp,
         key: impl FnOnce() -> RowKey,
@@ -179,7 +179,7 @@ impl Ledger {
     }
 
     /// Notes that a row was removed. `before` is as in [`Self::note_change`].
-    pub(super) fn note_removed(
+    pub(crate) fn note_removed(
         &mut self,
         stamp: Stamp,
         key: impl FnOnce() -> RowKey,
@@ -211,12 +211,12 @@ impl Ledger {
     }
 
     /// How many rows changed since the last checkpoint.
-    pub(super) fn changed_rows(&self) -> usize {
+    pub(crate) fn changed_rows(&self) -> usize {
         self.changes.len() + self.new
     }
 
     /// Updates the sum. `find` looks up a row on the list, and puts the given stamp on it.
-    pub(super) fn settle(&mut self, mut find: impl FnMut(&RowKey, Stamp) -> Found) -> u128 {
+    pub(crate) fn settle(&mut self, mut find: impl FnMut(&RowKey, Stamp) -> Found) -> u128 {
         let mut listed = std::mem::take(&mut self.listed);
         for key in listed.drain(..).flatten() {
             let encoded = match find(&key, Stamp(self.checkpoint)) {
@@ -245,17 +245,17 @@ impl Ledger {
     }
 
     /// Keys and values of all rows, in bytes, as they were last counted.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.sum.bytes
     }
 
     /// How many changed rows settling would encode.
-    pub(super) fn listed_rows(&self) -> usize {
+    pub(crate) fn listed_rows(&self) -> usize {
         self.listed.len() - self.vacant.len()
     }
 
     /// The sum as [`Self::settle`] would update it. `value` encodes a row as it is now.
-    pub(super) fn look(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
+    pub(crate) fn look(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
         let mut listed: Vec<&RowKey> = self.listed.iter().flatten().collect();
         listed.sort_unstable();
         listed.dedup();
@@ -267,7 +267,7 @@ impl Ledger {
     }
 
     /// Takes the changes since the last checkpoint. They must be settled.
-    pub(super) fn take(&mut self) -> TakenRows {
+    pub(crate) fn take(&mut self) -> TakenRows {
         assert!(self.listed.is_empty(), "all rows are settled");
         // The numbers begin again after some twenty years of checkpoints.
         self.checkpoint = self.checkpoint % (LISTED - 1) + 1;
@@ -275,18 +275,18 @@ impl Ledger {
     }
 
     /// Counts a row that was read from a checkpoint or a snapshot.
-    pub(super) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
         self.sum.add(Counted::of(key, value));
     }
 }
 
 /// Changes that were taken from the ledger.
 #[derive(Debug)]
-pub(super) struct TakenRows(Table<RowKey, Change>);
+pub(crate) struct TakenRows(Table<RowKey, Change>);
 
 impl TakenRows {
     /// `(key, value)` in the order of keys. No value: the row was removed.
-    pub(super) fn into_rows(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
         let rows = self.0.into_sorted().into_iter();
         rows.map(|(key, change)| (key.to_bytes(), change.encoded))
     }

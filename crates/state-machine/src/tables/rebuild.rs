@@ -1,18 +1,18 @@
 //! Rebuilds what follows from the rows when they are read back, and checks that they agree.
 
+use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::WaiterId;
 use super::ledger::Stamp;
-use super::restore::{RestoreError, RestoredGrant, inconsistent};
 use super::rows::{Claim, Extras, Grant, Lease, Places, Request, RequestState};
 use super::stored::StoredLease;
-use super::tables::Tables;
-use super::tokens::Tokens;
+use crate::containers::tokens::Tokens;
+use crate::machine::restore::{RestoreError, RestoredGrant, inconsistent};
 use crate::{LeaseId, LeaseRequest, LogTime, Mode};
 
 impl Tables {
     /// Builds all indexes, in an order in which each finds what it needs.
-    pub(super) fn rebuild(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
+    pub(crate) fn rebuild(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
         self.rebuild_leases()?;
         self.rebuild_requests()?;
         self.rebuild_grants(grants)?;
@@ -25,7 +25,7 @@ impl Tables {
     }
 
     /// Adds a lease without its indexes.
-    pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
+    pub(crate) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
         let StoredLease { namespace, ttl_ms, deadline, contact, forced, session } = lease;
         let (session, stamp) = (session.map(|session| Box::new(session.into_owned())), Stamp::default());
         let (grants, indexed_deadline) = (Tokens::None, LogTime(0));

@@ -14,15 +14,15 @@ use crate::{FencingToken, LeaseId, RequestId};
 /// Namespace and name of a lock, in one shared allocation behind one word. Neither contains a control character, so a
 /// NUL between them keeps the order by namespace, then by name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) struct LockKey(ArcStr);
+pub(crate) struct LockKey(ArcStr);
 
 impl LockKey {
-    pub(super) fn new(namespace: &str, name: &str) -> Self {
+    pub(crate) fn new(namespace: &str, name: &str) -> Self {
         Self::with_text(namespace, name, |text| Self(text.into()))
     }
 
     /// Puts the text of a key together without an allocation. Tables find a row by this text, too.
-    pub(super) fn with_text<T>(namespace: &str, name: &str, then: impl FnOnce(&str) -> T) -> T {
+    pub(crate) fn with_text<T>(namespace: &str, name: &str, then: impl FnOnce(&str) -> T) -> T {
         thread_local! {
             static TEXT: RefCell<String> = const { RefCell::new(String::new()) };
         }
@@ -35,7 +35,7 @@ impl LockKey {
         })
     }
 
-    pub(super) fn is(&self, namespace: &str, name: &str) -> bool {
+    pub(crate) fn is(&self, namespace: &str, name: &str) -> bool {
         let text = self.0.as_bytes();
         text.len() == namespace.len() + 1 + name.len()
             && text.ends_with(name.as_bytes())
@@ -48,15 +48,15 @@ impl LockKey {
         Some(Self::new(namespace, name))
     }
 
-    pub(super) fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         self.parts().0
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.parts().1
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.0
     }
 
@@ -80,15 +80,15 @@ impl fmt::Debug for LockKey {
 
 /// The number of a waiter in log order. It decides the order of every queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) struct WaiterId(pub(super) u64);
+pub(crate) struct WaiterId(pub(crate) u64);
 
 /// The age of a loss, or of the end of a lease. They are numbered together as they come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Age(pub(super) u64);
+pub(crate) struct Age(pub(crate) u64);
 
 /// Names one row of the tables. Keys are ordered like their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum RowKey {
+pub(crate) enum RowKey {
     /// All limits of a namespace: see [`super::own_limits`].
     Limits(Arc<str>),
     Lease(LeaseId),
@@ -107,11 +107,11 @@ pub(super) enum RowKey {
     SomeLimits(Arc<str>),
     /// Grants that were released: see [`super::released_tokens`].
     ReleasedTokens(Place),
-    /// The only row of its table: see [`super::origin`].
+    /// The only row of its table: see [`crate::machine::origin`].
     Origin,
-    /// A caller, by its number: see [`super::access`].
+    /// A caller, by its number: see [`crate::machine::access`].
     Caller(u64),
-    /// The only row of its table: see [`super::access`].
+    /// The only row of its table: see [`crate::machine::access`].
     AccessRules,
     /// Which caller a lease belongs to: see [`super::owners`].
     LeaseOwner(LeaseId),
@@ -145,7 +145,7 @@ pub(crate) fn row_group(key: &[u8]) -> Option<(Vec<u8>, u8)> {
 
 impl RowKey {
     /// The tag of the table, then the key in a form that keeps the order: integers big endian, text as it is.
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Limits(namespace) => tagged(1, namespace.as_bytes()),
             Self::Lease(lease) => tagged(2, &lease.0.to_be_bytes()),
@@ -176,7 +176,7 @@ impl RowKey {
     }
 
     /// The key that these bytes stand for. None: no key has these bytes.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&tag, key) = bytes.split_first()?;
         Some(match tag {
             1 => Self::Limits(std::str::from_utf8(key).ok()?.into()),

@@ -5,9 +5,9 @@
 //! released. If a checkpoint encoded all of them at once under that lock, it would hold up a thread that heartbeats
 //! need.
 
+use super::all::Tables;
 use super::keys::{HEADER_KEY, RowKey};
 use super::ledger::{self, Found, Stamp, TakenRows};
-use super::tables::Tables;
 use crate::codec;
 
 /// How many changed rows may wait to be encoded. So many take some 10 ms.
@@ -15,7 +15,7 @@ const SETTLE_ROWS: usize = 8_192;
 
 impl Tables {
     /// The encoded value of a row. None: there is no such row.
-    pub(super) fn encoded(&self, key: &RowKey) -> Option<Vec<u8>> {
+    pub(crate) fn encoded(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
             RowKey::Limits(namespace) | RowKey::SomeLimits(namespace) => {
                 let own = &self.own_limits.get(namespace)?.own;
@@ -79,24 +79,24 @@ impl Tables {
         self.encoded(key).map_or(Found::Gone, Found::Changed)
     }
 
-    pub(super) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
         self.ledger.count_restored(key, value);
     }
 
     /// Hash of all rows, header included.
-    pub(super) fn state_hash(&mut self) -> u128 {
+    pub(crate) fn state_hash(&mut self) -> u128 {
         let sum = self.settle();
         sum.wrapping_add(ledger::row_hash(HEADER_KEY, &codec::encode(&self.header)))
     }
 
     /// The same without keeping what it computes.
-    pub(super) fn look_at_hash(&self) -> u128 {
+    pub(crate) fn look_at_hash(&self) -> u128 {
         let sum = self.ledger.look(|key| self.encoded(key));
         sum.wrapping_add(ledger::row_hash(HEADER_KEY, &codec::encode(&self.header)))
     }
 
     /// Updates the hash if many rows wait for it.
-    pub(super) fn settle_many(&mut self) {
+    pub(crate) fn settle_many(&mut self) {
         if self.ledger.listed_rows() > SETTLE_ROWS {
             self.settle();
         }
@@ -110,18 +110,18 @@ impl Tables {
     }
 
     /// The rows that changed since the last call, without the header.
-    pub(super) fn take_rows(&mut self) -> TakenRows {
+    pub(crate) fn take_rows(&mut self) -> TakenRows {
         self.settle();
         self.ledger.take()
     }
 
     /// See [`super::ledger::Ledger::changed_rows`].
-    pub(super) fn changed_rows(&self) -> usize {
+    pub(crate) fn changed_rows(&self) -> usize {
         self.ledger.changed_rows()
     }
 
     /// See [`super::ledger::Ledger::bytes`].
-    pub(super) fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.ledger.bytes()
     }
 
@@ -130,7 +130,7 @@ impl Tables {
     }
 
     /// All keys except that of the header, in order.
-    pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> + '_ {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         self.own_limit_keys()
             .filter(|key| matches!(key, RowKey::Limits(_)))
             .chain(self.leases.keys().copied().map(RowKey::Lease))

@@ -5,29 +5,29 @@
 
 use std::collections::BTreeSet;
 
+use super::all::Tables;
 use super::keys::{RowKey, WaiterId};
 use super::ledger::{Ledger, Stamp};
-use super::restore::{RestoreError, inconsistent};
-use super::table::{Key, Table};
-use super::tables::Tables;
+use crate::containers::table::{Key, Table};
+use crate::machine::restore::{RestoreError, inconsistent};
 use crate::{LeaseId, codec};
 
-/// The number of a caller in [`super::access`].
-pub(super) type CallerNumber = u64;
+/// The number of a caller in [`crate::machine::access`].
+pub(crate) type CallerNumber = u64;
 
 /// Who has the secret of the cluster. It has no entry.
-pub(super) const SECRET: CallerNumber = 0;
+pub(crate) const SECRET: CallerNumber = 0;
 
 #[derive(Debug)]
-pub(super) struct Owner {
-    pub(super) caller: CallerNumber,
-    pub(super) stamp: Stamp,
+pub(crate) struct Owner {
+    pub(crate) caller: CallerNumber,
+    pub(crate) stamp: Stamp,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Owners {
-    pub(super) leases: Table<LeaseId, Owner>,
-    pub(super) waiters: Table<WaiterId, Owner>,
+pub(crate) struct Owners {
+    pub(crate) leases: Table<LeaseId, Owner>,
+    pub(crate) waiters: Table<WaiterId, Owner>,
     /// The waiters of each caller that can be revoked, derived from `waiters`.
     by_caller: BTreeSet<(CallerNumber, WaiterId)>,
 }
@@ -45,12 +45,12 @@ fn remove<K: Key>(
 
 impl Tables {
     /// Marks what was just taken.
-    pub(super) fn put_lease_owner(&mut self, lease: LeaseId, caller: CallerNumber) {
+    pub(crate) fn put_lease_owner(&mut self, lease: LeaseId, caller: CallerNumber) {
         let stamp = self.ledger.note_added(RowKey::LeaseOwner(lease));
         self.owners.leases.add(lease, Owner { caller, stamp });
     }
 
-    pub(super) fn put_waiter_owner(&mut self, waiter: WaiterId, caller: CallerNumber) {
+    pub(crate) fn put_waiter_owner(&mut self, waiter: WaiterId, caller: CallerNumber) {
         let stamp = self.ledger.note_added(RowKey::WaiterOwner(waiter));
         self.owners.waiters.add(waiter, Owner { caller, stamp });
         if caller != SECRET {
@@ -59,28 +59,28 @@ impl Tables {
     }
 
     /// The first waiters of a caller in log order, at most `max`.
-    pub(super) fn waiters_of(&self, caller: CallerNumber, max: usize) -> Vec<WaiterId> {
+    pub(crate) fn waiters_of(&self, caller: CallerNumber, max: usize) -> Vec<WaiterId> {
         let of_caller = (caller, WaiterId(0))..=(caller, WaiterId(u64::MAX));
         self.owners.by_caller.range(of_caller).take(max).map(|(_, waiter)| *waiter).collect()
     }
 
-    pub(super) fn owner_of_lease(&self, lease: LeaseId) -> Option<CallerNumber> {
+    pub(crate) fn owner_of_lease(&self, lease: LeaseId) -> Option<CallerNumber> {
         if self.owners.leases.len() == 0 { None } else { self.owners.leases.get(&lease).map(|owner| owner.caller) }
     }
 
-    pub(super) fn owner_of_waiter(&self, waiter: WaiterId) -> Option<CallerNumber> {
+    pub(crate) fn owner_of_waiter(&self, waiter: WaiterId) -> Option<CallerNumber> {
         if self.owners.waiters.len() == 0 { None } else { self.owners.waiters.get(&waiter).map(|owner| owner.caller) }
     }
 
     /// Forgets the owner of a lease that ends.
-    pub(super) fn remove_lease_owner(&mut self, lease: LeaseId) {
+    pub(crate) fn remove_lease_owner(&mut self, lease: LeaseId) {
         if self.owners.leases.len() > 0 {
             remove(&mut self.owners.leases, lease, &mut self.ledger, RowKey::LeaseOwner);
         }
     }
 
     /// Forgets the owner of a waiter that leaves.
-    pub(super) fn remove_waiter_owner(&mut self, waiter: WaiterId) {
+    pub(crate) fn remove_waiter_owner(&mut self, waiter: WaiterId) {
         if self.owners.waiters.len() > 0
             && let Some(caller) = remove(&mut self.owners.waiters, waiter, &mut self.ledger, RowKey::WaiterOwner)
         {
@@ -89,7 +89,7 @@ impl Tables {
     }
 
     /// Checks the rows that were read back, and builds the index.
-    pub(super) fn rebuild_owners(&mut self) -> Result<(), RestoreError> {
+    pub(crate) fn rebuild_owners(&mut self) -> Result<(), RestoreError> {
         let last = self.access.changes();
         for (lease, owner) in self.owners.leases.unordered() {
             if !self.leases.contains_key(lease) || owner.caller > last {

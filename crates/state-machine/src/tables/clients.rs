@@ -1,16 +1,16 @@
 //! The rows of clients: their requests, and the marks of their instances.
 
+use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::RowKey;
 use super::rows::{Instance, Request};
-use super::slots::SlotId;
-use super::table::Row;
-use super::tables::Tables;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Row;
 use crate::{LogTime, RequestId, codec};
 
 impl Tables {
     /// Stores what is known of a request now, and returns its slot.
-    pub(super) fn put_request(&mut self, id: RequestId, mut request: Request) -> SlotId {
+    pub(crate) fn put_request(&mut self, id: RequestId, mut request: Request) -> SlotId {
         if let Some(at) = self.requests.find(&id) {
             self.change_request(at, request);
             return at;
@@ -21,14 +21,14 @@ impl Tables {
     }
 
     /// The same for a request that is known already.
-    pub(super) fn change_request(&mut self, at: SlotId, mut request: Request) {
+    pub(crate) fn change_request(&mut self, at: SlotId, mut request: Request) {
         let Row { key: id, value: old } = self.requests.row_mut(at);
         request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), || codec::encode(old));
         self.deadlines.replace(old.forget_after(), request.forget_after(), Item::Request(*id));
         *old = request;
     }
 
-    pub(super) fn remove_request(&mut self, at: SlotId) {
+    pub(crate) fn remove_request(&mut self, at: SlotId) {
         let Row { key: id, value: request } = self.requests.take(at);
         self.ledger.note_removed(request.stamp, || RowKey::Request(id), || codec::encode(&request));
         if let Some(until) = request.forget_after() {
@@ -37,17 +37,17 @@ impl Tables {
     }
 
     /// Sets the client whose rows are looked up next.
-    pub(super) fn set_current_client(&mut self, client: u64) {
+    pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
         self.current_instance = self.instances.find(&client).unwrap_or_default();
     }
 
-    pub(super) fn find_instance(&self, client: u64) -> Option<SlotId> {
+    pub(crate) fn find_instance(&self, client: u64) -> Option<SlotId> {
         self.instances.find_near(self.current_instance, &client)
     }
 
     /// Keeps the mark of an instance, and returns the mark before.
-    pub(super) fn put_instance(&mut self, client: u64, mark: u64, until: LogTime) -> u64 {
+    pub(crate) fn put_instance(&mut self, client: u64, mark: u64, until: LogTime) -> u64 {
         if let Some(at) = self.find_instance(client) {
             let instance = &mut self.instances.row_mut(at).value;
             instance.stamp =
@@ -64,7 +64,7 @@ impl Tables {
         0
     }
 
-    pub(super) fn remove_instance(&mut self, client: u64) {
+    pub(crate) fn remove_instance(&mut self, client: u64) {
         let Some(instance) = self.instances.remove(&client) else { return };
         self.ledger.note_removed(instance.stamp, || RowKey::Instance(client), || codec::encode(&instance));
         self.deadlines.remove(instance.indexed_deadline, Item::Instance(client));

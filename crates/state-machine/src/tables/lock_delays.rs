@@ -1,15 +1,15 @@
 //! Lock-delays. While one runs, its lock cannot be granted.
 
+use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::{LockKey, RowKey};
 use super::rows::Delay;
-use super::table::Row;
-use super::tables::Tables;
+use crate::containers::table::Row;
 use crate::{LogTime, codec};
 
 impl Tables {
     /// Delays a lock until this time at least.
-    pub(super) fn put_delay(&mut self, lock: LockKey, until: LogTime) {
+    pub(crate) fn put_delay(&mut self, lock: LockKey, until: LogTime) {
         if let Some(at) = self.delays.find(&lock) {
             let delay = &mut self.delays.row_mut(at).value;
             delay.stamp = self.ledger.note_change(delay.stamp, || RowKey::Delay(lock), || codec::encode(delay));
@@ -26,14 +26,14 @@ impl Tables {
     }
 
     /// Adds a lock-delay to the indexes.
-    pub(super) fn index_delay(&mut self, lock: LockKey, delay: Delay) {
+    pub(crate) fn index_delay(&mut self, lock: LockKey, delay: Delay) {
         self.deadlines.insert(delay.until, Item::Delay(delay.number));
         self.locks.change_or_add(&lock, |lock| lock.set_delayed(true));
         self.delays_by_number.insert(delay.number, lock);
         self.lock_delays += 1;
     }
 
-    pub(super) fn remove_delay(&mut self, lock: &LockKey) {
+    pub(crate) fn remove_delay(&mut self, lock: &LockKey) {
         let Some(at) = self.delays.find(lock) else { return };
         let Row { key, value: delay } = self.delays.take(at);
         self.ledger.note_removed(delay.stamp, || RowKey::Delay(key), || codec::encode(&delay));
