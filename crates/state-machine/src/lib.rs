@@ -26,12 +26,14 @@ mod view;
 
 pub use access::*;
 pub use command::*;
+pub use containers::table::seed_tables;
 pub use event::*;
 pub use ids::*;
 pub use limit::*;
 pub use limits::*;
 pub use machine::*;
 pub use outcome::*;
+pub use tables::*;
 pub use tally::*;
 pub use text::has_control;
 pub use view::*;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Denied, FencingToken, HolderView, LeaseId, Limit, LogTime, Mode};
+use crate::{Denied, FencingToken, LeaseId, Limit, LogTime, Mode};
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +108,31 @@ pub struct Held {
     pub by_self: bool,
     /// Log time left of a lock-delay, in ms. 0 without one.
     pub delay_left_ms: u64,
+}
+
+/// One holder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderView {
+    /// Its fencing token.
+    pub token: FencingToken,
+    /// Who it says it is.
+    pub owner: String,
+    /// What the grant hangs on.
+    pub lease: LeaseId,
+    /// How it holds.
+    pub mode: Mode,
+    /// Log time since the grant, in ms.
+    pub held_ms: u64,
+    /// Log time left of the lease, in ms.
+    pub left_ms: u64,
+    /// What it says about itself.
+    pub metadata: String,
+    /// Task of the session; empty where none was named.
+    pub actor: String,
+    /// Version of the value.
+    pub version: u64,
+    /// Its value.
+    pub value: Bytes,
 }
 
 /// How many holders a refusal lists.

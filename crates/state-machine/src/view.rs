@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, Ended, FencingToken, Granted, LeaseId, LossReason, Mode, RequestId};
+use crate::{Attempt, Ended, FencingToken, Granted, HolderView, LeaseId, LossReason, Mode, RequestId};
 
 /// One lock as readers see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,31 +136,6 @@ pub struct LossView {
     pub note: String,
     /// Log time since, in ms.
     pub ago_ms: u64,
-}
-
-/// One holder.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HolderView {
-    /// Its fencing token.
-    pub token: FencingToken,
-    /// Who it says it is.
-    pub owner: String,
-    /// What the grant hangs on.
-    pub lease: LeaseId,
-    /// How it holds.
-    pub mode: Mode,
-    /// Log time since the grant, in ms.
-    pub held_ms: u64,
-    /// Log time left of the lease, in ms.
-    pub left_ms: u64,
-    /// What it says about itself.
-    pub metadata: String,
-    /// Task of the session; empty where none was named.
-    pub actor: String,
-    /// Version of the value.
-    pub version: u64,
-    /// Its value.
-    pub value: Bytes,
 }
 
 /// One waiter.

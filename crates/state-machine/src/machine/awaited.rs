@@ -4,14 +4,14 @@
 //! reader goes through some hundred waiters at a time, and others can use the tables in between. The parts count from
 //! 0, and after the last one comes None.
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::AwaitedLock;
 
 impl StateMachine {
     /// The longest that a request of this part has waited, in ms of log time. 0 if the part has none.
     #[must_use]
     pub fn longest_wait_in_part(&self, part: usize) -> Option<u64> {
-        let waiters = self.tables.waiters.part(part)?;
+        let waiters = self.tables.waiters().part(part)?;
         Some(waiters.map(|(_, waiter)| waiter.since.ms_until(self.now())).max().unwrap_or_default())
     }
 
@@ -28,11 +28,11 @@ impl StateMachine {
         part: usize,
     ) -> Option<Vec<AwaitedLock>> {
         let numbers = after.map_or(0, |after| after.waiter)..=waiter_max;
-        let waiters = self.tables.waiters.part(part)?.filter(|(id, _)| numbers.contains(&id.0));
+        let waiters = self.tables.waiters().part(part)?.filter(|(id, _)| numbers.contains(&id.0));
         let claims = waiters.map(|(_, waiter)| &waiter.claim).filter(|claim| wanted(&claim.namespace));
         let locks = claims.flat_map(|claim| claim.wanted.iter().map(|wanted| (&claim.namespace, &wanted.lock)));
         let awaited = locks.filter(|(_, lock)| lock.name().starts_with(prefix)).filter_map(|(namespace, lock)| {
-            let waiter = self.tables.locks.get(lock)?.oldest_waiter()?;
+            let waiter = self.tables.locks().get(lock)?.oldest_waiter()?;
             Some(AwaitedLock { waiter: waiter.0, name: lock.name().to_owned(), namespace: namespace.clone() })
         });
         let follows = |lock: &AwaitedLock, after: &AwaitedLock| (lock.waiter, &lock.name) > (after.waiter, &after.name);

@@ -1,7 +1,7 @@
 //! Tries that are refused without a log entry (RULES.md, M23 and M24).
 
-use super::StateMachine;
-use super::acquire::wanted;
+use super::claim::wanted;
+use super::state::StateMachine;
 use crate::tables::keys::LockKey;
 use crate::tables::load::Load;
 use crate::{Acquire, FencingToken, HELD_HOLDERS_MAX, Held, LeaseRequest, LogTime, Mode, Wait};
@@ -17,18 +17,18 @@ impl StateMachine {
     #[must_use]
     pub fn busy(&self, acquire: &Acquire, clock: LogTime) -> Option<Held> {
         // The usual case.
-        if !acquire.locks.iter().any(|lock| self.tables.locks.is_known(&acquire.namespace, &lock.name)) {
+        if !acquire.locks.iter().any(|lock| self.tables.locks().is_known(&acquire.namespace, &lock.name)) {
             return None;
         }
         let clock = clock.max(self.now());
         let first = acquire.wait == Wait::Try
             && acquire.attempt <= 1
-            && !self.tables.requests.contains_key(&acquire.request)
+            && !self.tables.requests().contains_key(&acquire.request)
             && self.answered_mark(acquire.request).is_none();
         let ordinary = match acquire.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => true,
             // Otherwise the log has to refuse it.
-            LeaseRequest::Session { session } => self.tables.leases.get(&session).is_some_and(|lease| {
+            LeaseRequest::Session { session } => self.tables.leases().get(&session).is_some_and(|lease| {
                 lease.session.is_some()
                     && **self.tables.namespace_of(lease) == *acquire.namespace
                     && lease.deadline >= clock
@@ -46,13 +46,13 @@ impl StateMachine {
 
     /// Whether a lock blocks this mode even without all that is due by `clock`.
     fn is_busy(&self, key: &LockKey, mode: Mode, clock: LogTime) -> bool {
-        let Some(lock) = self.tables.locks.get(key) else { return false };
-        if lock.is_delayed() && self.tables.delays.get(key).is_some_and(|delay| delay.until >= clock) {
+        let Some(lock) = self.tables.locks().get(key) else { return false };
+        if lock.is_delayed() && self.tables.delays().get(key).is_some_and(|delay| delay.until >= clock) {
             return true;
         }
         let mut load = Load::default();
         let living = |token: &FencingToken| {
-            let grant = self.tables.grants.get(token)?;
+            let grant = self.tables.grants().get(token)?;
             (self.tables.lease_of(grant).value.deadline >= clock).then_some(grant.mode)
         };
         lock.holders().iter().take(HOLDERS_EXAMINED_MAX).filter_map(living).any(|held| {

@@ -4,27 +4,15 @@
 //! entry that revokes it, through whichever node it calls. While nobody has a token and nobody needs one, all this is
 //! one test for each command.
 
-use super::StateMachine;
-use crate::tables::all::ACROSS_HOLDS;
+use super::state::{Caller, StateMachine};
 use crate::tables::keys::WaiterId;
 use crate::tables::owners::{CallerNumber, SECRET};
+use crate::tables::rows::ACROSS_HOLDS;
 use crate::tables::rows::RequestState;
 use crate::{
     Command, Denied, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX, Refusal,
     Release, RequestId, Role,
 };
-
-/// Who calls.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Caller {
-    /// Somebody without a name, who needs none. It may do everything but change access.
-    #[default]
-    Anybody,
-    /// Somebody without a name, while everybody needs a token.
-    Unnamed,
-    Secret,
-    Known(CallerNumber),
-}
 
 /// What a command does with something that is held or awaited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,10 +34,10 @@ impl StateMachine {
     /// may, and after that its owner and admins. The id of one that has ended is of no use to anybody.
     #[must_use]
     pub fn may_see_lease(&self, caller: Option<&Principal>, lease: LeaseId) -> bool {
-        let Some(found) = self.tables.leases.get(&lease).filter(|_| self.access_required()) else { return true };
+        let Some(found) = self.tables.leases().get(&lease).filter(|_| self.access_required()) else { return true };
         match self.identify(caller) {
             Err(_) => false,
-            Ok(Caller::Known(number)) if self.tables.owner_of_lease(lease) == Some(number) => true,
+            Ok(Caller::Known(number)) if self.tables.owners().of_lease(lease) == Some(number) => true,
             Ok(caller) => self.check_role(caller, Role::Admin, self.tables.namespace_of(found)).is_ok(),
         }
     }
@@ -59,8 +47,8 @@ impl StateMachine {
     #[must_use]
     pub fn may_see_wait(&self, caller: Option<&Principal>, actor: &str, name: &str) -> bool {
         let waits =
-            self.tables.actors.get(&(ACROSS_HOLDS, actor.into())).map(|found| &found.waits).into_iter().flatten();
-        let claims = waits.filter_map(|waiter| self.tables.waiters.get(waiter)).map(|waiter| &waiter.claim);
+            self.tables.actors().get(&(ACROSS_HOLDS, actor.into())).map(|found| &found.waits).into_iter().flatten();
+        let claims = waits.filter_map(|waiter| self.tables.waiters().get(waiter)).map(|waiter| &waiter.claim);
         let mut claims = claims.filter(|claim| claim.wanted.iter().any(|wanted| wanted.lock.name() == name)).peekable();
         claims.peek().is_some() && claims.all(|claim| self.check_access(caller, Role::Read, &claim.namespace).is_ok())
     }
@@ -68,7 +56,7 @@ impl StateMachine {
     /// Whether a lease was acquired anonymously, so that it can be renewed and released without a token (M92).
     #[must_use]
     pub fn is_anonymous_lease(&self, lease: LeaseId) -> bool {
-        self.tables.owner_of_lease(lease).is_none()
+        self.tables.owners().of_lease(lease).is_none()
     }
 
     pub(super) fn identify(&self, principal: Option<&Principal>) -> Result<Caller, Denied> {
@@ -78,7 +66,7 @@ impl StateMachine {
             None => Ok(Caller::Anybody),
             Some(Principal::Secret) => Ok(Caller::Secret),
             Some(Principal::Token(token)) => {
-                self.tables.access.with_token(token).map(Caller::Known).ok_or(Denied::Unknown)
+                self.tables.access().with_token(token).map(Caller::Known).ok_or(Denied::Unknown)
             }
         }
     }
@@ -87,7 +75,7 @@ impl StateMachine {
     pub(super) fn check_caller(&mut self, command: &Command) -> Result<(), Refusal> {
         self.caller = Caller::Anybody;
         // The usual case.
-        if command.principal.is_none() && !self.tables.access.required() {
+        if command.principal.is_none() && !self.tables.access().required() {
             return Ok(());
         }
         self.check_named(command)
@@ -152,7 +140,7 @@ impl StateMachine {
             Caller::Unnamed => return Err(Denied::Unnamed),
             Caller::Known(number) => number,
         };
-        let entry = &self.tables.access.get(number).expect("a caller that was identified has an entry").entry;
+        let entry = self.tables.access().at(number);
         if entry.role >= needed && entry.covers(namespace) {
             return Ok(());
         }
@@ -179,12 +167,12 @@ impl StateMachine {
 
     /// One that does not exist is no secret.
     pub(super) fn check_lease(&self, caller: Caller, lease: LeaseId, act: Act) -> Result<(), Denied> {
-        let Some(found) = self.tables.leases.get(&lease) else { return Ok(()) };
-        self.check_owner(caller, self.tables.owner_of_lease(lease), self.tables.namespace_of(found), act)
+        let Some(found) = self.tables.leases().get(&lease) else { return Ok(()) };
+        self.check_owner(caller, self.tables.owners().of_lease(lease), self.tables.namespace_of(found), act)
     }
 
     pub(super) fn check_grant(&self, caller: Caller, token: FencingToken, act: Act) -> Result<(), Denied> {
-        let Some(grant) = self.tables.grants.get(&token) else { return Ok(()) };
+        let Some(grant) = self.tables.grants().get(&token) else { return Ok(()) };
         self.check_lease(caller, self.tables.lease_of(grant).key, act)
     }
 
@@ -208,10 +196,16 @@ impl StateMachine {
         if let Some(lease) = self.lease_of(request) {
             return self.check_lease(caller, lease, Act::Keep);
         }
-        if let Some(RequestState::Waiting { waiter, .. }) = self.tables.requests.get(&request).map(|known| &known.state)
-            && let Some(waiting) = self.tables.waiters.get(waiter)
+        if let Some(RequestState::Waiting { waiter, .. }) =
+            self.tables.requests().get(&request).map(|known| &known.state)
+            && let Some(waiting) = self.tables.waiters().get(waiter)
         {
-            return self.check_owner(caller, self.tables.owner_of_waiter(*waiter), &waiting.claim.namespace, Act::Keep);
+            return self.check_owner(
+                caller,
+                self.tables.owners().of_waiter(*waiter),
+                &waiting.claim.namespace,
+                Act::Keep,
+            );
         }
         // It is remembered for its id, which takes room.
         self.check_use_anywhere(number)
@@ -219,7 +213,7 @@ impl StateMachine {
 
     /// Whether a principal may acquire locks in at least one namespace.
     pub(super) fn check_use_anywhere(&self, number: CallerNumber) -> Result<(), Denied> {
-        let entry = &self.tables.access.get(number).expect("a caller that was identified has an entry").entry;
+        let entry = self.tables.access().at(number);
         self.check_role(Caller::Known(number), Role::Use, entry.namespaces.first().map_or("*", |pattern| pattern))
     }
 
@@ -228,7 +222,7 @@ impl StateMachine {
         match self.caller {
             Caller::Anybody | Caller::Unnamed => None,
             // Otherwise each lock would cost one more row in a cluster that gives its secret to all clients.
-            Caller::Secret => self.tables.access.is_used().then_some(SECRET),
+            Caller::Secret => self.tables.access().is_used().then_some(SECRET),
             Caller::Known(number) => Some(number),
         }
     }
@@ -244,10 +238,16 @@ impl StateMachine {
 
     /// Whether a waiter may still have what it waits for.
     pub(super) fn may_still_take(&self, waiter: WaiterId) -> bool {
-        match self.tables.owner_of_waiter(waiter) {
+        match self.tables.owners().of_waiter(waiter) {
             None => !self.access_required(),
             Some(SECRET) => true,
-            Some(number) => self.tables.access.get(number).is_some_and(|known| !known.entry.tokens.is_empty()),
+            Some(number) => self.tables.access().get(number).is_some_and(|known| !known.tokens.is_empty()),
         }
+    }
+
+    /// Whether nobody may do anything without a token.
+    #[must_use]
+    pub fn access_required(&self) -> bool {
+        self.tables.access().required()
     }
 }

@@ -3,7 +3,7 @@
 //! A convert that was granted is kept. To undo an upgrade would take away a lock that was held before it. To give the
 //! old token back would let tokens go back. So the cancel is answered with the token that counts now.
 
-use super::StateMachine;
+use super::state::StateMachine;
 use super::validate::{self, invalid};
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
@@ -22,7 +22,7 @@ impl StateMachine {
         }
         self.touch_request(id);
         self.hand_over();
-        let Some(known) = self.tables.requests.get(&id).cloned() else {
+        let Some(known) = self.tables.requests().get(&id).cloned() else {
             if self.answered_mark(id).is_none() {
                 self.check_room_for(id)?;
                 self.put_tombstone(id, cancel.attempt, None, LossReason::Cancelled, None);
@@ -66,7 +66,7 @@ impl StateMachine {
         let AbandonAcquire { request, attempt } = abandon;
         self.touch_request(request);
         self.hand_over();
-        match self.tables.requests.get(&request) {
+        match self.tables.requests().get(&request) {
             // The acquire was applied before this, and is over.
             None => Ok(Outcome::Cancelled(Cancelled::NotFound)),
             Some(known) if known.attempt != attempt || known.asked_again() => {
@@ -96,7 +96,7 @@ impl StateMachine {
             | RequestState::Refused { .. }
             | RequestState::Waiting { .. } => (LossReason::Cancelled, None),
         };
-        debug_assert!(self.tables.requests.get(&id).is_none_or(|Request { state, .. }| !state.is_live()));
+        debug_assert!(self.tables.requests().get(&id).is_none_or(|Request { state, .. }| !state.is_live()));
         self.put_tombstone(id, cancel.attempt, body, reason, token);
     }
 }

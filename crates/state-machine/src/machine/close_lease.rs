@@ -1,15 +1,5 @@
-use super::StateMachine;
-use crate::tables::all::Tables;
+use super::state::StateMachine;
 use crate::{CloseLease, Closed, LeaseId, LossReason, Outcome};
-
-impl Tables {
-    /// How many grants and waits end with a lease, without its first grant.
-    pub(super) fn hanging_on(&self, lease: LeaseId) -> usize {
-        let Some(lease) = self.leases.get(&lease) else { return 0 };
-        let waits = lease.session.as_ref().map_or(0, |session| session.waits.len());
-        (lease.grants.as_slice().len() + waits).saturating_sub(1)
-    }
-}
 
 impl StateMachine {
     /// How many grants and waits would end with a lease.
@@ -21,7 +11,7 @@ impl StateMachine {
     /// Ends a lease with all that hangs on it. The answer says whether there was such a lease.
     pub(super) fn close_lease(&mut self, close: &CloseLease) -> Outcome {
         self.touch_lease(close.lease);
-        let closed = self.tables.leases.contains_key(&close.lease);
+        let closed = self.tables.leases().contains_key(&close.lease);
         let grants_ended = self.end_lease(close.lease, LossReason::LeaseClosed);
         Outcome::Closed(Closed { closed, grants_ended })
     }

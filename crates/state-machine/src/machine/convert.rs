@@ -1,15 +1,12 @@
 //! Converts a grant from shared to exclusive or back, without letting go of the lock.
 
-use super::StateMachine;
 use super::named::NamedGrant;
+use super::state::StateMachine;
 use super::validate::invalid;
 use crate::tables::keys::LockKey;
-use crate::tables::ledger::{BodyHash, Stamp};
-use crate::tables::rows::{Claim, Grant, Places, RememberedRefusal, Wanted};
-use crate::{
-    Acquire, Attempt, Deadlock, DeadlockStep, EventKind, FencingToken, Granted, GrantedLock, LossReason, Mode, Outcome,
-    Refusal, Wait,
-};
+use crate::tables::ledger::BodyHash;
+use crate::tables::rows::{RememberedRefusal, Wanted};
+use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Refusal, Wait};
 
 impl StateMachine {
     /// A downgrade succeeds at once. An upgrade waits only for the other holders, ahead of the queue.
@@ -22,7 +19,7 @@ impl StateMachine {
     ) -> Result<Outcome, Refusal> {
         let Wanted { lock: key, mode } = wanted[0].clone();
         self.check_held(&key, token)?;
-        let grant = self.tables.grants.get(&token).expect("a held token has a grant");
+        let grant = self.tables.grants().get(&token).expect("a held token has a grant");
         match (grant.mode, mode) {
             (Mode::Shared, Mode::Exclusive) | (Mode::Exclusive, Mode::Shared) => {}
             (Mode::Permits { .. }, _) => {
@@ -40,7 +37,7 @@ impl StateMachine {
         self.check_room_for(acquire.request)?;
         // What has just ended may have let another upgrade of this token in.
         self.check_held(&key, token)?;
-        let lock = self.tables.locks.get(&key).expect("a lock that is held exists");
+        let lock = self.tables.locks().get(&key).expect("a lock that is held exists");
         if mode == Mode::Shared || lock.admits_upgrade() {
             let claim = self.claim(acquire, wanted);
             self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
@@ -65,57 +62,15 @@ impl StateMachine {
 
     /// Two shared holders that both wait to hold alone wait for each other, whether or not they name actors.
     fn second_upgrade(&self, acquire: &Acquire, wanted: &Wanted, token: FencingToken) -> Option<Deadlock> {
-        let first = self.tables.locks.get(&wanted.lock)?.upgrade()?;
-        let first = &self.tables.waiters.get(&first)?.claim;
+        let first = self.tables.locks().get(&wanted.lock)?.upgrade()?;
+        let first = &self.tables.waiters().get(&first)?.claim;
         let step = |token: FencingToken, actor: Option<&str>| {
-            let grant = self.tables.grants.get(&token)?;
+            let grant = self.tables.grants().get(&token)?;
             let actor = actor.or_else(|| grant.extras.actor()).unwrap_or_default().to_owned();
             let (owner, name) = (grant.owner.to_string(), self.tables.lock_of(grant).name().to_owned());
             Some(DeadlockStep { lease: self.tables.lease_of(grant).key, actor, owner, name })
         };
         let cycle = vec![step(token, acquire.actor.as_deref())?, step(first.converts()?, first.extras.actor())?];
         Some(Deadlock { cycle, more: 0 })
-    }
-
-    /// Replaces a grant by a new one on the same lease. The lock is not free in between.
-    pub(super) fn replace_grant(
-        &mut self,
-        replaced: FencingToken,
-        claim: &Claim,
-        attempt: Attempt,
-        body: Option<BodyHash>,
-    ) -> Granted {
-        let replaced_at = self.tables.grants.find(&replaced).expect("a grant that is converted exists");
-        let lock = self.tables.lock_of(self.tables.grants.at(replaced_at)).clone();
-        let old = self.tables.remove_grant(replaced_at);
-        self.lose_one(old.places.request, LossReason::Converted);
-        let token = FencingToken(self.tables.header.next_token);
-        self.tables.header.next_token += 1;
-        let request = self.record_grant(claim, attempt, body, token);
-        let grant = Grant {
-            places: Places { request, ..old.places },
-            mode: claim.wanted[0].mode,
-            since: self.now(),
-            stamp: Stamp::default(),
-            ..old
-        };
-        let name = lock.name().to_owned();
-        let kind = EventKind::Converted {
-            name: name.clone(),
-            replaced,
-            token,
-            mode: grant.mode,
-            lease: self.tables.lease_of(&grant).key,
-            owner: grant.owner.clone(),
-        };
-        self.emit(claim.namespace.clone(), kind);
-        // A downgrade may leave room for waiters.
-        self.freed.insert(lock.clone());
-        let (owner, lease) = (grant.owner.clone(), grant.places.lease);
-        let converted = GrantedLock { name, mode: grant.mode, token };
-        self.tables.insert_grant(token, &lock, grant);
-        let granted = self.granted(lease, [converted].into());
-        self.emit_granted(claim.namespace.clone(), claim.request, attempt, &granted, owner);
-        granted
     }
 }

@@ -16,10 +16,10 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
-use crate::tables::all::{ACROSS_HOLDS, Actor, Tables};
+use crate::tables::all::{Actor, Tables};
 use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::rows::ACROSS_HOLDS;
 use crate::tables::rows::{Claim, Grant, Waiter, Wanted};
 use crate::{
     DEADLOCK_CYCLE_MAX, DEADLOCK_SEARCH_MAX, DEADLOCK_SEARCH_MIN, Deadlock, DeadlockStep, FencingToken,
@@ -81,17 +81,17 @@ impl Tables {
     /// Whether any request waits for this actor, because of a lock that it holds or another wait of it. This claim is
     /// one of them if it wants a lock that the actor holds. If there is none, the actor is in no cycle.
     fn is_waited_for(&self, (session, name): Task<'_>, claim: &Claim) -> bool {
-        let Some(used) = self.actors.get(&(session, name.into())) else { return false };
-        let Some(lease) = self.leases.get(&session).filter(|_| used.waits.is_empty()) else { return true };
+        let Some(used) = self.actors().get(&(session, name.into())) else { return false };
+        let Some(lease) = self.leases().get(&session).filter(|_| used.waits.is_empty()) else { return true };
         let grants = lease.grants.as_slice();
         // Below this level a search that finds nothing uses up steps as well. The searches after it depend on that.
-        if self.header.level < LEVEL_SHORT_ENTRIES || grants.len() > GRANTS_EXAMINED_MAX {
+        if self.header().level < LEVEL_SHORT_ENTRIES || grants.len() > GRANTS_EXAMINED_MAX {
             return true;
         }
         let of_task = |grant: &&Grant| grant.extras.actor() == Some(name);
-        grants.iter().filter_map(|token| self.grants.get(token)).filter(of_task).any(|grant| {
+        grants.iter().filter_map(|token| self.grants().get(token)).filter(of_task).any(|grant| {
             let lock = self.lock_of(grant);
-            let awaited = self.locks.at(grant.places.lock).waiter_count() > 0;
+            let awaited = self.locks().at(grant.places.lock).waiter_count() > 0;
             awaited || claim.wanted.iter().any(|wanted| wanted.lock == *lock)
         })
     }
@@ -114,7 +114,7 @@ impl<'a> Search<'a> {
             }
             let tables = self.tables;
             let known: Actor = (actor.0, actor.1.into());
-            let waits = tables.actors.get(&known).map(|found| &found.waits).into_iter().flatten();
+            let waits = tables.actors().get(&known).map(|found| &found.waits).into_iter().flatten();
             for waiter in waits {
                 let Some(found) = tables.waiting(*waiter) else { continue };
                 if let Some(last) = self.expand(actor, &found.claim, Some(*waiter), depth) {
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
         for Wanted { lock: key, mode } in &claim.wanted {
             // A lock without a holder counts too, because a request may wait for many of them.
             self.steps += 1;
-            let Some(lock) = tables.locks.get(key) else { continue };
+            let Some(lock) = tables.locks().get(key) else { continue };
             let wait = (claim, key);
             if waiter.is_some() && self.passes == Some(key) {
                 return Some(wait);
@@ -191,7 +191,7 @@ impl<'a> Search<'a> {
 impl Tables {
     /// The actor of a grant that blocks a request in this mode.
     fn holding_task(&self, token: FencingToken, mode: Mode) -> Option<Task<'_>> {
-        let grant = self.grants.get(&token)?;
+        let grant = self.grants().get(&token)?;
         if grant.mode.compatible(mode) {
             return None;
         }
@@ -202,7 +202,7 @@ impl Tables {
 
     /// A waiter, unless its wait is over and no entry has ended it yet.
     fn waiting(&self, waiter: WaiterId) -> Option<&Waiter> {
-        self.waiters.get(&waiter).filter(|found| !self.is_due(found.deadline))
+        self.waiters().get(&waiter).filter(|found| !self.is_due(found.deadline))
     }
 
     /// The actor of a waiter ahead that blocks a request in this mode.
@@ -211,14 +211,8 @@ impl Tables {
             return None;
         }
         let claim = &self.waiting(waiter)?.claim;
-        let is_due = |lease| self.leases.get(&lease).is_none_or(|lease| self.is_due(lease.deadline));
+        let is_due = |lease| self.leases().get(&lease).is_none_or(|lease| self.is_due(lease.deadline));
         // One without a lease has only its own deadline.
         if self.lease_of_claim(claim).is_some_and(is_due) { None } else { self.task_of(claim) }
-    }
-
-    /// The owner that a request names, or for a convert that of its grant.
-    pub(super) fn owner_of(&self, claim: &Claim) -> Arc<str> {
-        let held = claim.converts().and_then(|token| self.grants.get(&token));
-        held.map_or(&claim.owner, |grant| &grant.owner).clone()
     }
 }

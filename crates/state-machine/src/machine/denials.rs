@@ -1,7 +1,7 @@
 //! Denies commands before they reach the log, and describes denials for the audit log. `apply` uses none of this.
 
-use super::StateMachine;
-use super::callers::{Act, Caller};
+use super::callers::Act;
+use super::state::{Caller, StateMachine};
 use crate::tables::keys::LockKey;
 use crate::tables::rows::RequestState;
 use crate::{Denial, Denied, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
@@ -25,10 +25,10 @@ impl StateMachine {
         }
         self.check_operation(caller, operation)?;
         let keeps =
-            |lease| self.tables.leases.contains_key(&lease) && self.check_lease(caller, lease, Act::Keep).is_ok();
+            |lease| self.tables.leases().contains_key(&lease) && self.check_lease(caller, lease, Act::Keep).is_ok();
         let concerns_a_lease = match (caller, operation) {
             (Caller::Unnamed, Operation::Release(release)) => {
-                release.locks.iter().any(|held| self.tables.grants.contains_key(&held.token))
+                release.locks.iter().any(|held| self.tables.grants().contains_key(&held.token))
             }
             (Caller::Unnamed, Operation::CloseLease(close)) => keeps(close.lease),
             (Caller::Unnamed, Operation::Renew(renew)) => renew.leases.iter().any(|one| keeps(one.lease)),
@@ -66,7 +66,7 @@ impl StateMachine {
         // A client can send any name with a fencing token, so the lock of the grant counts.
         let foreign = |token: FencingToken| {
             self.check_grant(self.identify(principal).ok()?, token, Act::Keep).err()?;
-            self.tables.grants.get(&token).map(|grant| target(self.tables.lock_of(grant)))
+            self.tables.grants().get(&token).map(|grant| target(self.tables.lock_of(grant)))
         };
         let target = match operation {
             Operation::Acquire(acquire) => {
@@ -92,15 +92,15 @@ impl StateMachine {
     }
 
     fn lease_target(&self, lease: LeaseId) -> Target<'_> {
-        let Some(lease) = self.tables.leases.get(&lease) else { return (None, None) };
-        let grant = lease.grants.as_slice().first().and_then(|token| self.tables.grants.get(token));
+        let Some(lease) = self.tables.leases().get(&lease) else { return (None, None) };
+        let grant = lease.grants.as_slice().first().and_then(|token| self.tables.grants().get(token));
         (Some(self.tables.namespace_of(lease)), grant.map(|grant| self.tables.lock_of(grant).name()))
     }
 
     fn request_target(&self, request: RequestId) -> Target<'_> {
-        let lock = match self.tables.requests.get(&request).map(|known| &known.state) {
+        let lock = match self.tables.requests().get(&request).map(|known| &known.state) {
             Some(RequestState::Waiting { waiter, .. }) => {
-                self.tables.waiters.get(waiter).map(|waiter| &waiter.claim.wanted[0].lock)
+                self.tables.waiters().get(waiter).map(|waiter| &waiter.claim.wanted[0].lock)
             }
             _ => self.live_grants(request).next().map(|(_, grant)| self.tables.lock_of(grant)),
         };

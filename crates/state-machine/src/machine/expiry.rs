@@ -9,49 +9,11 @@
 //! To *touch* an item is to end it if it is due. A command touches what it names, so an item whose expiry has to wait
 //! harms no caller. Only those that already wait for its lock have to wait for its turn.
 
-use super::StateMachine;
-use crate::tables::all::Tables;
+use super::state::StateMachine;
 use crate::tables::deadlines::Item;
 use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::rows::RequestState;
 use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
-
-impl Tables {
-    /// The first item that is due at `now`. Renewed items before it get their new place in the index.
-    pub(super) fn first_due(&mut self, now: LogTime) -> Option<Item> {
-        while self.deadlines.earliest().is_some_and(|earliest| earliest < now) {
-            if !self.reindex_first() {
-                return self.deadlines.first().map(|(_, item)| item);
-            }
-        }
-        None
-    }
-
-    /// Whether this deadline has passed.
-    pub(super) fn is_due(&self, deadline: LogTime) -> bool {
-        self.now() > deadline
-    }
-
-    /// Moves the first item of the index if it was renewed, and returns whether it was.
-    fn reindex_first(&mut self) -> bool {
-        let Some((up, item)) = self.deadlines.first() else { return false };
-        let (deadline, indexed_deadline) = match item {
-            Item::Lease(high, low) => {
-                let id = LeaseId(u128::from(high) << 64 | u128::from(low));
-                let lease = self.leases.get_mut(&id).expect("a lease with a deadline exists");
-                (lease.deadline, &mut lease.indexed_deadline)
-            }
-            Item::Instance(client) => {
-                let instance = self.instances.get_mut(&client).expect("an instance with a deadline exists");
-                (instance.until, &mut instance.indexed_deadline)
-            }
-            Item::Waiter(_) | Item::Request(_) | Item::Delay(_) => return false,
-        };
-        *indexed_deadline = deadline;
-        self.deadlines.replace(Some(up), Some(deadline), item);
-        deadline != up
-    }
-}
 
 impl StateMachine {
     /// Ends due items in the order of deadline and id, as many as an entry with these commands may. A lease counts with
@@ -69,12 +31,12 @@ impl StateMachine {
                 }
                 Item::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
                 Item::Request(request) => {
-                    let request = self.tables.requests.find(&request).expect("a request with a deadline is known");
+                    let request = self.tables.requests().find(&request).expect("a request with a deadline is known");
                     self.tables.remove_request(request);
                 }
                 Item::Instance(client) => self.tables.remove_instance(client),
                 Item::Delay(number) => {
-                    let lock = self.tables.delays_by_number.get(&number).expect("a lock-delay has a lock").clone();
+                    let lock = self.tables.delays_by_number().get(&number).expect("a lock-delay has a lock").clone();
                     self.end_delay(&lock);
                 }
             }
@@ -83,12 +45,13 @@ impl StateMachine {
 
     /// Whether nothing can be due, so that nothing has to be touched.
     pub(super) fn nothing_due(&self) -> bool {
-        self.tables.deadlines.earliest().is_none_or(|earliest| !self.tables.is_due(earliest))
+        self.tables.deadlines().earliest().is_none_or(|earliest| !self.tables.is_due(earliest))
     }
 
     /// Ends a lease that is due although its turn has not come.
     pub(super) fn touch_lease(&mut self, lease: LeaseId) {
-        if !self.nothing_due() && self.tables.leases.get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
+        if !self.nothing_due()
+            && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
         {
             self.count_side_effects(1 + self.tables.hanging_on(lease));
             self.end_lease(lease, LossReason::Expired);
@@ -99,13 +62,13 @@ impl StateMachine {
         if self.nothing_due() {
             return;
         }
-        if let Some(grant) = self.tables.grants.get(&token) {
+        if let Some(grant) = self.tables.grants().get(&token) {
             self.touch_lease(self.tables.lease_of(grant).key);
         }
     }
 
     pub(super) fn touch_delay(&mut self, lock: &LockKey) {
-        if self.tables.delays.get(lock).is_some_and(|delay| self.tables.is_due(delay.until)) {
+        if self.tables.delays().get(lock).is_some_and(|delay| self.tables.is_due(delay.until)) {
             self.end_delay(lock);
         }
     }
@@ -117,11 +80,11 @@ impl StateMachine {
 
     /// Ends a waiter that is due, or whose lease is due. Returns whether it still waits.
     pub(super) fn touch_waiter(&mut self, waiter: WaiterId) -> bool {
-        let claim = self.tables.waiters.get(&waiter).map(|waiter| &waiter.claim);
+        let claim = self.tables.waiters().get(&waiter).map(|waiter| &waiter.claim);
         if let Some(lease) = claim.and_then(|claim| self.tables.lease_of_claim(claim)) {
             self.touch_lease(lease);
         }
-        match self.tables.waiters.get(&waiter) {
+        match self.tables.waiters().get(&waiter) {
             None => false,
             Some(found) if self.tables.is_due(found.deadline) => {
                 self.count_side_effects(1);
@@ -137,11 +100,11 @@ impl StateMachine {
         if self.nothing_due() {
             return;
         }
-        if self.tables.instances.get(&id.client).is_some_and(|instance| self.tables.is_due(instance.until)) {
+        if self.tables.instances().get(&id.client).is_some_and(|instance| self.tables.is_due(instance.until)) {
             self.tables.remove_instance(id.client);
         }
-        let Some(at) = self.tables.requests.find(&id) else { return };
-        match &self.tables.requests.row(at).value.state {
+        let Some(at) = self.tables.requests().find(&id) else { return };
+        match &self.tables.requests().row(at).value.state {
             RequestState::Waiting { waiter, .. } => {
                 self.touch_waiter(*waiter);
             }
@@ -156,5 +119,13 @@ impl StateMachine {
                 }
             }
         }
+    }
+
+    /// Nothing expires before this time. It can be too early after a renewal, but something is due whenever it has
+    /// passed. None: nothing can expire. A quiet time counts, so that log time goes on until its end.
+    #[must_use]
+    pub fn earliest_deadline(&self) -> Option<LogTime> {
+        let earliest = self.tables.deadlines().earliest();
+        earliest.into_iter().chain(self.quiet_until().filter(|until| self.now() <= *until)).min()
     }
 }

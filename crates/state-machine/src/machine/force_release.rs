@@ -1,5 +1,5 @@
-use super::StateMachine;
 use super::named::NamedGrant;
+use super::state::StateMachine;
 use super::validate;
 use crate::{ForceRelease, LossReason, Outcome, Refusal, Released};
 

@@ -1,107 +1,19 @@
-//! Grants: at once to a new request, or to waiters when a lock is freed.
-//!
-//! All callers wait while an entry is applied. So it grants only so many locks to waiters, and the rest comes with the
-//! next entry ([`crate::SIDE_EFFECTS_PER_ENTRY_MAX`]).
+//! Makes grants, with their lease and the record of their request.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
-use crate::tables::keys::WaiterId;
 use crate::tables::ledger::{BodyHash, Stamp};
 use crate::tables::owners::CallerNumber;
-use crate::tables::queue::Lock;
-use crate::tables::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Waiter, Wanted};
+use crate::tables::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Wanted};
 use crate::{
     Attempt, EventKind, FencingToken, Granted, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LeaseRequest, LogTime,
     LossReason, RequestId,
 };
 
 impl StateMachine {
-    /// Grants freed locks to their waiters, in log order over all these locks. Waiters that are due get nothing. What
-    /// is too much for one entry is left to the next.
-    pub(super) fn hand_over(&mut self) {
-        // The usual case.
-        if self.freed.is_empty() {
-            return;
-        }
-        let mut woken = BTreeSet::new();
-        loop {
-            // Everything that leaves does so before anything is granted: a session leaves with all its waits at once.
-            while let Some(key) = self.freed.pop_first() {
-                self.tables.locks.get_mut(&key).into_iter().for_each(|lock| lock.wake(&mut woken));
-            }
-            let Some(waiter) = woken.pop_first() else { return };
-            if !self.may_go(waiter) {
-                continue;
-            }
-            if self.side_effects_left == 0 {
-                self.postpone(waiter);
-            } else if self.touch_waiter(waiter) {
-                self.grant_waiter(waiter);
-            }
-        }
-    }
-
-    /// Whether a waiter fits at all its locks now. If not, it is examined again only when the first lock that blocks it
-    /// changes.
-    fn may_go(&mut self, id: WaiterId) -> bool {
-        let Some(Waiter { claim, .. }) = self.tables.waiters.get(&id) else { return false };
-        let converts = claim.converts().is_some();
-        let locks = &mut self.tables.locks;
-        let holds_back = |wanted: &Wanted| {
-            let lock = locks.get(&wanted.lock).expect("a waiter is in the queues of its locks");
-            if converts { !lock.admits_upgrade() } else { !lock.admits_waiter(id) }
-        };
-        let Some(first) = claim.wanted.iter().position(holds_back) else { return true };
-        if claim.wanted.len() > 1 {
-            for (at, wanted) in claim.wanted.iter().enumerate() {
-                locks.get_mut(&wanted.lock).into_iter().for_each(|lock| lock.set_woken_here(id, at == first));
-            }
-        }
-        false
-    }
-
-    /// Postpones a waiter that fits now to the next entry. Until then, a lock-delay blocks one of its locks. That entry
-    /// ends the lock-delay before all else that is due.
-    fn postpone(&mut self, id: WaiterId) {
-        let Some(Waiter { claim, .. }) = self.tables.waiters.get(&id) else { return };
-        // The lock with the most waiters, so that one lock-delay postpones all of them.
-        let queue = |wanted: &&Wanted| self.tables.locks.get(&wanted.lock).map_or(0, Lock::waiter_count);
-        let longest = claim.wanted.iter().rev().max_by_key(queue).expect("a request names a lock");
-        self.tables.put_delay(longest.lock.clone(), LogTime(0));
-        self.may_go(id);
-    }
-
-    /// Ends a wait with a grant. The answer may reach the client late. So without a session it has to renew the lease
-    /// before it counts on any time. If its caller has lost the right to the lock, the wait ends without a grant.
-    fn grant_waiter(&mut self, id: WaiterId) {
-        if !self.may_still_take(id) {
-            self.count_side_effects(1);
-            return self.end_waiter(id, LossReason::Cancelled, false);
-        }
-        let owner = self.tables.owner_of_waiter(id);
-        let Some(waiter) = self.tables.remove_waiter(id) else { return };
-        self.tally.waited(waiter.since.ms_until(self.now()));
-        self.count_side_effects(waiter.claim.wanted.len());
-        let request = waiter.claim.request;
-        let Some(known) = self.tables.requests.get(&request) else { return };
-        let (attempt, asked_again, body) = (known.attempt, known.asked_again(), known.body);
-        let asked = waiter.claim.lease;
-        let granted = match waiter.claim.converts() {
-            Some(token) => self.replace_grant(token, &waiter.claim, attempt, body),
-            None => self.grant(waiter.claim, attempt, body, Some(waiter.deadline)),
-        };
-        self.own_lease(asked, granted.lease, owner);
-        if asked_again {
-            let granted = self.tables.requests.get(&request).expect("it was granted just now").clone();
-            let state = granted.state.clone().asked_again(true);
-            self.tables.put_request(request, Request { state, ..granted });
-        }
-    }
-
     /// Marks the lease that a request got of its own with the caller who asked. A session has an owner already.
     pub(super) fn own_lease(&mut self, asked: LeaseRequest, lease: LeaseId, owner: Option<CallerNumber>) {
         if let (Some(owner), LeaseRequest::Own { .. } | LeaseRequest::Hold { .. }) = (owner, asked) {
@@ -119,8 +31,8 @@ impl StateMachine {
         queued_until: Option<LogTime>,
     ) -> Granted {
         let waited = queued_until.is_some();
-        let first = FencingToken(self.tables.header.next_token);
-        self.tables.header.next_token += claim.wanted.len() as u64;
+        let first = FencingToken(self.tables.header().next_token);
+        self.tables.header_mut().next_token += claim.wanted.len() as u64;
         let lease = match claim.lease {
             LeaseRequest::Own { ttl_ms } => {
                 let contact = if waited { HolderContact::UNCONFIRMED } else { HolderContact::ANSWERED };
@@ -131,7 +43,9 @@ impl StateMachine {
                 let latest = queued_until.filter(|_| self.level() >= LEVEL_HOLD_ORDER);
                 self.make_lease(&claim, ttl_ms, latest, HolderContact::OF_HOLD)
             }
-            LeaseRequest::Session { session } => self.tables.leases.find(&session).expect("a claim's session is open"),
+            LeaseRequest::Session { session } => {
+                self.tables.leases().find(&session).expect("a claim's session is open")
+            }
             LeaseRequest::Convert { .. } => unreachable!("a convert replaces a grant"),
         };
         let request = self.record_grant(&claim, attempt, body, first);
@@ -186,8 +100,8 @@ impl StateMachine {
     /// Makes a lease for the grants of one request. Its first deadline is no later than `latest`.
     fn make_lease(&mut self, claim: &Claim, ttl_ms: u64, latest: Option<LogTime>, contact: HolderContact) -> SlotId {
         let deadline = self.now().plus_ms(ttl_ms);
-        let id = LeaseId(u128::from(self.tables.header.next_lease));
-        self.tables.header.next_lease += 1;
+        let id = LeaseId(u128::from(self.tables.header().next_lease));
+        self.tables.header_mut().next_lease += 1;
         let lease = Lease {
             namespace: self.tables.find_or_add_namespace(&claim.namespace),
             ttl_ms,
@@ -214,10 +128,52 @@ impl StateMachine {
 
     /// The answer for these grants of a lease, with the time that is left now.
     pub(super) fn granted(&self, lease: SlotId, grants: Arc<[GrantedLock]>) -> Granted {
-        let row = self.tables.leases.row(lease);
+        let row = self.tables.leases().row(lease);
         let (id, lease) = (row.key, &row.value);
         let confirm = lease.contact == HolderContact::UNCONFIRMED;
         let left_ms = if confirm { 0 } else { self.now().ms_until(lease.deadline) };
         Granted { lease: id, grants, left_ms, confirm, forced: lease.forced.into() }
+    }
+
+    /// Replaces a grant by a new one on the same lease. The lock is not free in between.
+    pub(super) fn replace_grant(
+        &mut self,
+        replaced: FencingToken,
+        claim: &Claim,
+        attempt: Attempt,
+        body: Option<BodyHash>,
+    ) -> Granted {
+        let replaced_at = self.tables.grants().find(&replaced).expect("a grant that is converted exists");
+        let lock = self.tables.lock_of(self.tables.grants().at(replaced_at)).clone();
+        let old = self.tables.remove_grant(replaced_at);
+        self.lose_one(old.places.request, LossReason::Converted);
+        let token = FencingToken(self.tables.header().next_token);
+        self.tables.header_mut().next_token += 1;
+        let request = self.record_grant(claim, attempt, body, token);
+        let grant = Grant {
+            places: Places { request, ..old.places },
+            mode: claim.wanted[0].mode,
+            since: self.now(),
+            stamp: Stamp::default(),
+            ..old
+        };
+        let name = lock.name().to_owned();
+        let kind = EventKind::Converted {
+            name: name.clone(),
+            replaced,
+            token,
+            mode: grant.mode,
+            lease: self.tables.lease_of(&grant).key,
+            owner: grant.owner.clone(),
+        };
+        self.emit(claim.namespace.clone(), kind);
+        // A downgrade may leave room for waiters.
+        self.freed.insert(lock.clone());
+        let (owner, lease) = (grant.owner.clone(), grant.places.lease);
+        let converted = GrantedLock { name, mode: grant.mode, token };
+        self.tables.insert_grant(token, &lock, grant);
+        let granted = self.granted(lease, [converted].into());
+        self.emit_granted(claim.namespace.clone(), claim.request, attempt, &granted, owner);
+        granted
     }
 }

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::StateMachine;
+use super::state::StateMachine;
 use super::validate::{self, invalid};
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
@@ -29,7 +29,7 @@ impl StateMachine {
         self.tables.set_current_client(id.client);
         self.touch_request(id);
         self.hand_over();
-        let known = self.tables.requests.get(&id);
+        let known = self.tables.requests().get(&id);
         if known.is_some_and(|known| !self.is_same_body(known, acquire, self.body_of(acquire))) {
             return Err(Refusal::BodyMismatch);
         }
@@ -53,7 +53,7 @@ impl StateMachine {
     /// Another request of a hold that does not have its locks. The one with the greatest `send` decides whether the
     /// hold waits, and with which TTL. A request without a `send`, or with the same one, counts as the newest.
     fn ask_again(&mut self, sent: &Acquire) -> Result<Outcome, Refusal> {
-        let known = self.tables.requests.get(&sent.request).expect("the hold is known").clone();
+        let known = self.tables.requests().get(&sent.request).expect("the hold is known").clone();
         let is_late = (1..known.attempt).contains(&sent.attempt);
         let is_same_try = sent.attempt == known.attempt && sent.wait == Wait::Try;
         let acquire = as_attempt(sent, sent.attempt.max(known.attempt))?;
@@ -100,7 +100,7 @@ impl StateMachine {
     /// The client had the locks, and the end of its request is no longer remembered.
     fn no_longer_held(&self, hold: &Hold) -> Refusal {
         let token = hold.token.unwrap_or_default();
-        let reason = self.tables.losses.of_token(token).map(|(_, loss)| loss.reason);
+        let reason = self.tables.losses().of_token(token).map(|(_, loss)| loss.reason);
         let name = hold.acquire.locks.first().map(|lock| lock.name.clone()).unwrap_or_default();
         Refusal::NotHeld { token, name, reason }
     }
@@ -111,7 +111,7 @@ impl StateMachine {
         validate::request_id(id)?;
         self.touch_request(id);
         self.hand_over();
-        let known = self.tables.requests.get(&id).cloned();
+        let known = self.tables.requests().get(&id).cloned();
         let body = known.as_ref().and_then(|known| known.body);
         let (reason, token) = match known.map(|known| known.state) {
             None => {
@@ -155,10 +155,10 @@ impl StateMachine {
         if self.level() < LEVEL_HOLD_ORDER {
             return self.remember_until();
         }
-        if self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASES_SHARE {
+        if self.tables.requests().len() < self.bounds.requests_max / EARLY_RELEASES_SHARE {
             return self.now().plus_ms(REMEMBER_EARLY_RELEASE_MS);
         }
-        let promised = self.tables.requests.get(&id).and_then(Request::forget_after);
+        let promised = self.tables.requests().get(&id).and_then(Request::forget_after);
         promised.unwrap_or(LogTime(0)).max(self.remember_until())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::LeaseRequest;
 
 /// Looks for the longest time that a lease or session has left now, or gets with a renewal; also one that a waiter asks
@@ -24,14 +24,14 @@ impl LongestLease {
     /// Begins with these tables, and looks at nothing yet.
     #[must_use]
     pub fn of(state: &StateMachine) -> Self {
-        Self { limits: Arc::clone(&state.tables.limits_in_force), waiters: 0, leases: 0, found_ms: 0 }
+        Self { limits: Arc::clone(state.tables.limits_in_force()), waiters: 0, leases: 0, found_ms: 0 }
     }
 
     /// Looks at the next part. False: there is none.
     pub fn look_on(&mut self, state: &StateMachine) -> bool {
         let tables = &state.tables;
         // Who waits may get its lease meanwhile. So leases come later, and it is seen as one of the two.
-        if let Some(waiters) = tables.waiters.part(self.waiters) {
+        if let Some(waiters) = tables.waiters().part(self.waiters) {
             self.waiters += 1;
             let asked = waiters.map(|(_, waiter)| match waiter.claim.lease {
                 LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } => ttl_ms,
@@ -40,7 +40,7 @@ impl LongestLease {
             self.found_ms = asked.fold(self.found_ms, u64::max);
             return true;
         }
-        let Some(leases) = tables.leases.part(self.leases) else { return false };
+        let Some(leases) = tables.leases().part(self.leases) else { return false };
         self.leases += 1;
         let left = leases.map(|(_, lease)| lease.ttl_ms.max(state.now().ms_until(lease.deadline)));
         self.found_ms = left.fold(self.found_ms, u64::max);
@@ -51,7 +51,7 @@ impl LongestLease {
     /// snapshot took the place of the tables, it looks at all of them at once.
     #[must_use]
     pub fn ms(self, state: &StateMachine) -> u64 {
-        let is_as_before = Arc::ptr_eq(&self.limits, &state.tables.limits_in_force);
+        let is_as_before = Arc::ptr_eq(&self.limits, state.tables.limits_in_force());
         if is_as_before { self.found_ms } else { state.longest_lease_ms() }
     }
 }

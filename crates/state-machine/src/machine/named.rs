@@ -1,6 +1,6 @@
 //! Grants that a command names by lock and token.
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::{FencingToken, LossReason, Refusal};
 
 /// What a lock and a token name.
@@ -23,17 +23,17 @@ impl StateMachine {
     ) -> Result<NamedGrant, Refusal> {
         self.touch_grant(token);
         let wrong = || Refusal::WrongToken { token, name: name.to_owned() };
-        if token.0 == 0 || token.0 >= self.tables.header.next_token {
+        if token.0 == 0 || token.0 >= self.tables.header().next_token {
             return Err(wrong());
         }
-        if let Some(grant) = self.tables.grants.get(&token) {
+        if let Some(grant) = self.tables.grants().get(&token) {
             return if self.tables.lock_of(grant).is(namespace, name) { Ok(NamedGrant::Held) } else { Err(wrong()) };
         }
-        match self.tables.losses.of_token(token) {
+        match self.tables.losses().of_token(token) {
             Some((lost, _)) if !lost.is(namespace, name) => Err(wrong()),
             Some((_, loss)) => Ok(NamedGrant::Gone(Some(loss.reason))),
             None => {
-                let released = self.tables.released_tokens.contains(token, self.now());
+                let released = self.tables.was_released(token);
                 Ok(NamedGrant::Gone(released.then_some(LossReason::Released)))
             }
         }

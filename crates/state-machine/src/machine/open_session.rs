@@ -1,4 +1,5 @@
-use super::{StateMachine, validate, validate::invalid, validate::limit_reached};
+use super::state::StateMachine;
+use super::{validate, validate::invalid, validate::limit_reached};
 use crate::containers::tokens::Tokens;
 use crate::tables::ledger::{Stamp, salted_hash};
 use crate::tables::rows::{HolderContact, Lease, Session};
@@ -14,7 +15,7 @@ impl StateMachine {
         }
         self.touch_lease(session);
         let body = salted_hash(codec::encode(open), self.salt());
-        if let Some(lease) = self.tables.leases.get(&session) {
+        if let Some(lease) = self.tables.leases().get(&session) {
             return match &lease.session {
                 Some(known) if known.body == body => {
                     Ok(Outcome::Opened(Opened { left_ms: self.now().ms_until(lease.deadline) }))
@@ -31,7 +32,7 @@ impl StateMachine {
         if self.tables.leases_in(&open.namespace) >= limits.leases_max {
             return Err(limit_reached("leases_max", limits.leases_max));
         }
-        if self.tables.leases.len() >= self.bounds.leases_max {
+        if self.tables.leases().len() >= self.bounds.leases_max {
             return Err(limit_reached("cluster_leases_max", self.bounds.leases_max as u64));
         }
         let now = self.now();

@@ -3,7 +3,7 @@
 //! No index leads from a principal to its leases, because every acquire would pay for it. So a reader scans the owned
 //! leases in parts, as in [`super::awaited`].
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::{FencingToken, GrantView};
 
 impl StateMachine {
@@ -12,15 +12,15 @@ impl StateMachine {
     #[must_use]
     pub fn tokens_of_in_part(&self, principal: &str, part: usize) -> Option<Vec<FencingToken>> {
         let caller = self.known_caller(principal).ok()?;
-        let owned = self.tables.owners.leases.part(part)?.filter(|(_, owner)| owner.caller == caller);
-        let leases = owned.filter_map(|(lease, _)| self.tables.leases.get(lease));
+        let owned = self.tables.owners().leases.part(part)?.filter(|(_, owner)| owner.caller == caller);
+        let leases = owned.filter_map(|(lease, _)| self.tables.leases().get(lease));
         Some(leases.flat_map(|lease| lease.grants.as_slice()).copied().collect())
     }
 
     /// The grant with this token, unless it has ended.
     #[must_use]
     pub fn grant_view(&self, token: FencingToken) -> Option<GrantView> {
-        let lock = self.tables.lock_of(self.tables.grants.get(&token)?);
+        let lock = self.tables.lock_of(self.tables.grants().get(&token)?);
         Some(GrantView {
             namespace: lock.namespace().to_owned(),
             name: lock.name().to_owned(),

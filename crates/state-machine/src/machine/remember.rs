@@ -12,12 +12,12 @@
 //! [`REMEMBER_MS`] of log time after their last use. A copy of the request that a node took before that use is refused
 //! by then, because its `not_after` has passed.
 
-use super::StateMachine;
+use super::state::StateMachine;
 use super::validate::limit_reached;
 use crate::containers::slots::SlotId;
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{Grant, Request, RequestState};
-use crate::{Attempt, FencingToken, LeaseId, LogTime, LossReason, REMEMBER_MS, Refusal, RequestId};
+use crate::{Acquire, Attempt, FencingToken, LeaseId, LogTime, LossReason, REMEMBER_MS, Refusal, RequestId};
 
 /// Up to so many counters are looked up one by one, because a client mostly goes on by one. For more, only the known
 /// requests are visited.
@@ -31,14 +31,14 @@ impl StateMachine {
     /// Refuses a new request id if there is no room to remember it.
     pub(super) fn check_room_for(&self, id: RequestId) -> Result<(), Refusal> {
         let (instances_max, requests_max) = (self.bounds.instances_max, self.bounds.requests_max);
-        let full = self.tables.instances.len() >= instances_max || self.tables.requests.len() >= requests_max;
-        if !full || self.tables.requests.contains_key(&id) {
+        let full = self.tables.instances().len() >= instances_max || self.tables.requests().len() >= requests_max;
+        if !full || self.tables.requests().contains_key(&id) {
             return Ok(());
         }
-        if !self.tables.instances.contains_key(&id.client) && self.tables.instances.len() >= instances_max {
+        if !self.tables.instances().contains_key(&id.client) && self.tables.instances().len() >= instances_max {
             return Err(limit_reached("instances_max", instances_max as u64));
         }
-        if self.tables.requests.len() >= requests_max {
+        if self.tables.requests().len() >= requests_max {
             return Err(limit_reached("requests_max", requests_max as u64));
         }
         Ok(())
@@ -47,8 +47,8 @@ impl StateMachine {
     /// Keeps the mark of a client instance for longer, and raises it to `lowest_unanswered`. Records of requests below
     /// it are no longer needed.
     pub(super) fn refresh_mark(&mut self, client: u64, lowest_unanswered: u64) {
-        let full = self.tables.instances.len() >= self.bounds.instances_max;
-        if full && !self.tables.instances.contains_key(&client) {
+        let full = self.tables.instances().len() >= self.bounds.instances_max;
+        if full && !self.tables.instances().contains_key(&client) {
             // The id is known, but the mark of its instance was forgotten. Its own record answers it.
             return;
         }
@@ -63,31 +63,31 @@ impl StateMachine {
     fn forget_between(&mut self, client: u64, from: u64, to: u64) {
         if to - from <= LOOKED_UP_MAX {
             for counter in from..to {
-                let known = self.tables.requests.find(&RequestId { client, counter });
+                let known = self.tables.requests().find(&RequestId { client, counter });
                 if let Some(at) = known.filter(|at| self.has_ended(*at)) {
                     self.tables.remove_request(at);
                 }
             }
             return;
         }
-        let first = self.tables.requests.between(client, from, to).take(self.bounds.forgotten_per_command_max);
+        let first = self.tables.requests().between(client, from, to).take(self.bounds.forgotten_per_command_max);
         let ended: Vec<SlotId> = first.filter(|at| self.has_ended(*at)).collect();
         ended.into_iter().for_each(|at| self.tables.remove_request(at));
     }
 
     fn has_ended(&self, at: SlotId) -> bool {
-        self.tables.requests.row(at).value.forget_after().is_some()
+        self.tables.requests().row(at).value.forget_after().is_some()
     }
 
     /// The mark of its instance, if it says that this id was answered.
     pub(super) fn answered_mark(&self, id: RequestId) -> Option<u64> {
-        let instance = self.tables.instances.at(self.tables.find_instance(id.client)?);
+        let instance = self.tables.instances().at(self.tables.find_instance(id.client)?);
         (id.counter < instance.mark && self.now() <= instance.until).then_some(instance.mark)
     }
 
     /// Records that a wait or a grant has ended. If the mark covers the id, the request is forgotten.
     pub(super) fn end_request(&mut self, at: SlotId, reason: LossReason, token: Option<FencingToken>) {
-        let row = self.tables.requests.row(at);
+        let row = self.tables.requests().row(at);
         let (id, &Request { attempt, body, .. }) = (row.key, &row.value);
         if self.answered_mark(id).is_some() {
             self.tables.remove_request(at);
@@ -112,19 +112,25 @@ impl StateMachine {
 
     /// The grants that a request still has, in the order of the acquire.
     pub(super) fn live_grants(&self, id: RequestId) -> impl Iterator<Item = (FencingToken, &Grant)> + '_ {
-        let at = self.tables.requests.find(&id);
-        let (first, locks) = match at.map(|at| &self.tables.requests.row(at).value.state) {
+        let at = self.tables.requests().find(&id);
+        let (first, locks) = match at.map(|at| &self.tables.requests().row(at).value.state) {
             Some(RequestState::Granted { first, locks, .. }) => (first.0, u64::from(*locks)),
             _ => (0, 0),
         };
         (first..first + locks)
             .map(FencingToken)
-            .filter_map(|token| self.tables.grants.get(&token).map(|grant| (token, grant)))
+            .filter_map(|token| self.tables.grants().get(&token).map(|grant| (token, grant)))
             .filter(move |(_, grant)| Some(grant.places.request) == at)
     }
 
     /// The lease that the grants of a request hang on.
     pub(super) fn lease_of(&self, id: RequestId) -> Option<LeaseId> {
         self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant).key)
+    }
+
+    /// Stores what is known of the request now, and refreshes the mark of its client instance.
+    pub(super) fn record_request(&mut self, acquire: &Acquire, request: Request) {
+        self.tables.put_request(acquire.request, request);
+        self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
     }
 }

@@ -5,7 +5,7 @@
 //! holder would count on that lock, possibly for longer than the lock-delay. So the client looks its session up when
 //! the count has grown, and when a late answer shows a lower count than it knows.
 
-use super::StateMachine;
+use super::state::StateMachine;
 use super::validate::invalid;
 use crate::{FencingToken, LeaseId, LossReason, Outcome, RENEWALS_MAX, Refusal, Renew, RenewLease, RenewSeen, Renewed};
 
@@ -65,7 +65,7 @@ impl StateMachine {
     }
 
     pub(super) fn perform(&mut self, renewal: &Renewal) -> Renewed {
-        let lease = self.tables.leases.get(&renewal.lease).expect("a lease that can be renewed exists");
+        let lease = self.tables.leases().get(&renewal.lease).expect("a lease that can be renewed exists");
         let (before, forced) = (lease.deadline, lease.forced);
         let asked = self.now().plus_ms(renewal.ttl_ms);
         let deadline = if renewal.exact { asked } else { asked.max(before) };
@@ -79,7 +79,7 @@ impl StateMachine {
         if self.side_effects_left > 0 {
             self.touch_lease(id);
         }
-        let Some(lease) = self.tables.leases.get(&id) else {
+        let Some(lease) = self.tables.leases().get(&id) else {
             return Err(Renewed::Gone { reason: self.lease_end(id) });
         };
         if self.tables.is_due(lease.deadline) {
@@ -92,7 +92,7 @@ impl StateMachine {
         if let Some(token) = renewal.exact
             && !self.hangs_on(token, id)
         {
-            let lost = self.tables.losses.of_token(token);
+            let lost = self.tables.losses().of_token(token);
             return Err(Renewed::Gone { reason: lost.map(|(_, loss)| loss.reason) });
         }
         if late {
@@ -110,6 +110,6 @@ impl StateMachine {
     }
 
     fn hangs_on(&self, token: FencingToken, lease: LeaseId) -> bool {
-        self.tables.grants.get(&token).is_some_and(|grant| self.tables.lease_of(grant).key == lease)
+        self.tables.grants().get(&token).is_some_and(|grant| self.tables.lease_of(grant).key == lease)
     }
 }

@@ -1,5 +1,5 @@
-use super::StateMachine;
 use super::named::NamedGrant;
+use super::state::StateMachine;
 use super::validate;
 use crate::{EventKind, Outcome, Refusal, SetValue, ValueSet};
 
@@ -12,7 +12,7 @@ impl StateMachine {
         if let NamedGrant::Gone(reason) = self.named_grant(&set.namespace, &set.name, set.token)? {
             return Ok(Outcome::ValueSet(ValueSet::NotHeld { reason }));
         }
-        let grant = self.tables.grants.get(&set.token).expect("a held token has a grant");
+        let grant = self.tables.grants().get(&set.token).expect("a held token has a grant");
         let (version, lease) = (grant.extras.version(), self.tables.lease_of(grant).key);
         let next = set.version.saturating_add(1);
         if version != set.version {

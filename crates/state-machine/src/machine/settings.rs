@@ -1,8 +1,7 @@
 //! Limits and the format level.
 
-use std::sync::Arc;
-
-use super::{StateMachine, validate};
+use super::state::StateMachine;
+use super::validate;
 use crate::tables::own_limits::Own;
 use crate::{
     ChangeLimits, Limit, LimitChange, LimitChanged, LimitRange, Limits, Outcome, Refusal, SetLevel, SetLimits,
@@ -12,14 +11,14 @@ impl StateMachine {
     pub(super) fn set_limits(&mut self, set: &SetLimits) -> Result<Outcome, Refusal> {
         check_limits(&set.limits)?;
         match &set.namespace {
-            None => self.tables.header.limits = set.limits.clone(),
+            None => self.tables.header_mut().limits = set.limits.clone(),
             Some(namespace) => {
                 validate::namespace(namespace)?;
                 self.check_room_for_limits(namespace)?;
                 self.tables.put_own_limits(namespace, Some(Own::All(Box::new(set.limits.clone()))));
             }
         }
-        self.tables.limits_in_force = Arc::default();
+        self.tables.note_new_limits();
         Ok(Outcome::Done)
     }
 
@@ -31,7 +30,7 @@ impl StateMachine {
             None => {
                 for LimitChange { limit, value } in &change.changes {
                     if let Some(value) = value {
-                        limit.put(&mut self.tables.header.limits, *value);
+                        limit.put(&mut self.tables.header_mut().limits, *value);
                     }
                 }
             }
@@ -50,31 +49,31 @@ impl StateMachine {
                 self.tables.put_own_limits(namespace, (!own.is_empty()).then_some(Own::Some(own)));
             }
         }
-        self.tables.limits_in_force = Arc::default();
+        self.tables.note_new_limits();
         let now = self.limits_of(change.namespace.as_deref());
         let changed = |limit: Limit| LimitChanged { limit, before: limit.of(&before), now: limit.of(&now) };
         Ok(Outcome::LimitsChanged(change.changes.iter().map(|one| changed(one.limit)).collect()))
     }
 
     fn limits_of(&self, namespace: Option<&str>) -> Limits {
-        namespace.map_or_else(|| self.tables.header.limits.clone(), |name| self.tables.limits(name).into_owned())
+        namespace.map_or_else(|| self.tables.header().limits.clone(), |name| self.tables.limits(name).into_owned())
     }
 
     /// Refuses limits for one more namespace than there may be.
     fn check_room_for_limits(&self, namespace: &str) -> Result<(), Refusal> {
         let max = self.bounds.limited_namespaces_max;
-        if self.tables.own_limits.find(namespace).is_none() && self.tables.own_limits.len() >= max {
+        if self.tables.own_limits().find(namespace).is_none() && self.tables.own_limits().len() >= max {
             return Err(validate::limit_reached("limited_namespaces_max", max as u64));
         }
         Ok(())
     }
 
     pub(super) fn set_level(&mut self, set: &SetLevel) -> Result<Outcome, Refusal> {
-        let level = self.tables.header.level;
+        let level = self.tables.header().level;
         if set.level < level {
             return Err(Refusal::Level { needed: set.level, level });
         }
-        self.tables.header.level = set.level;
+        self.tables.header_mut().level = set.level;
         Ok(Outcome::Done)
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::{ClusterUse, Limit, Limits, NamespaceUse};
 
 impl StateMachine {
     /// The limits that all namespaces share, except where they have their own.
     #[must_use]
     pub fn cluster_limits(&self) -> &Limits {
-        &self.tables.header.limits
+        &self.tables.header().limits
     }
 
     /// Which limits are a namespace's own.
@@ -23,13 +23,13 @@ impl StateMachine {
     #[must_use]
     pub fn all_own_limits(&self) -> BTreeMap<String, BTreeMap<Limit, u64>> {
         let own = |namespace: &Arc<str>| (namespace.to_string(), self.tables.limits_of_its_own(namespace));
-        self.tables.own_limits.keys().map(own).collect()
+        self.tables.own_limits().keys().map(own).collect()
     }
 
     /// No fencing token and no lease has this number yet, nor a higher one. Only tests and backups need it.
     #[must_use]
     pub fn next_number(&self) -> u64 {
-        self.tables.header.next_token.max(self.tables.header.next_lease)
+        self.tables.header().next_token.max(self.tables.header().next_lease)
     }
 
     /// What the cluster as a whole has room for. Nobody can change these limits.
@@ -38,11 +38,11 @@ impl StateMachine {
         let (tables, bounds) = (&self.tables, &self.bounds);
         let of = |limit, used: usize, max: usize| ClusterUse { limit, used: used as u64, max: max as u64 };
         [
-            of("cluster_leases_max", tables.leases.len(), bounds.leases_max),
-            of("instances_max", tables.instances.len(), bounds.instances_max),
-            of("requests_max", tables.requests.len(), bounds.requests_max),
-            of("lock_delays_max", tables.lock_delays, bounds.lock_delays_max),
-            of("limited_namespaces_max", tables.own_limits.len(), bounds.limited_namespaces_max),
+            of("cluster_leases_max", tables.leases().len(), bounds.leases_max),
+            of("instances_max", tables.instances().len(), bounds.instances_max),
+            of("requests_max", tables.requests().len(), bounds.requests_max),
+            of("lock_delays_max", *tables.lock_delays(), bounds.lock_delays_max),
+            of("limited_namespaces_max", tables.own_limits().len(), bounds.limited_namespaces_max),
         ]
     }
 
@@ -61,7 +61,7 @@ impl StateMachine {
             leases,
             leases_max: self.tables.limits(namespace).leases_max,
         };
-        let rows = self.tables.namespaces.part(part)?;
+        let rows = self.tables.namespaces().part(part)?;
         Some(rows.map(|(namespace, found)| (namespace, found.leases)).map(one).collect())
     }
 }

@@ -5,14 +5,14 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::StateMachine;
+use super::state::StateMachine;
 use crate::containers::table::Row;
-use crate::tables::keys::LockKey;
+use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::queue::Lock;
-use crate::tables::rows::{self, Loss, RequestState};
+use crate::tables::rows::{self, Loss, RequestState, Waiter, Wanted};
 use crate::{
     Attempt, Ended, FencingToken, HolderView, Holding, LISTED_MAX, LeaseId, Limits, LockView, LossReason, LossView,
-    Mode, Occupant, RequestId, RequestView, SessionGrantView, SessionView, Sizes, TokenView, WaiterView,
+    Mode, Occupant, Queued, RequestId, RequestView, SessionGrantView, SessionView, Sizes, TokenView, WaiterView,
 };
 
 impl StateMachine {
@@ -21,18 +21,18 @@ impl StateMachine {
     pub fn sizes(&self) -> Sizes {
         let tables = &self.tables;
         Sizes {
-            grants: tables.grants.len(),
-            waits: tables.waiters.len(),
-            locks: tables.locks.len(),
-            leases: tables.leases.len(),
-            sessions: tables.sessions,
+            grants: tables.grants().len(),
+            waits: tables.waiters().len(),
+            locks: tables.locks().len(),
+            leases: tables.leases().len(),
+            sessions: *tables.sessions(),
         }
     }
 
     /// The requests that wait, of some clients, with the attempt that counts.
     #[must_use]
     pub fn waits_of(&self, is_asked_for: impl Fn(u64) -> bool) -> Vec<(RequestId, Attempt)> {
-        let requests = self.tables.requests.of_clients(is_asked_for);
+        let requests = self.tables.requests().of_clients(is_asked_for);
         let waiting = requests.filter(|row| matches!(row.value.state, RequestState::Waiting { .. }));
         let mut waiting: Vec<_> = waiting.map(|row| (row.key, row.value.attempt)).collect();
         waiting.sort_unstable();
@@ -56,15 +56,15 @@ impl StateMachine {
     #[must_use]
     pub fn lock_head(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);
-        let lock = self.tables.locks.get(&key);
-        (lock.is_some() || self.tables.losses.of_lock(&key).is_some()).then(|| self.lock_view(&key, lock, listed_max))
+        let lock = self.tables.locks().get(&key);
+        (lock.is_some() || self.tables.losses().of_lock(&key).is_some()).then(|| self.lock_view(&key, lock, listed_max))
     }
 
     /// Who has a lock.
     #[must_use]
     pub fn occupant(&self, namespace: &str, name: &str) -> Occupant {
         let key = LockKey::new(namespace, name);
-        let Some(lock) = self.tables.locks.get(&key) else { return Occupant::Nobody };
+        let Some(lock) = self.tables.locks().get(&key) else { return Occupant::Nobody };
         match lock.holders() {
             [] if lock.is_delayed() => Occupant::Delayed { left_ms: self.delay_left_ms(&key) },
             [] => Occupant::Nobody,
@@ -74,7 +74,7 @@ impl StateMachine {
     }
 
     fn holding(&self, token: FencingToken) -> Option<Holding> {
-        let grant = self.tables.grants.get(&token).filter(|grant| grant.mode == Mode::Exclusive)?;
+        let grant = self.tables.grants().get(&token).filter(|grant| grant.mode == Mode::Exclusive)?;
         let Row { key: id, value: lease } = self.tables.lease_of(grant);
         Some(Holding {
             token,
@@ -90,7 +90,7 @@ impl StateMachine {
     /// The length of a lock's queue.
     #[must_use]
     pub fn waiter_count(&self, namespace: &str, name: &str) -> usize {
-        self.tables.locks.get(&LockKey::new(namespace, name)).map_or(0, Lock::waiter_count)
+        self.tables.locks().get(&LockKey::new(namespace, name)).map_or(0, Lock::waiter_count)
     }
 
     /// Locks with a holder, a waiter or a lock-delay whose name begins with `prefix`, after the name `after`, in name
@@ -103,7 +103,7 @@ impl StateMachine {
             _ => Bound::Included(first.clone()),
         };
         self.tables
-            .locks
+            .locks()
             .range(from.as_ref(), &first)
             .take(max)
             .map(|(key, lock)| self.lock_view(key, Some(lock), LISTED_MAX))
@@ -113,42 +113,35 @@ impl StateMachine {
     /// Milliseconds of log time left of a lease.
     #[must_use]
     pub fn lease_left_ms(&self, lease: LeaseId) -> Option<u64> {
-        self.tables.leases.get(&lease).map(|lease| self.now().ms_until(lease.deadline))
+        self.tables.leases().get(&lease).map(|lease| self.now().ms_until(lease.deadline))
     }
 
     /// How often a lease was renewed, for [`crate::RenewSeen`]. Below [`crate::LEVEL_RENEWALS`], only the first one is
     /// counted. 0 if there is no such lease.
     #[must_use]
     pub fn renewals(&self, lease: LeaseId) -> u32 {
-        self.tables.leases.get(&lease).map_or(0, |lease| lease.contact.renewals())
+        self.tables.leases().get(&lease).map_or(0, |lease| lease.contact.renewals())
     }
 
     /// Why a lease or session ended, where remembered.
     #[must_use]
     pub fn lease_end(&self, lease: LeaseId) -> Option<LossReason> {
-        let released = || {
-            let tables = &self.tables;
-            tables
-                .releases
-                .contains(lease, tables.header.next_lease, self.bounds.losses_max)
-                .then_some(LossReason::Released)
-        };
-        self.tables.lease_ends.get(lease).map(|end| end.reason).or_else(released)
+        self.tables.lease_end(lease, self.bounds.losses_max)
     }
 
     /// Whether a token is current.
     #[must_use]
     pub fn check_token(&self, namespace: &str, name: &str, token: FencingToken) -> TokenView {
         let lock = LockKey::new(namespace, name);
-        if token.0 == 0 || token.0 >= self.tables.header.next_token {
+        if token.0 == 0 || token.0 >= self.tables.header().next_token {
             return TokenView::Foreign;
         }
-        if let Some(grant) = self.tables.grants.get(&token) {
+        if let Some(grant) = self.tables.grants().get(&token) {
             let left_ms = self.now().ms_until(self.tables.lease_of(grant).value.deadline);
             let current = *self.tables.lock_of(grant) == lock;
             return if current { TokenView::Current { mode: grant.mode, left_ms } } else { TokenView::Foreign };
         }
-        match self.tables.losses.of_token(token) {
+        match self.tables.losses().of_token(token) {
             Some((lost, _)) if *lost != lock => TokenView::Foreign,
             Some((_, loss)) => TokenView::Past { loss: Some(self.loss_view(loss)) },
             None => TokenView::Past { loss: None },
@@ -158,10 +151,10 @@ impl StateMachine {
     /// One session; None when it is not open.
     #[must_use]
     pub fn session(&self, session: LeaseId) -> Option<SessionView> {
-        let lease = self.tables.leases.get(&session)?;
+        let lease = self.tables.leases().get(&session)?;
         let own = lease.session.as_ref()?;
         let grant = |token: &FencingToken| {
-            let grant = self.tables.grants.get(token)?;
+            let grant = self.tables.grants().get(token)?;
             let name = self.tables.lock_of(grant).name().to_owned();
             Some(SessionGrantView { name, mode: grant.mode, token: *token })
         };
@@ -193,7 +186,7 @@ impl StateMachine {
     /// What became of a request. A request that was refused has had no effect, so it is unknown here.
     #[must_use]
     pub fn request(&self, request: RequestId) -> RequestView {
-        let Some(known) = self.tables.requests.get(&request) else { return RequestView::Unknown };
+        let Some(known) = self.tables.requests().get(&request) else { return RequestView::Unknown };
         let attempt = known.attempt;
         match known.state {
             RequestState::Waiting { .. } => RequestView::Waiting { attempt },
@@ -211,12 +204,12 @@ impl StateMachine {
     /// How many waiters are ahead of a request, if it waits.
     #[must_use]
     pub fn ahead_of(&self, request: RequestId) -> Option<u32> {
-        let RequestState::Waiting { waiter, .. } = self.tables.requests.get(&request)?.state else { return None };
+        let RequestState::Waiting { waiter, .. } = self.tables.requests().get(&request)?.state else { return None };
         Some(self.queued(waiter).ahead)
     }
 
     pub(super) fn holder_view(&self, token: FencingToken) -> Option<HolderView> {
-        let grant = self.tables.grants.get(&token)?;
+        let grant = self.tables.grants().get(&token)?;
         let Row { key: id, value: lease } = self.tables.lease_of(grant);
         Some(HolderView {
             token,
@@ -235,7 +228,7 @@ impl StateMachine {
     /// Log time left of a lock-delay, in ms. 0 without one.
     pub(super) fn delay_left_ms(&self, lock: &LockKey) -> u64 {
         // It still runs at its last moment.
-        self.tables.delays.get(lock).map_or(0, |delay| self.now().ms_until(delay.until.plus_ms(1)))
+        self.tables.delays().get(lock).map_or(0, |delay| self.now().ms_until(delay.until.plus_ms(1)))
     }
 
     fn loss_view(&self, loss: &Loss) -> LossView {
@@ -257,18 +250,18 @@ impl StateMachine {
             waiters: lock.map_or_else(Vec::new, |lock| self.waiter_views(lock, listed_max)),
             waiter_count: lock.map_or(0, Lock::waiter_count),
             delay_left_ms: self.delay_left_ms(key),
-            last_lost: self.tables.losses.of_lock(key).map(|loss| self.loss_view(loss)),
+            last_lost: self.tables.losses().of_lock(key).map(|loss| self.loss_view(loss)),
         }
     }
 
     fn waiter_views(&self, lock: &Lock, max: usize) -> Vec<WaiterView> {
-        let found = lock.queue().filter_map(|(id, mode)| self.tables.waiters.get(&id).map(|waiter| (waiter, mode)));
+        let found = lock.queue().filter_map(|(id, mode)| self.tables.waiters().get(&id).map(|waiter| (waiter, mode)));
         (1..)
             .zip(found)
             .take(max)
             .map(|(position, (waiter, mode))| {
                 let claim = &waiter.claim;
-                let held = claim.converts().and_then(|token| self.tables.grants.get(&token));
+                let held = claim.converts().and_then(|token| self.tables.grants().get(&token));
                 WaiterView {
                     position,
                     request: claim.request,
@@ -283,5 +276,13 @@ impl StateMachine {
                 }
             })
             .collect()
+    }
+
+    /// The position and the deadline of a waiter.
+    pub(super) fn queued(&self, id: WaiterId) -> Queued {
+        let Waiter { claim, deadline, .. } = self.tables.waiters().get(&id).expect("a waiting request has a waiter");
+        let ahead = |wanted: &Wanted| self.tables.locks().get(&wanted.lock).map_or(0, |lock| lock.count_ahead_of(id));
+        let ahead = claim.wanted.iter().map(ahead).max().unwrap_or(0);
+        Queued { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }
     }
 }

@@ -21,7 +21,7 @@ use super::gate::Gate;
 use super::pages::{IntoPages, Page};
 use super::snapshot_format::Head;
 use super::store::{Store, io_error};
-use super::{CheckpointError, ROW_KEY_BYTES_MAX, ROW_VALUE_BYTES_MAX, RowScan, RowStore, SnapshotError, SnapshotFile};
+use super::{CheckpointError, ROW_KEY_BYTES_MAX, ROW_VALUE_BYTES_MAX, RowScan, RowStore};
 use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHead, StateMachine, codec, decode_head};
 
 /// The most rows of one batch.
@@ -224,13 +224,6 @@ impl Checkpoint {
         I: IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     {
         self.replace_all(rows.into_iter().map(Ok::<_, CheckpointError>))
-    }
-
-    /// Replaces everything by the rows of a snapshot file, which are read one by one. A crash has the same effect as in
-    /// [`Self::replace`].
-    pub fn install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
-        let (_, rows) = snapshot.rows()?;
-        self.replace_all(rows)
     }
 
     /// Makes durable what was written so far.

@@ -11,7 +11,6 @@ use leasehold_failpoints::failpoint;
 
 use super::files::{sync_dir, sync_parent, with_suffix};
 use super::removal;
-use super::store::mark_path;
 use super::temporary::remove_if_there;
 
 /// The file of a folder that sled keeps nearly everything in.
@@ -58,4 +57,8 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
+}
+
+pub(super) fn mark_path(dir: &Path) -> PathBuf {
+    with_suffix(dir, ".opening")
 }

@@ -9,72 +9,12 @@ use leasehold_failpoints::failpoint;
 
 use super::snapshot_format::{FileRows, Head, Reader, Writer};
 use super::temporary::TemporaryFile;
-use super::{Checkpoint, CheckpointError, removal};
+use super::{Checkpoint, SnapshotError, SnapshotHead, removal};
 use crate::{ClusterId, EntryId, HEADER_KEY, RowsCheck, StateHead, StateMachine, decode_head};
 
 /// Begin and end of the names of snapshot files; log index and term stand between, so that names sort as positions do.
 pub(super) const FILE_PREFIX: &str = "snapshot-";
 const FILE_SUFFIX: &str = ".snap";
-
-/// Why a snapshot file cannot be written or used.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
-    /// The file system.
-    #[error("snapshot {path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it says.
-        source: io::Error,
-    },
-    /// Not a snapshot, cut short, or damaged.
-    #[error("snapshot {path} is corrupt: {problem}")]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        problem: String,
-    },
-    /// Another format version wrote it.
-    #[error("snapshot {path} has format version {found}; this build reads {supported}. Start the build that wrote it")]
-    Version {
-        /// The file.
-        path: PathBuf,
-        /// Version in the file.
-        found: u8,
-        /// Version of this build.
-        supported: u8,
-    },
-    /// It belongs to another cluster.
-    #[error(
-        "snapshot {path} belongs to cluster {}, not to {expected}. Start the node on its own data directory",
-        found.map_or_else(|| "none".to_owned(), |found| found.to_string())
-    )]
-    Cluster {
-        /// The file.
-        path: PathBuf,
-        /// Cluster in the file; None: it was not founded yet.
-        found: Option<ClusterId>,
-        /// Cluster of this node.
-        expected: ClusterId,
-    },
-    /// The checkpoint that it is made from.
-    #[error(transparent)]
-    Checkpoint(#[from] CheckpointError),
-}
-
-/// What stands at the head of a snapshot file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotHead {
-    /// The cluster; None before it was founded.
-    pub cluster: Option<ClusterId>,
-    /// Last entry that is included.
-    pub last: Option<EntryId>,
-    /// Membership as the consensus crate encoded it, and the entry that recorded it.
-    pub membership: Option<(EntryId, Vec<u8>)>,
-    /// Number of rows.
-    pub rows: u64,
-}
 
 /// A snapshot file that was checked from magic to CRC.
 #[derive(Debug, Clone)]
@@ -87,6 +27,15 @@ pub struct SnapshotFile {
     pub bytes: u64,
     /// It was received, and has not got its name yet.
     pub(super) unnamed: Option<Arc<TemporaryFile>>,
+}
+
+impl Checkpoint {
+    /// Replaces everything by the rows of a snapshot file, which are read one by one. A crash has the same effect as in
+    /// [`Self::replace`].
+    pub fn install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
+        let (_, rows) = snapshot.rows()?;
+        self.replace_all(rows)
+    }
 }
 
 impl SnapshotFile {

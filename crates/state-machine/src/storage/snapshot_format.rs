@@ -13,8 +13,21 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{SnapshotError, SnapshotHead, room};
+use super::{SnapshotError, room};
 use crate::{ClusterId, EntryId, StateHead, StateMachine, codec, decode_head};
+
+/// What stands at the head of a snapshot file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotHead {
+    /// The cluster; None before it was founded.
+    pub cluster: Option<ClusterId>,
+    /// Last entry that is included.
+    pub last: Option<EntryId>,
+    /// Membership as the consensus crate encoded it, and the entry that recorded it.
+    pub membership: Option<(EntryId, Vec<u8>)>,
+    /// Number of rows.
+    pub rows: u64,
+}
 
 /// First bytes of every snapshot file.
 pub(super) const MAGIC: [u8; 8] = *b"LHSNAPSH";

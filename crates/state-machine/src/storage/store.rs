@@ -13,7 +13,7 @@ use std::time::Duration;
 use leasehold_failpoints::failpoint;
 
 use super::bounded_batch::BoundedBatch;
-use super::compaction::{self, DB_FILE};
+use super::compaction::{self, DB_FILE, mark_path};
 use super::files::{sync_parent, with_suffix};
 use super::gathered::Gathered;
 use super::temporary::remove_if_there;
@@ -365,10 +365,6 @@ fn config(dir: &Path) -> sled::Config {
     // flushes. The thread would add fsyncs beside those of the Raft log. If it panicked, closing sled would wait for it
     // for ever.
     sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None)
-}
-
-pub(super) fn mark_path(dir: &Path) -> PathBuf {
-    with_suffix(dir, ".opening")
 }
 
 fn is_locked(error: &sled::Error) -> bool {

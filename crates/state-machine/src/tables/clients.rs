@@ -3,10 +3,10 @@
 use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::RowKey;
-use super::rows::{Instance, Request};
+use super::rows::{Instance, Request, RequestState};
 use crate::containers::slots::SlotId;
 use crate::containers::table::Row;
-use crate::{LogTime, RequestId, codec};
+use crate::{FencingToken, LogTime, RequestId, codec};
 
 impl Tables {
     /// Stores what is known of a request now, and returns its slot.
@@ -68,5 +68,14 @@ impl Tables {
         let Some(instance) = self.instances.remove(&client) else { return };
         self.ledger.note_removed(instance.stamp, || RowKey::Instance(client), || codec::encode(&instance));
         self.deadlines.remove(instance.indexed_deadline, Item::Instance(client));
+    }
+
+    /// Counts a grant that a request has lost. Returns its first token if that was the last one.
+    pub(crate) fn count_lost_grant(&mut self, at: SlotId) -> Option<FencingToken> {
+        let state = &mut self.requests.row_mut(at).value.state;
+        let RequestState::Granted { first, live, .. } = state else { unreachable!("a grant is of a granted request") };
+        // This is not stored, so the ledger need not know.
+        *live -= 1;
+        (*live == 0).then_some(*first)
     }
 }

@@ -79,14 +79,14 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    pub(crate) fn insert(&mut self, deadline: LogTime, item: Item) {
+    pub(super) fn insert(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.insert(deadline, number),
             item => self.others.insert(deadline, item),
         }
     }
 
-    pub(crate) fn remove(&mut self, deadline: LogTime, item: Item) {
+    pub(super) fn remove(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.remove(deadline, number),
             item => self.others.remove(deadline, item),
@@ -94,7 +94,7 @@ impl Deadlines {
     }
 
     /// Moves an item from one deadline to another. None: it has no deadline.
-    pub(crate) fn replace(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: Item) {
+    pub(super) fn replace(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: Item) {
         if before == after {
             return;
         }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use arcstr::ArcStr;
 use serde::{Deserialize, Serialize};
 
-use super::released_tokens::Place;
 use crate::{FencingToken, LeaseId, RequestId};
 
 /// Namespace and name of a lock, in one shared allocation behind one word. Neither contains a control character, so a
@@ -22,7 +21,7 @@ impl LockKey {
     }
 
     /// Puts the text of a key together without an allocation. Tables find a row by this text, too.
-    pub(crate) fn with_text<T>(namespace: &str, name: &str, then: impl FnOnce(&str) -> T) -> T {
+    pub(super) fn with_text<T>(namespace: &str, name: &str, then: impl FnOnce(&str) -> T) -> T {
         thread_local! {
             static TEXT: RefCell<String> = const { RefCell::new(String::new()) };
         }
@@ -86,6 +85,13 @@ pub(crate) struct WaiterId(pub(crate) u64);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Age(pub(crate) u64);
 
+/// The period of a release, and the row of its token within it. The oldest period comes first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Place {
+    pub(crate) period: u64,
+    pub(crate) row: u64,
+}
+
 /// Names one row of the tables. Keys are ordered like their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
@@ -101,17 +107,17 @@ pub(crate) enum RowKey {
     /// Several ends of leases: see [`super::lease_ends`].
     LeaseEnds(u64),
     Delay(LockKey),
-    /// Leases that were given back: see [`super::releases`].
+    /// Leases that were given back: see [`super::ends`].
     Released(u64),
     /// Some limits of a namespace: see [`super::own_limits`].
     SomeLimits(Arc<str>),
-    /// Grants that were released: see [`super::released_tokens`].
+    /// Grants that were released: see [`super::ends`].
     ReleasedTokens(Place),
-    /// The only row of its table: see [`crate::machine::origin`].
+    /// The only row of its table.
     Origin,
-    /// A caller, by its number: see [`crate::machine::access`].
+    /// A caller, by its number: see [`super::access`].
     Caller(u64),
-    /// The only row of its table: see [`crate::machine::access`].
+    /// The only row of its table: see [`super::access`].
     AccessRules,
     /// Which caller a lease belongs to: see [`super::owners`].
     LeaseOwner(LeaseId),
@@ -145,7 +151,7 @@ pub(crate) fn row_group(key: &[u8]) -> Option<(Vec<u8>, u8)> {
 
 impl RowKey {
     /// The tag of the table, then the key in a form that keeps the order: integers big endian, text as it is.
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Limits(namespace) => tagged(1, namespace.as_bytes()),
             Self::Lease(lease) => tagged(2, &lease.0.to_be_bytes()),

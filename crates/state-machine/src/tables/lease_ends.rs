@@ -2,18 +2,17 @@
 //!
 //! The ends of 128 ages share a row. With a row for each, every release would change two rows, because an end pushes
 //! the oldest one out. Checkpoints would then take 36 % of a follower's CPU, and `apply` 32 %. Leases that were given
-//! back need even less ([`super::releases`]). With both, longer pauses between checkpoints and mimalloc, a lock and its
+//! back need even less ([`super::ends`]). With both, longer pauses between checkpoints and mimalloc, a lock and its
 //! release through a follower take 69 µs of CPU on three nodes together, and 155 µs without.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::vec_deque::VecDeque;
 
-use super::all::Tables;
 use super::keys::{Age, RowKey};
 use super::ledger::{Ledger, Stamp};
+use super::restore_error::{RestoreError, inconsistent};
 use super::rows::LeaseEnd;
 use crate::containers::table::Table;
-use crate::machine::restore::{RestoreError, inconsistent};
 use crate::{LeaseId, codec};
 
 /// Ages that share a row. Losses of locks are numbered together with them, so a row has about half as many ends.
@@ -59,7 +58,7 @@ impl LeaseEnds {
     }
 
     /// Adds the end of a lease. It must be younger than all others, and the first one of its lease.
-    pub(crate) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, ledger: &mut Ledger) {
+    pub(super) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, ledger: &mut Ledger) {
         self.ages.add(lease, Age(end.number));
         let key = end.number / AGES_PER_CHUNK;
         match self.chunks.entry(key) {
@@ -75,7 +74,7 @@ impl LeaseEnds {
     }
 
     /// Forgets the end of a lease, if it is known.
-    pub(crate) fn remove(&mut self, lease: LeaseId, ledger: &mut Ledger) {
+    pub(super) fn remove(&mut self, lease: LeaseId, ledger: &mut Ledger) {
         let Some(age) = self.ages.remove(&lease) else { return };
         let key = age.0 / AGES_PER_CHUNK;
         let Entry::Occupied(mut chunk) = self.chunks.entry(key) else { return };
@@ -94,17 +93,17 @@ impl LeaseEnds {
         self.chunks.get(&chunk)
     }
 
-    pub(crate) fn chunk_mut(&mut self, chunk: u64) -> Option<&mut Chunk> {
+    pub(super) fn chunk_mut(&mut self, chunk: u64) -> Option<&mut Chunk> {
         self.chunks.get_mut(&chunk)
     }
 
     /// All rows in order.
-    pub(crate) fn chunks(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(super) fn chunks(&self) -> impl Iterator<Item = u64> + '_ {
         self.chunks.keys().copied()
     }
 
     /// Adds a row that was read back.
-    pub(crate) fn restore(&mut self, chunk: u64, ends: Vec<(LeaseId, LeaseEnd)>) -> Result<(), RestoreError> {
+    pub(super) fn restore(&mut self, chunk: u64, ends: Vec<(LeaseId, LeaseEnd)>) -> Result<(), RestoreError> {
         for (lease, end) in &ends {
             let known = self.ages.contains_key(lease) || self.newest().is_some_and(|newest| newest >= end.number);
             if known || end.number / AGES_PER_CHUNK != chunk {
@@ -120,16 +119,5 @@ impl LeaseEnds {
 impl Chunk {
     fn of(lease: LeaseId, end: LeaseEnd) -> Self {
         Self { ends: VecDeque::from([(lease, end)]), stamp: Stamp::default() }
-    }
-}
-
-impl Tables {
-    pub(crate) fn put_lease_end(&mut self, lease: LeaseId, end: LeaseEnd) {
-        self.lease_ends.remove(lease, &mut self.ledger);
-        self.lease_ends.insert(lease, end, &mut self.ledger);
-    }
-
-    pub(crate) fn remove_lease_end(&mut self, lease: LeaseId) {
-        self.lease_ends.remove(lease, &mut self.ledger);
     }
 }

@@ -21,7 +21,7 @@ use crate::containers::table::Table;
 const HASH_KEYS: (u64, u64) = (0x6c65_6173_6568_6f6c, 0x6420_726f_7720_6831);
 
 /// Hash of one row.
-pub(crate) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
+pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     let mut hasher = SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1);
     hasher.write(&(key.len() as u64).to_le_bytes());
     hasher.write(key);
@@ -34,7 +34,7 @@ pub(crate) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
 pub(crate) type BodyHash = NonZeroU64;
 
 /// Hash of an acquire's body. Rows contain it, so it never changes either.
-pub(crate) fn body_hash(body: &[u8]) -> BodyHash {
+pub(super) fn body_hash(body: &[u8]) -> BodyHash {
     let hash = sip::SipHasher13::new_with_keys(HASH_KEYS.0, HASH_KEYS.1).hash(body);
     BodyHash::new(hash).unwrap_or(BodyHash::MIN)
 }
@@ -56,7 +56,7 @@ const LISTED: u32 = 1 << 31;
 const NEW: u32 = 1 << 30;
 
 impl Stamp {
-    pub(crate) fn is_listed(self) -> bool {
+    pub(super) fn is_listed(self) -> bool {
         self.0 & LISTED != 0
     }
 
@@ -144,7 +144,7 @@ pub(crate) enum Found {
 impl Ledger {
     /// Notes a new row. Returns the stamp that it is to carry.
     #[must_use]
-    pub(crate) fn note_added(&mut self, key: RowKey) -> Stamp {
+    pub(super) fn note_added(&mut self, key: RowKey) -> Stamp {
         self.new += 1;
         Stamp(LISTED | NEW | self.list(key))
     }
@@ -162,7 +162,7 @@ impl Ledger {
     /// Notes that a row changes. Returns the stamp that it is to carry. `before` encodes the row as it was, and is
     /// called only at the first change since the checkpoint.
     #[must_use]
-    pub(crate) fn note_change(
+    pub(super) fn note_change(
         &mut self,
         stamp: Stamp,
         key: impl FnOnce() -> RowKey,
@@ -179,7 +179,7 @@ impl Ledger {
     }
 
     /// Notes that a row was removed. `before` is as in [`Self::note_change`].
-    pub(crate) fn note_removed(
+    pub(super) fn note_removed(
         &mut self,
         stamp: Stamp,
         key: impl FnOnce() -> RowKey,
@@ -216,7 +216,7 @@ impl Ledger {
     }
 
     /// Updates the sum. `find` looks up a row on the list, and puts the given stamp on it.
-    pub(crate) fn settle(&mut self, mut find: impl FnMut(&RowKey, Stamp) -> Found) -> u128 {
+    pub(super) fn settle(&mut self, mut find: impl FnMut(&RowKey, Stamp) -> Found) -> u128 {
         let mut listed = std::mem::take(&mut self.listed);
         for key in listed.drain(..).flatten() {
             let encoded = match find(&key, Stamp(self.checkpoint)) {
@@ -250,12 +250,12 @@ impl Ledger {
     }
 
     /// How many changed rows settling would encode.
-    pub(crate) fn listed_rows(&self) -> usize {
+    pub(super) fn listed_rows(&self) -> usize {
         self.listed.len() - self.vacant.len()
     }
 
     /// The sum as [`Self::settle`] would update it. `value` encodes a row as it is now.
-    pub(crate) fn look(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
+    pub(super) fn look(&self, value: impl Fn(&RowKey) -> Option<Vec<u8>>) -> u128 {
         let mut listed: Vec<&RowKey> = self.listed.iter().flatten().collect();
         listed.sort_unstable();
         listed.dedup();
@@ -267,7 +267,7 @@ impl Ledger {
     }
 
     /// Takes the changes since the last checkpoint. They must be settled.
-    pub(crate) fn take(&mut self) -> TakenRows {
+    pub(super) fn take(&mut self) -> TakenRows {
         assert!(self.listed.is_empty(), "all rows are settled");
         // The numbers begin again after some twenty years of checkpoints.
         self.checkpoint = self.checkpoint % (LISTED - 1) + 1;
@@ -275,7 +275,7 @@ impl Ledger {
     }
 
     /// Counts a row that was read from a checkpoint or a snapshot.
-    pub(crate) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
+    pub(super) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
         self.sum.add(Counted::of(key, value));
     }
 }

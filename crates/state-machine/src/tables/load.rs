@@ -55,7 +55,7 @@ impl Load {
         }
     }
 
-    pub(crate) fn plus(self, other: Self) -> Self {
+    pub(super) fn plus(self, other: Self) -> Self {
         Self {
             exclusive: self.exclusive + other.exclusive,
             shared: self.shared + other.shared,

@@ -1,4 +1,4 @@
-//! Lock-delays. While one runs, its lock cannot be granted.
+//! Blocked locks. A lock is blocked during its lock-delay, and while a hand-over waits for the next entry.
 
 use super::all::Tables;
 use super::deadlines::Item;
@@ -7,7 +7,16 @@ use super::rows::Delay;
 use crate::containers::table::Row;
 use crate::{LogTime, codec};
 
+/// The end of a postponed hand-over. It has always passed, so the next entry resumes it before all else that is due.
+/// The rows of all format levels have this, so it cannot get a table of its own without a second set of rules.
+const NEXT_ENTRY: LogTime = LogTime(0);
+
 impl Tables {
+    /// Grants this lock to nobody until the next entry.
+    pub(crate) fn postpone_hand_over(&mut self, lock: LockKey) {
+        self.put_delay(lock, NEXT_ENTRY);
+    }
+
     /// Delays a lock until this time at least.
     pub(crate) fn put_delay(&mut self, lock: LockKey, until: LogTime) {
         if let Some(at) = self.delays.find(&lock) {
@@ -26,7 +35,7 @@ impl Tables {
     }
 
     /// Adds a lock-delay to the indexes.
-    pub(crate) fn index_delay(&mut self, lock: LockKey, delay: Delay) {
+    pub(super) fn index_delay(&mut self, lock: LockKey, delay: Delay) {
         self.deadlines.insert(delay.until, Item::Delay(delay.number));
         self.locks.change_or_add(&lock, |lock| lock.set_delayed(true));
         self.delays_by_number.insert(delay.number, lock);

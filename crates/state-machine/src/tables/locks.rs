@@ -55,7 +55,7 @@ impl Locks {
     }
 
     /// For changes after which the lock is not idle.
-    pub(crate) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
+    pub(super) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.found.get_mut(name).map(|named| &mut named.lock)
     }
 
@@ -64,12 +64,12 @@ impl Locks {
     }
 
     /// The name in the allocation that this table has for it.
-    pub(crate) fn known_name(&self, name: &LockKey) -> Option<&LockKey> {
+    pub(super) fn known_name(&self, name: &LockKey) -> Option<&LockKey> {
         self.find(name).map(|at| self.name(at))
     }
 
     /// Changes a lock. If there is none of this name, a new one is added. It must not be idle afterwards.
-    pub(crate) fn change_or_add(&mut self, name: &LockKey, change: impl FnOnce(&mut Lock)) -> SlotId {
+    pub(super) fn change_or_add(&mut self, name: &LockKey, change: impl FnOnce(&mut Lock)) -> SlotId {
         let came = &mut self.came;
         let at = self.found.find_or_add(name, || {
             came.push(name.clone());
@@ -81,7 +81,7 @@ impl Locks {
     }
 
     /// Changes a lock, and removes it if it is idle afterwards.
-    pub(crate) fn change(&mut self, at: SlotId, change: impl FnOnce(&mut Lock)) {
+    pub(super) fn change(&mut self, at: SlotId, change: impl FnOnce(&mut Lock)) {
         let lock = &mut self.found.row_mut(at).value.lock;
         change(lock);
         if !lock.is_idle() {

@@ -5,13 +5,12 @@
 
 use std::collections::VecDeque;
 
-use super::all::Tables;
-use super::keys::{Age, LockKey, RowKey};
+use super::keys::{Age, LockKey};
+use super::restore_error::{RestoreError, inconsistent};
 use super::rows::Loss;
+use crate::FencingToken;
 use crate::containers::slots::SlotId;
 use crate::containers::table::Table;
-use crate::machine::restore::{RestoreError, inconsistent};
-use crate::{FencingToken, codec};
 
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
@@ -37,7 +36,7 @@ impl Losses {
     }
 
     /// The lowest age. There must be a loss.
-    pub(crate) fn oldest(&mut self) -> Age {
+    pub(super) fn oldest(&mut self) -> Age {
         loop {
             match self.oldest.front() {
                 Some(age) if self.by_age.contains_key(age) => return *age,
@@ -52,17 +51,17 @@ impl Losses {
         self.by_age.get(&age)
     }
 
-    pub(crate) fn row_mut(&mut self, age: Age) -> Option<&mut (LockKey, Loss)> {
+    pub(super) fn row_mut(&mut self, age: Age) -> Option<&mut (LockKey, Loss)> {
         self.by_age.get_mut(&age)
     }
 
-    pub(crate) fn ages(&self) -> impl Iterator<Item = Age> + '_ {
+    pub(super) fn ages(&self) -> impl Iterator<Item = Age> + '_ {
         self.by_age.keys().copied()
     }
 
     /// Adds a loss with a new age and a new token. Returns the earlier loss of the lock, which is removed.
     #[must_use]
-    pub(crate) fn insert(&mut self, lock: LockKey, loss: Loss) -> Option<(LockKey, Loss)> {
+    pub(super) fn insert(&mut self, lock: LockKey, loss: Loss) -> Option<(LockKey, Loss)> {
         let (age, token) = (Age(loss.number), loss.token);
         let at = self.by_age.add(age, (lock.clone(), loss));
         self.by_token.add(token, at);
@@ -71,7 +70,7 @@ impl Losses {
         Some(before)
     }
 
-    pub(crate) fn remove(&mut self, age: Age) -> Option<(LockKey, Loss)> {
+    pub(super) fn remove(&mut self, age: Age) -> Option<(LockKey, Loss)> {
         let (lock, loss) = self.by_age.remove(&age)?;
         self.by_token.remove(&loss.token);
         self.by_lock.remove(&lock);
@@ -79,7 +78,7 @@ impl Losses {
     }
 
     /// Adds a row that was read back.
-    pub(crate) fn restore(&mut self, age: Age, (lock, loss): (LockKey, Loss)) -> Result<(), RestoreError> {
+    pub(super) fn restore(&mut self, age: Age, (lock, loss): (LockKey, Loss)) -> Result<(), RestoreError> {
         let known = self.by_lock.contains_key(&lock) || self.by_token.contains_key(&loss.token);
         if known || loss.number != age.0 {
             return Err(inconsistent(format!("loss {} has the lock, token or number of another", age.0)));
@@ -87,26 +86,6 @@ impl Losses {
         let before = self.insert(lock, loss);
         debug_assert!(before.is_none());
         Ok(())
-    }
-}
-
-impl Tables {
-    pub(crate) fn put_loss(&mut self, lock: LockKey, mut loss: Loss) {
-        loss.stamp = self.ledger.note_added(RowKey::Loss(Age(loss.number)));
-        if let Some(before) = self.losses.insert(lock, loss) {
-            self.forget_loss(&before);
-        }
-    }
-
-    pub(crate) fn remove_loss(&mut self, age: Age) {
-        if let Some(old) = self.losses.remove(age) {
-            self.forget_loss(&old);
-        }
-    }
-
-    fn forget_loss(&mut self, old: &(LockKey, Loss)) {
-        let (_, loss) = old;
-        self.ledger.note_removed(loss.stamp, || RowKey::Loss(Age(loss.number)), || codec::encode(old));
     }
 }
 

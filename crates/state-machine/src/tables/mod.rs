@@ -1,22 +1,40 @@
-//! The replicated tables.
+//! The replicated tables: the stored rows, and the indexes derived from them.
+//!
+//! The fields of [`all::Tables`] are private to this folder. The rules get shared references to them, so a row can change
+//! only through a method here, which tells the ledger how the row was and updates the indexes.
 
+pub(crate) mod access;
 pub(crate) mod all;
-pub(crate) mod clients;
+mod bit_rows;
+mod clients;
 pub(crate) mod deadlines;
+mod due;
+mod ends;
+mod grants;
 pub(crate) mod keys;
-pub(crate) mod lease_ends;
+mod lease_ends;
+mod leases;
 pub(crate) mod ledger;
 pub(crate) mod load;
-pub(crate) mod lock_delays;
-pub(crate) mod locks;
-pub(crate) mod losses;
+mod lock_delays;
+mod locks;
+mod losses;
 pub(crate) mod own_limits;
 pub(crate) mod owners;
 pub(crate) mod queue;
-pub(crate) mod rebuild;
-pub(crate) mod released_tokens;
-pub(crate) mod releases;
-pub(crate) mod requests;
+mod rebuild;
+mod requests;
+mod restore;
+mod restore_error;
 pub(crate) mod rows;
-pub(crate) mod settling;
-pub(crate) mod stored;
+mod settings;
+mod settling;
+mod stored;
+mod waiters;
+
+pub use keys::HEADER_KEY;
+pub(crate) use keys::{GROUP_ROWS, row_group};
+pub(crate) use restore::RowsCheck;
+pub use restore::{StateHead, decode_head};
+pub use restore_error::RestoreError;
+pub use rows::ACROSS_HOLDS;

@@ -199,7 +199,7 @@ impl Lock {
         queue
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         match self {
             Self::Free => true,
             Self::Sole(..) => false,
@@ -229,7 +229,7 @@ impl Lock {
         self.busy().is_some_and(|queue| queue.delayed)
     }
 
-    pub(crate) fn set_delayed(&mut self, delayed: bool) {
+    pub(super) fn set_delayed(&mut self, delayed: bool) {
         let queue = self.busy_mut();
         queue.delayed = delayed;
         queue.reopened |= !delayed;
@@ -296,14 +296,14 @@ impl Lock {
     }
 
     /// Adds a holder. Its token is greater than all others.
-    pub(crate) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(super) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
         match self {
             Self::Free => *self = Self::Sole(token, mode),
             Self::Sole(..) | Self::Busy(_) => self.busy_mut().add_holder(token, mode),
         }
     }
 
-    pub(crate) fn remove_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(super) fn remove_holder(&mut self, token: FencingToken, mode: Mode) {
         match self {
             Self::Free => {}
             Self::Sole(..) => *self = Self::Free,
@@ -315,7 +315,7 @@ impl Lock {
         }
     }
 
-    pub(crate) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
+    pub(super) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
         let queue = self.busy_mut();
         if upgrade {
             assert!(queue.upgrade.is_none(), "one upgrade waits for a lock");
@@ -331,7 +331,7 @@ impl Lock {
         queue.count_permit_user(mode);
     }
 
-    pub(crate) fn dequeue(&mut self, waiter: WaiterId) {
+    pub(super) fn dequeue(&mut self, waiter: WaiterId) {
         let queue = self.busy_mut();
         if queue.upgrade == Some(waiter) {
             queue.upgrade = None;
@@ -375,7 +375,7 @@ impl Lock {
 
     /// Whether this lock lets a waiter of its queue have it now. Ask only after [`Self::wake`], before anything else
     /// leaves the lock.
-    pub(crate) fn admits_waiter(&self, waiter: WaiterId) -> bool {
+    pub(super) fn admits_waiter(&self, waiter: WaiterId) -> bool {
         self.busy().is_some_and(|queue| !queue.is_closed() && Some(waiter) <= queue.unblocked.last)
     }
 
@@ -393,7 +393,7 @@ impl Lock {
     }
 
     /// Sets whether this lock has the waiter examined again, or another lock does.
-    pub(crate) fn set_woken_here(&mut self, waiter: WaiterId, woken_here: bool) {
+    pub(super) fn set_woken_here(&mut self, waiter: WaiterId, woken_here: bool) {
         if let Some(waiting) = self.busy_mut().waiters.get_mut(&waiter) {
             waiting.woken_here = woken_here;
         }

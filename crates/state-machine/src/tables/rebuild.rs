@@ -4,11 +4,14 @@ use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::WaiterId;
 use super::ledger::Stamp;
+use super::restore_error::{RestoreError, inconsistent};
 use super::rows::{Claim, Extras, Grant, Lease, Places, Request, RequestState};
-use super::stored::StoredLease;
+use super::stored::{StoredGrant, StoredLease};
 use crate::containers::tokens::Tokens;
-use crate::machine::restore::{RestoreError, RestoredGrant, inconsistent};
-use crate::{LeaseId, LeaseRequest, LogTime, Mode};
+use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, Mode};
+
+/// A grant that is not in the tables yet.
+pub(crate) type RestoredGrant = (FencingToken, StoredGrant<'static>);
 
 impl Tables {
     /// Builds all indexes, in an order in which each finds what it needs.
@@ -20,12 +23,12 @@ impl Tables {
         self.check_losses()?;
         self.rebuild_delays()?;
         self.access.check()?;
-        self.rebuild_owners()?;
+        self.check_owners()?;
         self.check_complete()
     }
 
     /// Adds a lease without its indexes.
-    pub(crate) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
+    pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
         let StoredLease { namespace, ttl_ms, deadline, contact, forced, session } = lease;
         let (session, stamp) = (session.map(|session| Box::new(session.into_owned())), Stamp::default());
         let (grants, indexed_deadline) = (Tokens::None, LogTime(0));
@@ -176,16 +179,32 @@ impl Tables {
             let ended = loss.token.0 < self.header.next_token && !self.grants.contains_key(&loss.token);
             check(ended, || format!("loss of {lock:?} is of token {}, which never ended", loss.token))?;
         }
-        for lease in self.releases.leases() {
+        for lease in self.releases.0.iter().flat_map(|(key, row)| row.numbers(*key)) {
+            let lease = LeaseId(lease.into());
             let ended = lease.0 < u128::from(self.header.next_lease) && !self.leases.contains_key(&lease);
             check(ended, || format!("lease {lease} was given back, and is not over"))?;
         }
-        for (row, token) in self.released_tokens.tokens() {
+        let released = self.released_tokens.0.iter();
+        for (place, token) in released.flat_map(|(key, row)| row.numbers(key.row).map(|n| (*key, FencingToken(n)))) {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
-            check(ended && row.is_begun(self.now()), || format!("token {token} was released, and is not over"))?;
+            check(ended && place.period <= self.period(), || format!("token {token} was released, and is not over"))?;
         }
         let last = self.lease_ends.newest();
         check(last.is_none_or(|last| last < next), || format!("end {last:?} of a lease has a number to come"))?;
+        Ok(())
+    }
+
+    fn check_owners(&self) -> Result<(), RestoreError> {
+        let last = self.access.changes();
+        let unknown = |what: String, caller| format!("{what} is of caller {caller}, and one of them is unknown");
+        for (lease, owner) in self.owners.leases.unordered() {
+            let known = self.leases.contains_key(lease) && owner.caller <= last;
+            check(known, || unknown(format!("lease {lease}"), owner.caller))?;
+        }
+        for (waiter, owner) in self.owners.waiters.unordered() {
+            let known = self.waiters.contains_key(waiter) && owner.caller <= last;
+            check(known, || unknown(format!("waiter {}", waiter.0), owner.caller))?;
+        }
         Ok(())
     }
 

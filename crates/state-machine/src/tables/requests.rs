@@ -29,12 +29,12 @@ impl Requests {
         self.find(id).map(|at| &self.row(at).value)
     }
 
-    pub(crate) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {
+    pub(super) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {
         self.find(id).map(|at| &mut self.row_mut(at).value)
     }
 
     /// Sets the client whose requests are looked up next.
-    pub(crate) fn set_current_client(&mut self, client: u64) {
+    pub(super) fn set_current_client(&mut self, client: u64) {
         self.current_client = self.by_client.find(&client).unwrap_or_default();
     }
 
@@ -50,12 +50,12 @@ impl Requests {
         self.rows.get(at)
     }
 
-    pub(crate) fn row_mut(&mut self, at: SlotId) -> &mut Row<RequestId, Request> {
+    pub(super) fn row_mut(&mut self, at: SlotId) -> &mut Row<RequestId, Request> {
         self.rows.get_mut(at)
     }
 
     /// Adds a new request.
-    pub(crate) fn add(&mut self, id: RequestId, request: Request) -> SlotId {
+    pub(super) fn add(&mut self, id: RequestId, request: Request) -> SlotId {
         let at = self.rows.insert(Row { key: id, value: request });
         self.len += 1;
         self.current_client =
@@ -64,7 +64,7 @@ impl Requests {
         at
     }
 
-    pub(crate) fn take(&mut self, at: SlotId) -> Row<RequestId, Request> {
+    pub(super) fn take(&mut self, at: SlotId) -> Row<RequestId, Request> {
         let row = self.rows.remove(at);
         self.len -= 1;
         let found = self.find_client(row.key.client).expect("a known request is among its client's");

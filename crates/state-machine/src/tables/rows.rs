@@ -10,15 +10,18 @@ use std::sync::Arc;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::all::ACROSS_HOLDS;
 use super::keys::{LockKey, WaiterId};
 use super::ledger::{BodyHash, Stamp};
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
 use crate::{
     Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LeaseId, LeaseRequest, Limits,
-    LogTime, LossReason, Mode, Refusal, RequestId,
+    LogTime, LossReason, Mode, Refusal, Replaced, RequestId,
 };
+
+/// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
+/// id.
+pub const ACROSS_HOLDS: LeaseId = LeaseId(0);
 
 /// All state that is in no table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +106,7 @@ impl HolderContact {
         (self.0 & !Self::OF_HOLD.0).saturating_sub(1)
     }
 
-    pub(crate) fn after_renewal(self, level: u32) -> Self {
+    pub(super) fn after_renewal(self, level: u32) -> Self {
         let counted = if level >= LEVEL_RENEWALS { self.renewals() } else { 0 };
         let kind = self.0 & Self::OF_HOLD.0;
         Self((counted + 2).min(Self::OF_HOLD.0 - 1) | kind)
@@ -420,4 +423,14 @@ pub(crate) struct LeaseEnd {
     /// Its age: the lowest number is forgotten first.
     pub(crate) number: u64,
     pub(crate) reason: LossReason,
+}
+
+/// What the cluster remembers of its founding. One that took nobody's place has no such row.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The last moment of the quiet time. None once the cluster has opened.
+    pub(crate) quiet_until: Option<LogTime>,
+    pub(crate) replaced: Vec<Replaced>,
+    #[serde(skip)]
+    pub(crate) stamp: Stamp,
 }

@@ -33,10 +33,10 @@ impl Tables {
             RowKey::Loss(age) => self.losses.row(*age).map(codec::encode),
             RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),
             RowKey::Delay(lock) => self.delays.get(lock).map(codec::encode),
-            RowKey::Released(row) => self.releases.row(*row).map(|row| codec::encode(&row.bits)),
-            RowKey::ReleasedTokens(row) => self.released_tokens.row(*row).map(|row| codec::encode(&row.bits)),
+            RowKey::Released(row) => self.releases.0.get(row).map(|row| codec::encode(&row.bits)),
+            RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::Origin => self.origin.as_ref().map(codec::encode),
-            RowKey::Caller(number) => self.access.get(*number).map(|caller| codec::encode(&caller.entry)),
+            RowKey::Caller(number) => self.access.get(*number).map(codec::encode),
             RowKey::AccessRules => self.access.rules.as_ref().map(codec::encode),
             RowKey::LeaseOwner(lease) => self.owners.leases.get(lease).map(|owner| codec::encode(&owner.caller)),
             RowKey::WaiterOwner(waiter) => self.owners.waiters.get(waiter).map(|owner| codec::encode(&owner.caller)),
@@ -60,10 +60,10 @@ impl Tables {
             RowKey::Loss(age) => &mut self.losses.row_mut(*age)?.1.stamp,
             RowKey::LeaseEnds(chunk) => &mut self.lease_ends.chunk_mut(*chunk)?.stamp,
             RowKey::Delay(lock) => &mut self.delays.get_mut(lock)?.stamp,
-            RowKey::Released(row) => &mut self.releases.row_mut(*row)?.stamp,
-            RowKey::ReleasedTokens(row) => &mut self.released_tokens.row_mut(*row)?.stamp,
+            RowKey::Released(row) => &mut self.releases.0.get_mut(row)?.stamp,
+            RowKey::ReleasedTokens(row) => &mut self.released_tokens.0.get_mut(row)?.stamp,
             RowKey::Origin => &mut self.origin.as_mut()?.stamp,
-            RowKey::Caller(number) => &mut self.access.get_mut(*number)?.stamp,
+            RowKey::Caller(number) => &mut self.access.entries.get_mut(number)?.stamp,
             RowKey::AccessRules => &mut self.access.rules.as_mut()?.stamp,
             RowKey::LeaseOwner(lease) => &mut self.owners.leases.get_mut(lease)?.stamp,
             RowKey::WaiterOwner(waiter) => &mut self.owners.waiters.get_mut(waiter)?.stamp,
@@ -77,10 +77,6 @@ impl Tables {
         }
         *stamp = settled;
         self.encoded(key).map_or(Found::Gone, Found::Changed)
-    }
-
-    pub(crate) fn count_restored(&mut self, key: &[u8], value: &[u8]) {
-        self.ledger.count_restored(key, value);
     }
 
     /// Hash of all rows, header included.
@@ -141,9 +137,9 @@ impl Tables {
             .chain(self.losses.ages().map(RowKey::Loss))
             .chain(self.lease_ends.chunks().map(RowKey::LeaseEnds))
             .chain(self.delays.keys().cloned().map(RowKey::Delay))
-            .chain(self.releases.rows().map(RowKey::Released))
+            .chain(self.releases.0.keys().copied().map(RowKey::Released))
             .chain(self.own_limit_keys().filter(|key| matches!(key, RowKey::SomeLimits(_))))
-            .chain(self.released_tokens.rows().map(RowKey::ReleasedTokens))
+            .chain(self.released_tokens.0.keys().copied().map(RowKey::ReleasedTokens))
             .chain(self.origin.iter().map(|_| RowKey::Origin))
             .chain(self.access.iter().map(|(number, _)| RowKey::Caller(number)))
             .chain(self.access.rules.iter().map(|_| RowKey::AccessRules))

@@ -2,7 +2,7 @@
 
 use super::log::*;
 use super::*;
-use crate::tables::all::Tables;
+use crate::StateMachine;
 use crate::tables::keys::{Age, WaiterId};
 use crate::tables::rows::{LeaseEnd, RequestState, Waiter, Wanted};
 use crate::{AccessEntry, CloseLease, FencingToken, LeaseId, LeaseRequest, Mode, Operation, Role, TokenHash};
@@ -56,7 +56,7 @@ fn state() -> State {
         (acquire.lease, acquire.owner) = (LeaseRequest::Convert { token: shared[0] }, String::new());
     });
     log.queued(0, upgrade);
-    let waiters: Vec<_> = log.machine.tables.waiters.keys().copied().collect();
+    let waiters: Vec<_> = log.machine.tables().waiters.keys().copied().collect();
     let (lease, held) = (held.lease, held.grants[0].token);
     State { log, held, lease, sessions, shared, waiters: waiters.try_into().unwrap() }
 }
@@ -65,10 +65,10 @@ fn state() -> State {
 fn refusal(change: impl FnOnce(&State, &mut Tables)) -> Option<String> {
     let mut state = state();
     let mut machine = std::mem::take(&mut state.log.machine);
-    change(&state, &mut machine.tables);
+    change(&state, machine.tables_mut());
     // The header's hash does not know of the change.
     let rows = machine.rows().split_off(1);
-    let header = machine.tables.header.clone();
+    let header = machine.tables().header.clone();
     let header_hash = row_hash(HEADER_KEY, &codec::encode(&header));
     let state_hash = rows.iter().fold(header_hash, |sum, (key, value)| sum.wrapping_add(row_hash(key, value)));
     let header = (HEADER_KEY.to_vec(), codec::encode(&HeaderRow { header, state_hash }));
@@ -173,7 +173,7 @@ fn callers_and_owners_that_contradict_each_other_are_refused() {
     for change in changes {
         assert_refused("has another's name or tokens", |_, tables| {
             two(tables);
-            change(&mut tables.access.get_mut(2).unwrap().entry);
+            change(&mut tables.access.entries.get_mut(&2).unwrap().entry);
         });
     }
     assert_refused("caller 2 has a number to come", |_, tables| {
@@ -221,7 +221,7 @@ fn ends_of_what_goes_on_are_refused() {
         assert_refused("was given back, and is not over", |state, tables| {
             let lease = lease(state, tables);
             let row = lease / 1_024;
-            tables.releases.row_mut(row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
+            tables.releases.0.get_mut(&row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
         });
     }
     // The same lease twice; the same number twice; a number that belongs into another row.
@@ -280,10 +280,10 @@ fn what_ends_leaves_nothing_behind() {
     for (at, step) in (2..).zip(steps) {
         log.one(at * 7_000, step);
         let copy = StateMachine::from_rows(log.machine.rows()).unwrap();
-        assert_eq!(derived(&log.machine.tables), derived(&copy.tables), "at {at}");
+        assert_eq!(derived(log.machine.tables()), derived(copy.tables()), "at {at}");
     }
     log.tick(200_000);
     log.tick(400_000);
-    let tables = &log.machine.tables;
+    let tables = log.machine.tables();
     assert!(tables.actors.is_empty() && tables.namespaces.len() == 0 && tables.lock_delays == 0, "{}", derived(tables));
 }

@@ -1,0 +1,182 @@
+//! The tables as rows, and back.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::all::Tables;
+use super::bit_rows::BitRow;
+use super::keys::{HEADER_KEY, RowKey};
+use super::ledger::{Stamp, row_hash};
+use super::own_limits::Own;
+use super::owners::Owner;
+use super::rebuild::RestoredGrant;
+use super::restore_error::{RestoreError, inconsistent};
+use super::rows::Header;
+use super::stored::StoredGrant;
+use crate::codec::{self, DecodeError};
+use crate::{ClusterId, EntryId, LogTime};
+
+/// What the header row says about the whole state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateHead {
+    /// The cluster; None before it was founded.
+    pub cluster: Option<ClusterId>,
+    /// Last applied entry.
+    pub applied: Option<EntryId>,
+    /// Membership as the consensus crate encoded it, and the entry that recorded it.
+    pub membership: Option<(EntryId, Vec<u8>)>,
+    /// Log time.
+    pub now: LogTime,
+    /// Format level in force.
+    pub level: u32,
+    /// Recorded hash of all rows, header included.
+    pub state_hash: u128,
+}
+
+/// Reads the value of the row [`HEADER_KEY`] without the other rows, so without checking the hash.
+pub fn decode_head(value: &[u8]) -> Result<StateHead, DecodeError> {
+    let HeaderRow { header, state_hash } = codec::decode(value)?;
+    let Header { cluster, applied, membership, now, level, .. } = header;
+    Ok(StateHead { cluster, applied, membership, now, level, state_hash })
+}
+
+/// Computes the state hash of rows that pass by, without building the tables.
+#[derive(Debug, Default)]
+pub(crate) struct RowsCheck {
+    sum: u128,
+    recorded: Option<u128>,
+}
+
+impl RowsCheck {
+    /// Counts a row.
+    pub(crate) fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+        let hash = if key == HEADER_KEY {
+            let HeaderRow { header, state_hash } = decode(key, value)?;
+            self.recorded = Some(state_hash);
+            row_hash(key, &codec::encode(&header))
+        } else {
+            row_hash(key, value)
+        };
+        self.sum = self.sum.wrapping_add(hash);
+        Ok(())
+    }
+
+    /// Whether the rows were those of the recorded hash.
+    pub(crate) fn finish(self) -> Result<(), RestoreError> {
+        let recorded = self.recorded.ok_or(RestoreError::NoHeader)?;
+        if self.sum == recorded { Ok(()) } else { Err(RestoreError::Hash { computed: self.sum, recorded }) }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct HeaderRow {
+    header: Header,
+    /// Over the header without this, and all rows.
+    state_hash: u128,
+}
+
+fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
+    codec::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
+}
+
+fn decode_bits(key: &[u8], value: &[u8]) -> Result<BitRow, RestoreError> {
+    Ok(BitRow { bits: decode(key, value)?, stamp: Stamp::default() })
+}
+
+fn decode_owner(key: &[u8], value: &[u8]) -> Result<Owner, RestoreError> {
+    Ok(Owner { caller: decode(key, value)?, stamp: Stamp::default() })
+}
+
+/// Refuses a row that this build would write differently. Numbers have longer encodings, which can be read too. But the
+/// hash of the row as it came would stay in the sum for ever, because the hash of the row as it is written is
+/// subtracted later.
+fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result<(), RestoreError> {
+    if written.as_deref() == Some(value) {
+        return Ok(());
+    }
+    Err(inconsistent(format!("row {key:02x?} is not as it would be written")))
+}
+
+impl Tables {
+    /// Builds the tables from rows in key order, and checks their hash.
+    pub(crate) fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
+        let mut tables = Self::default();
+        let mut grants = Vec::new();
+        let mut recorded = None;
+        let mut last = None;
+        for (key, value) in rows {
+            if last.as_ref().is_some_and(|last| *last >= key) {
+                return Err(inconsistent(format!("row {key:02x?} is out of order")));
+            }
+            if key == HEADER_KEY {
+                let row: HeaderRow = decode(&key, &value)?;
+                check_canonical(&key, &value, Some(codec::encode(&row)))?;
+                tables.header = row.header;
+                recorded = Some(row.state_hash);
+            } else {
+                tables.restore_row(&key, &value, &mut grants)?;
+            }
+            last = Some(key);
+        }
+        let recorded = recorded.ok_or(RestoreError::NoHeader)?;
+        let computed = tables.state_hash();
+        if computed != recorded {
+            return Err(RestoreError::Hash { computed, recorded });
+        }
+        tables.rebuild(grants)?;
+        Ok(tables)
+    }
+
+    /// Every row, header first.
+    pub(crate) fn rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let header = (HEADER_KEY.to_vec(), self.header_row());
+        let row = |key: RowKey| self.encoded(&key).map(|value| (key.to_bytes(), value));
+        std::iter::once(header).chain(self.keys().filter_map(row)).collect()
+    }
+
+    pub(crate) fn header_row(&mut self) -> Vec<u8> {
+        let state_hash = self.state_hash();
+        codec::encode(&HeaderRow { header: self.header.clone(), state_hash })
+    }
+
+    /// Adds one row without indexes. Grants are collected and added later, because they need the rows that they refer
+    /// to.
+    fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
+        let parsed = RowKey::parse(key).ok_or_else(|| inconsistent(format!("unknown row {key:02x?}")))?;
+        match parsed.clone() {
+            RowKey::Limits(namespace) => self.restore_own_limits(namespace, Own::All(decode(key, value)?))?,
+            RowKey::Lease(id) => self.restore_lease(id, decode(key, value)?),
+            RowKey::Grant(token) => {
+                let grant: StoredGrant<'static> = decode(key, value)?;
+                check_canonical(key, value, Some(codec::encode(&grant)))?;
+                grants.push((token, grant));
+                self.ledger.count_restored(key, value);
+                return Ok(());
+            }
+            RowKey::Waiter(id) => drop(self.waiters.insert(id, decode(key, value)?)),
+            RowKey::Request(id) => drop(self.requests.add(id, decode(key, value)?)),
+            RowKey::Instance(client) => drop(self.instances.insert(client, decode(key, value)?)),
+            RowKey::Loss(age) => self.losses.restore(age, decode(key, value)?)?,
+            RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode(key, value)?)?,
+            RowKey::Delay(lock) => drop(self.delays.insert(lock, decode(key, value)?)),
+            RowKey::Released(row) => drop(self.releases.0.insert(row, decode_bits(key, value)?)),
+            RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bits(key, value)?)),
+            RowKey::SomeLimits(namespace) => self.restore_own_limits(namespace, Own::Some(decode(key, value)?))?,
+            RowKey::Origin => self.origin = Some(decode(key, value)?),
+            RowKey::Caller(number) => self.access.restore(number, decode(key, value)?)?,
+            RowKey::AccessRules => self.access.rules = Some(decode(key, value)?),
+            RowKey::LeaseOwner(lease) => drop(self.owners.leases.insert(lease, decode_owner(key, value)?)),
+            RowKey::WaiterOwner(waiter) => self.owners.add_waiter(waiter, decode_owner(key, value)?),
+        }
+        check_canonical(key, value, self.encoded(&parsed))?;
+        self.ledger.count_restored(key, value);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[path = "../../tests/state_machine/log.rs"]
+mod log;
+#[cfg(test)]
+#[path = "restore_tests.rs"]
+mod tests;
