@@ -75,7 +75,7 @@ func (a answer) flaw(status int) string {
 	case a.Reason != "":
 		return fmt.Sprintf("%s (HTTP %d)", a.Reason, status)
 	case status == http.StatusNotFound:
-		return "HTTP 404: this is an older Leasehold node, or something else"
+		return "HTTP 404: this is an older node, or not a Leasehold node"
 	}
 	return fmt.Sprintf("HTTP %d: this is not the HTTP port of a Leasehold node", status)
 }

@@ -84,7 +84,7 @@ func (c Config) endpoints() ([]*url.URL, error) {
 		return []*url.URL{{Scheme: "http", Host: "127.0.0.1:" + defaultPort}}, nil
 	}
 	if len(nodes) == 0 {
-		return nil, errors.New("leasehold: Nodes has no address (LEASEHOLD_HTTP)")
+		return nil, errors.New("leasehold: no node address: set Nodes or LEASEHOLD_HTTP")
 	}
 	return nodes, nil
 }
@@ -103,9 +103,9 @@ func parseNode(address string, isEncrypted bool) (*url.URL, error) {
 	// The address is not shown if it may have a password in it.
 	switch {
 	case strings.Contains(rest, "@"):
-		return nil, errors.New("leasehold: the address of a node has a user or password in it: set Token or TokenFile instead")
+		return nil, errors.New("leasehold: a node address contains a user name or password: set Token or TokenFile instead")
 	case err != nil || scheme != "http" && scheme != "https" || node.Hostname() == "" || node.RawQuery != "" || node.Fragment != "":
-		return nil, fmt.Errorf("leasehold: %q is not the address of a node: write HOST:PORT, http://… or https://…", address)
+		return nil, fmt.Errorf("leasehold: %q is not a valid node address: use HOST:PORT, http://… or https://…", address)
 	}
 	if node.Port() == "" && !hasScheme {
 		node.Host = net.JoinHostPort(node.Hostname(), defaultPort)
@@ -129,7 +129,7 @@ func (c Config) tls() (*tls.Config, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("leasehold: TLSCA (LEASEHOLD_TLS_CA): %s has no certificate", c.TLSCA)
+		return nil, fmt.Errorf("leasehold: TLSCA (LEASEHOLD_TLS_CA): %s contains no certificate", c.TLSCA)
 	}
 	return &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}, nil
 }

@@ -47,16 +47,16 @@ func TestMistakesInTheConfigAreNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, config := range map[string]Config{
-		"Nodes has no address":                          {Nodes: []string{" "}},
-		`"ftp://a" is not the address of a node`:        {Nodes: []string{"ftp://a"}},
-		`"a:b" is not the address of a node`:            {Nodes: []string{"a:b"}},
-		"has a user or password in it":                  {Nodes: []string{"http://bob:secret@a"}},
-		"would be sent to 10.0.0.1:7402 in plaintext":   {Nodes: []string{"10.0.0.1:7402"}, Token: "lht_x"},
-		"the access token has spaces":                   {Token: "lht_x y"},
-		"TokenFile (LEASEHOLD_TOKEN_FILE): open ":       {TokenFile: file + "-not"},
-		"TLSCA (LEASEHOLD_TLS_CA): open ":               {TLSCA: file + "-not"},
-		"TLSCA (LEASEHOLD_TLS_CA): " + file + " has no": {TLSCA: file},
-		"TTL 1ns is not between 100ms and 24h":          {TTL: 1},
+		"no node address":                                    {Nodes: []string{" "}},
+		`"ftp://a" is not a valid node address`:              {Nodes: []string{"ftp://a"}},
+		`"a:b" is not a valid node address`:                  {Nodes: []string{"a:b"}},
+		"contains a user name or password":                   {Nodes: []string{"http://bob:secret@a"}},
+		"would be sent to 10.0.0.1:7402 in plaintext":        {Nodes: []string{"10.0.0.1:7402"}, Token: "lht_x"},
+		"the access token contains spaces":                   {Token: "lht_x y"},
+		"TokenFile (LEASEHOLD_TOKEN_FILE): open ":            {TokenFile: file + "-not"},
+		"TLSCA (LEASEHOLD_TLS_CA): open ":                    {TLSCA: file + "-not"},
+		"TLSCA (LEASEHOLD_TLS_CA): " + file + " contains no": {TLSCA: file},
+		"TTL 1ns is not between 100ms and 24h":               {TTL: 1},
 	} {
 		_, err := New(config).Acquire(testContext(t), "orders")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

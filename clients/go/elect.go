@@ -24,7 +24,7 @@ func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) 
 	case err == nil || errors.Is(err, context.Canceled) || errors.Is(err, ErrLost):
 		return loss
 	}
-	return fmt.Errorf("%w; the work returned: %w", loss, err)
+	return fmt.Errorf("%w; the callback returned: %w", loss, err)
 }
 
 // run calls work and releases the lock. It returns the error of work, and apart from that whether the lock was lost.

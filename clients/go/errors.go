@@ -12,7 +12,7 @@ var (
 	// ErrHeld means that somebody else has the lock. See [HeldError].
 	ErrHeld = errors.New("the lock is held")
 	// ErrLost means that the lock is no longer held, so somebody else may have it. See [LostError].
-	ErrLost = errors.New("the lock is lost")
+	ErrLost = errors.New("the lock was lost")
 	// ErrReleased is the cause of the end of [Lock.Context] after [Lock.Release].
 	ErrReleased = errors.New("the lock was released")
 	// ErrUnavailable means that no node could grant or release the lock. Try again later.
@@ -46,9 +46,9 @@ type Holder struct {
 }
 
 func (e *HeldError) Error() string {
-	text := "leasehold: " + e.Name + " is not free"
+	text := "leasehold: " + e.Name + " is not available"
 	if e.hasWaited {
-		text = "leasehold: " + e.Name + " was not free in time"
+		text = "leasehold: timed out waiting for " + e.Name
 	}
 	if len(e.Holders) > 0 {
 		owners := make([]string, len(e.Holders))
@@ -87,7 +87,7 @@ var lossReasons = map[string]string{
 	"released":     "it was released elsewhere",
 	"cancelled":    "its request was cancelled",
 	"lease_closed": "its session was closed",
-	"unknown":      "the cluster no longer knows it",
+	"unknown":      "the cluster has no record of it",
 }
 
 func (e *LostError) Error() string {

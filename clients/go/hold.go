@@ -172,7 +172,7 @@ func (h *hold) checkLoss(now time.Duration) bool {
 		if h.loss.Reason == "expired" && m.failure.why != "" {
 			h.loss.trouble = h.trouble()
 		} else if h.loss.Reason == "expired" {
-			h.loss.trouble = "no node has failed, so the program or its machine was probably suspended"
+			h.loss.trouble = "this process may have been paused, or its machine suspended"
 		}
 		if h.cancel != nil {
 			h.cancel(h.loss)
@@ -298,7 +298,7 @@ func (h *hold) refusal() error {
 func (h *hold) trouble() string {
 	failure := h.machine.failure
 	if failure.why == "" {
-		return "no answer in time"
+		return "request timed out"
 	}
 	return h.node(failure.node).String() + ": " + failure.why
 }
@@ -322,9 +322,9 @@ func explain(err error) (string, severity) {
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "connection refused: is the node running? (LEASEHOLD_HTTP lists the HTTP ports of all nodes)", noConnection
+		return "connection refused: is the node running? (set LEASEHOLD_HTTP to the nodes' HTTP addresses)", noConnection
 	case errors.As(err, &certificate):
-		return err.Error() + " (LEASEHOLD_TLS_CA names the file that `leasehold secret ca` prints)", badAnswer
+		return err.Error() + " (set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`)", badAnswer
 	case strings.Contains(err.Error(), "malformed HTTP response"):
 		return "this port does not serve HTTP (nodes serve HTTP on 7402 by default, and gRPC on 7400)", badAnswer
 	}

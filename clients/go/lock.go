@@ -169,7 +169,7 @@ func (h *hold) unconfirmed() error {
 	h.mu.Lock()
 	defer h.unlock()
 	names := strings.Join(h.names, ", ")
-	return fmt.Errorf("leasehold: releasing %s: %w: it ends after %s at the latest", names, ErrUnavailable, h.machine.ttl)
+	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }
 
 // outerLock returns the lock whose release certainly cancels ctx. Contexts with values share the channel of their parent; others may

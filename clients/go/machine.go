@@ -134,7 +134,7 @@ func newMachine(id string, params *holdParams, nodes int, waits bool, now, deadl
 // next returns a request to send now. Call it until it returns nil.
 func (m *machine) next(now time.Duration) *request {
 	if m.awaited != nil && now >= m.awaited.lateAt {
-		m.note(m.awaited, "no answer in time", noAnswer)
+		m.note(m.awaited, "request timed out", noAnswer)
 		m.tryAnother(m.awaited, now)
 	}
 	m.look(now)

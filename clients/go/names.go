@@ -123,7 +123,7 @@ func (d *dialer) addresses(ctx context.Context, known *host) ([]string, error) {
 	if known.err != nil {
 		return nil, known.err
 	}
-	return nil, errors.New("the host has no address")
+	return nil, errors.New("cannot resolve the host name")
 }
 
 // turn returns the next address to try. The next call goes on behind it, also if this one is given up before it fails.

@@ -108,7 +108,7 @@ func (w *spec) check() error {
 	}
 	for _, lock := range w.locks {
 		if lock.Name == "" {
-			return errors.New("leasehold: the name of a lock is empty")
+			return errors.New("leasehold: a lock name must not be empty")
 		}
 	}
 	return nil

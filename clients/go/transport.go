@@ -128,7 +128,7 @@ func newAccessToken(config Config) (*accessToken, error) {
 		t.text = strings.TrimSpace(string(text))
 	}
 	if strings.ContainsFunc(t.text, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return nil, fmt.Errorf("leasehold: the access token has spaces, line breaks or other characters that no token has")
+		return nil, fmt.Errorf("leasehold: the access token contains spaces, line breaks or other invalid characters")
 	}
 	return t, nil
 }

@@ -232,7 +232,7 @@ export class Hold {
         this.#end({ is: "lost", reason: reply.reason, note: reply.note }, now, false);
         return undefined;
       case "refused":
-        if (this.#state.is !== "waiting") return "unexpected refusal of a held lock";
+        if (this.#state.is !== "waiting") return "unexpected rejection while renewing a held lock";
         this.#end({ is: "refused", reason: reply.reason, cycle: reply.cycle }, now, this.#holds > 1);
         return undefined;
       case "failed": {

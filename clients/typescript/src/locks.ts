@@ -64,7 +64,7 @@ export class Locks {
   acquire(locks: Wanted | readonly Wanted[], options: LockOptions): Promise<Lock | null>;
   async acquire(locks: Wanted | readonly Wanted[], options: LockOptions = {}): Promise<Lock | null> {
     const { signal } = options;
-    if (signal && !("aborted" in signal)) throw new TypeError("signal: is not an AbortSignal; pass `controller.signal`");
+    if (signal && !("aborted" in signal)) throw new TypeError("signal: expected an AbortSignal; pass `controller.signal`");
     for (;;) {
       signal?.throwIfAborted();
       const keeper = await this.#begin(locks, options);

@@ -57,7 +57,7 @@ export function settings(options: LocksOptions, variable: (name: string) => stri
     throw new TypeError(`nodes: ${JSON.stringify(given)} is not a string; expected an address such as "127.0.0.1:${PORT}"`);
   }
   const addresses = (typeof given === "string" ? given.split(",") : given).map((text) => text.trim()).filter(Boolean);
-  if (addresses.length === 0) throw new TypeError('nodes: is empty; expected an address such as "127.0.0.1:7402"');
+  if (addresses.length === 0) throw new TypeError('nodes: must not be empty; expected an address such as "127.0.0.1:7402"');
   const nodes = addresses.map((address) => base(address, ca !== undefined));
   const open = nodes.find((node) => !keepsSecrets(node));
   if (token !== undefined && open !== undefined) {

@@ -216,7 +216,7 @@ test("an error of the cluster names the cause", async () => {
   // @ts-expect-error
   await assert.rejects(locks.acquire(undefined), /undefined is not a valid lock name/);
   // @ts-expect-error
-  await assert.rejects(locks.acquire("orders", { signal: new AbortController() }), /signal: is not an AbortSignal/);
+  await assert.rejects(locks.acquire("orders", { signal: new AbortController() }), /signal: expected an AbortSignal/);
   // @ts-expect-error
   assert.throws(() => new Locks({ nodes: 7402 }), /nodes: 7402 is not a string/);
 });

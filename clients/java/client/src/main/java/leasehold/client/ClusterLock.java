@@ -78,7 +78,7 @@ public final class ClusterLock implements Lock {
     /** Throws an {@link UnsupportedOperationException}. */
     @Override
     public Condition newCondition() {
-        throw new UnsupportedOperationException("a lock of the cluster has no conditions");
+        throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
     private void add(HeldLock hold) {

@@ -90,7 +90,7 @@ final class Engine {
         }
         if (isClosed || isShuttingDown) {
             throw new IllegalStateException(
-                    "no lock can be acquired: this client is closed, or the JVM is shutting down");
+                    "cannot acquire a lock: this client is closed, or the JVM is shutting down");
         }
         holds.add(hold);
         if (isClosed) { // Then nobody may have seen it.
@@ -156,7 +156,7 @@ final class Engine {
         try {
             task.run();
         } catch (RuntimeException | Error problem) {
-            LOGGER.log(System.Logger.Level.ERROR, "a lock may not be renewed", problem);
+            LOGGER.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", problem);
         }
     }
 

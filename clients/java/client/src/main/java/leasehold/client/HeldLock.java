@@ -73,7 +73,7 @@ public final class HeldLock implements AutoCloseable {
     /** Calls this when the lock is lost, in a thread of the client. */
     public HeldLock onLoss(Consumer<Loss> action) {
         loss().thenAccept(action).exceptionally(problem -> {
-            LOGGER.log(System.Logger.Level.ERROR, "the action for the loss of a lock has failed", problem);
+            LOGGER.log(System.Logger.Level.ERROR, "the callback for a lost lock threw an exception", problem);
             return null;
         });
         return this;

@@ -58,7 +58,7 @@ final class Hold {
     private static final long UNREACHABLE = SECONDS.toNanos(10);
     private static final long TTL_MIN = MILLISECONDS.toNanos(100);
     private static final int OPEN_MAX = 4;
-    private static final String NO_NODE = "this is not the answer of a Leasehold node";
+    private static final String NO_NODE = "unexpected response: is this a Leasehold node?";
 
     /** How informative a failure is: no connection, no answer, or an error that a node returned. */
     private enum Weight {
@@ -177,7 +177,7 @@ final class Hold {
     /** Returns what to send now, or null. Ask until there is nothing more. */
     Request next(long now) {
         if (awaited != null && now >= awaited.lateAt()) {
-            note(awaited, "no answer in time", Weight.SILENT);
+            note(awaited, "request timed out", Weight.SILENT);
             askAnother(awaited, now);
         }
         look(now);
@@ -265,7 +265,7 @@ final class Hold {
         } else {
             problem = said.get("message") instanceof String message
                     ? message
-                    : status == 404 ? "unknown call: this is an older node, or something else" : NO_NODE;
+                    : status == 404 ? "unknown call: this is an older node, or not a Leasehold node" : NO_NODE;
         }
         if (!problem.isEmpty()) {
             failed(request, problem + " (HTTP " + status + ")", Weight.REPORTED, now);
@@ -375,7 +375,7 @@ final class Hold {
         // Never longer than was asked for: the end of a release counts on that.
         long end = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), wish.ttl());
         if (state == State.WAITING && end <= now) {
-            return "the answer took longer than the locks are held";
+            return "the response arrived after the lease had expired";
         }
         if (state == State.HELD && !granted.equals(tokens)) { // They were taken anew, so they are other locks.
             end(State.LOST, "unknown", now);

@@ -22,7 +22,7 @@ record HttpAnswer(int status, String body, boolean isKept) {
         do { // Those below 200 only announce the answer.
             line = line(in);
             if (!line.matches("HTTP/1\\.[01] \\d{3}( .*)?")) {
-                throw new IOException("it does not speak HTTP/1.1");
+                throw new IOException("the response is not HTTP/1.1");
             }
             if (line.charAt(9) == '1') {
                 while (!line(in).isEmpty()) {}
@@ -56,7 +56,7 @@ record HttpAnswer(int status, String body, boolean isKept) {
                 return body.toByteArray();
             }
             if (body.size() + size > BODY_MAX) {
-                throw new IOException("the answer is too long");
+                throw new IOException("the response is too large");
             }
             body.write(bytes(in, size));
             line(in);
@@ -72,7 +72,7 @@ record HttpAnswer(int status, String body, boolean isKept) {
         } catch (NumberFormatException notNumeric) {
             // as below
         }
-        throw new IOException("the answer has an invalid length: " + text);
+        throw new IOException("the response has an invalid length: " + text);
     }
 
     private static byte[] bytes(InputStream in, int length) throws IOException {
@@ -90,7 +90,7 @@ record HttpAnswer(int status, String body, boolean isKept) {
                 throw closed();
             }
             if (line.length() == LINE_MAX) {
-                throw new IOException("it does not speak HTTP/1.1");
+                throw new IOException("the response is not HTTP/1.1");
             }
             line.append((char) next);
         }
@@ -99,6 +99,6 @@ record HttpAnswer(int status, String body, boolean isKept) {
     }
 
     private static EOFException closed() {
-        return new EOFException("it closed the connection without an answer");
+        return new EOFException("connection closed without a response");
     }
 }

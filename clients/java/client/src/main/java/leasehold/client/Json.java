@@ -190,7 +190,7 @@ final class Json {
 
     private IllegalArgumentException unexpected() {
         return new IllegalArgumentException(
-                at < text.length() ? "unexpected '" + text.charAt(at) + "' at " + at : "unexpected end of the text");
+                at < text.length() ? "unexpected '" + text.charAt(at) + "' at " + at : "unexpected end of input");
     }
 
     private static void write(Object value, StringBuilder text) {

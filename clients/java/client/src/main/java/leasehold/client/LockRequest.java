@@ -221,7 +221,7 @@ public final class LockRequest {
 
     private Keeper begin(long timeout, Thread holder) {
         if (names.isEmpty()) {
-            throw new IllegalStateException("the request names no lock");
+            throw new IllegalStateException("at least one lock name is required");
         }
         var fields = new LinkedHashMap<String, Object>();
         fields.put("locks", locks);

@@ -19,17 +19,17 @@ record NodeAddress(String host, int port, SSLSocketFactory tls) {
         var parts = ADDRESS.matcher(text.strip());
         if (!parts.matches()) { // The text is not repeated, because it may have a password in it.
             throw new IllegalArgumentException(
-                    "a node address is HOST:PORT, http://HOST:PORT or https://HOST:PORT, and nothing more");
+                    "invalid node address: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT");
         }
         var scheme = parts.group(1);
         var host = parts.group(2).replaceAll("[\\[\\]]", "");
         if (scheme == null && parts.group(3) == null) {
-            throw new IllegalArgumentException(host + " has no port: write " + parts.group(2) + ":" + PORT);
+            throw new IllegalArgumentException(host + " has no port: use " + parts.group(2) + ":" + PORT);
         }
         boolean isEncrypted = scheme == null ? given != null : scheme.equals("https");
         int port = parts.group(3) != null ? Integer.parseInt(parts.group(3)) : isEncrypted ? 443 : 80;
         if (port < 1 || port > 65_535) {
-            throw new IllegalArgumentException(port + " is not a port");
+            throw new IllegalArgumentException(port + " is not a valid port");
         }
         var tls = given != null ? given : (SSLSocketFactory) SSLSocketFactory.getDefault();
         return new NodeAddress(host, port, isEncrypted ? tls : null);

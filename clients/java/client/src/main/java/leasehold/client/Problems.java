@@ -13,17 +13,17 @@ final class Problems {
 
     static String describe(Exception problem) {
         if (problem instanceof ConnectException) {
-            return "connection refused: is the node running? LEASEHOLD_HTTP names the nodes, and their HTTP port is "
+            return "connection refused: is the node running? Set LEASEHOLD_HTTP to use another. The HTTP port is "
                     + NodeAddress.PORT + " by default";
         }
         if (problem instanceof SocketTimeoutException) {
-            return "no connection in time";
+            return "connection timed out";
         }
         if (problem instanceof UnknownHostException) {
             return "cannot resolve the host name";
         }
         if (cause(problem, CertPathBuilderException.class) != null) {
-            return "untrusted certificate: LEASEHOLD_TLS_CA names the file that `leasehold secret ca` prints";
+            return "untrusted certificate: set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`";
         }
         var invalid = cause(problem, CertificateException.class);
         if (invalid != null) {

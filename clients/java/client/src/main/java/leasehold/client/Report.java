@@ -28,7 +28,7 @@ final class Report {
             case RELEASED -> "this client was closed, or the JVM is shutting down";
             case UNKNOWN -> "the cluster has no record of it";
         };
-        var what = status.tokens().isEmpty() ? "lost the position in the queue of " : "lost the lock ";
+        var what = status.tokens().isEmpty() ? "lost the queue position for " : "lost the lock ";
         return new Loss(reason, note, what + String.join(", ", names) + ": " + why);
     }
 
@@ -47,7 +47,7 @@ final class Report {
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + all + ": "
-                    + (status.problem().isEmpty() ? "no node has answered in time" : status.problem()));
+                    + (status.problem().isEmpty() ? "no node responded in time" : status.problem()));
         }
         return new LockLostException(loss(names, status));
     }
@@ -68,7 +68,7 @@ final class Report {
         var delay = Duration.ofMillis(answer.get("delay_left_ms") instanceof Long left ? left : 0);
         String message;
         if (!objects(answer.get("cycle")).isEmpty()) {
-            message = "waiting for " + name + " would be a deadlock: "
+            message = "waiting for " + name + " would deadlock: "
                     + objects(answer.get("cycle")).stream()
                             .map(step -> step.get("owner") + actor(step) + " waits for " + step.get("waits_for"))
                             .collect(Collectors.joining(", "));
@@ -76,7 +76,7 @@ final class Report {
             message = name + " is held by "
                     + holders.stream().map(LockHolder::owner).collect(Collectors.joining(", "));
         } else if (delay.isZero()) {
-            message = name + " is not free";
+            message = name + " is not available";
         } else {
             message = name + " cannot be acquired for another " + delay.toSeconds() + " s (lock delay)";
         }

@@ -24,20 +24,21 @@ record Settings(
 
     Settings {
         if (nodes.isEmpty()) {
-            throw new IllegalArgumentException("name a node, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP");
+            throw new IllegalArgumentException(
+                    "no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP");
         }
         for (var node : nodes) {
             if (!token.get().isEmpty() && node.tls() == null && !node.isLocal()) {
                 throw new IllegalArgumentException("the access token would be sent to " + node
-                        + " in plaintext: use https://, or name the certificate that `leasehold secret ca` prints, "
-                        + "in LEASEHOLD_TLS_CA or tlsCa");
+                        + " in plaintext: use https://, or set tlsCa or LEASEHOLD_TLS_CA "
+                        + "to a file with the output of `leasehold secret ca`");
             }
         }
     }
 
     static Duration checkedTtl(Duration ttl) {
         if (ttl.compareTo(TTL_MIN) < 0 || ttl.compareTo(TTL_MAX) > 0) {
-            throw new IllegalArgumentException("a TTL is from 100 ms to 24 h, not " + ttl);
+            throw new IllegalArgumentException("the TTL must be between 100 ms and 24 h, not " + ttl);
         }
         return ttl;
     }

@@ -49,7 +49,7 @@ final class Token {
 
     private static String checked(String secret) {
         if (!secret.chars().allMatch(next -> next > ' ' && next < 127)) {
-            throw new IllegalArgumentException("the access token contains a character that no token has");
+            throw new IllegalArgumentException("the access token contains an invalid character");
         }
         return secret;
     }

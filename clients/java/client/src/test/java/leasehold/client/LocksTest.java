@@ -199,7 +199,7 @@ class LocksTest {
                 LockNotAcquiredException.class,
                 () -> locks.exclusive("stock").actor("importer").acquire());
         assertEquals(
-                "waiting for stock would be a deadlock: alice (importer) waits for stock, bob waits for orders",
+                "waiting for stock would deadlock: alice (importer) waits for stock, bob waits for orders",
                 error.getMessage());
         assertEquals("importer", cluster.asked.get(0).body().get("actor"));
     }
@@ -271,7 +271,7 @@ class LocksTest {
         assertEquals(Loss.Reason.RELEASED, lock.loss().get().reason());
         assertThrows(LockLostException.class, lock::check);
         var error = assertThrows(ExecutionException.class, waiting::get);
-        assertTrue(error.getMessage().contains("lost the position in the queue of orders"), error::getMessage);
+        assertTrue(error.getMessage().contains("lost the queue position for orders"), error::getMessage);
         assertThrows(IllegalStateException.class, () -> bob.tryAcquire("orders"));
     }
 }

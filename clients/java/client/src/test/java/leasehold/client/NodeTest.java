@@ -52,9 +52,9 @@ class NodeTest {
     @Test
     void portsOfOthersAreTold() throws Exception {
         var answers = Map.of(
-                "\0\0\6\4\0\0\0\0\0\r\n\r\n", "it does not speak HTTP/1.1",
-                "", "it closed the connection without an answer",
-                "HTTP/1.1 200 OK\r\nContent-Length: 9999999\r\n\r\n", "the answer has an invalid length: 9999999");
+                "\0\0\6\4\0\0\0\0\0\r\n\r\n", "the response is not HTTP/1.1",
+                "", "connection closed without a response",
+                "HTTP/1.1 200 OK\r\nContent-Length: 9999999\r\n\r\n", "the response has an invalid length: 9999999");
         for (var answer : answers.entrySet()) {
             try (var port = new Port(answer.getKey())) {
                 assertEquals(answer.getValue(), problem(port.address(), null));
@@ -75,7 +75,7 @@ class NodeTest {
                     .build();
             locks.acquire("orders").close();
             assertEquals(
-                    "untrusted certificate: LEASEHOLD_TLS_CA names the file that `leasehold secret ca` prints",
+                    "untrusted certificate: set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`",
                     problem("https://" + cluster.addresses()[0], null));
         }
         try (var other = new FakeCluster(1, identity("elsewhere.p12", certificate))) {

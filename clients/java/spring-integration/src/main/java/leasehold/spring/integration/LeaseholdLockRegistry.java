@@ -41,7 +41,7 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     @Override
     public synchronized Lock obtain(Object lockKey) {
         if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {
-            throw new IllegalArgumentException("a lock key is a text, a number or a UUID, and not " + lockKey);
+            throw new IllegalArgumentException("a lock key must be a string, a number or a UUID, not " + lockKey);
         }
         for (var gone = (Entry) unused.poll(); gone != null; gone = (Entry) unused.poll()) {
             entries.remove(gone.name, gone);

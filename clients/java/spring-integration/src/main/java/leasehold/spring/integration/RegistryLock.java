@@ -95,7 +95,7 @@ final class RegistryLock implements Lock {
     /** Throws an {@link UnsupportedOperationException}. */
     @Override
     public Condition newCondition() {
-        throw new UnsupportedOperationException("a lock of the cluster has no conditions");
+        throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
     /** Acquires the lock of the cluster for a thread that has the local one, or else takes that from it. */
