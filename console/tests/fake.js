@@ -387,7 +387,7 @@ const SCENES = {
   },
   leaderless() {
     night();
-    setTimeout(() => Object.assign(state, { trouble: "no majority: 1 of 3 nodes responds (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything", silent: [1, 3] }), 8_000);
+    setTimeout(() => Object.assign(state, { trouble: "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything", silent: [1, 3] }), 8_000);
   },
   degraded() {
     night();

@@ -186,7 +186,7 @@ async fn garbage_instead_of_the_checkpoint_is_rebuilt() -> Result<()> {
     cluster.node_mut(victim).start()?;
     cluster.wait_all_applied().await?;
     let words = cluster.node(victim).log_text();
-    ensure!(words.contains("rebuilding it from snapshot and log"), "the log does not say so:\n{words}");
+    ensure!(words.contains("rebuilding it from the snapshot and the log"), "the log does not say so:\n{words}");
     let alone = Client::connect(ClientOptions::new([cluster.node(victim).client_address()])).await?;
     let holders = alone.get("kept").await?.holders;
     ensure!(holders.len() == 1 && holders[0].token == kept.token().0, "{holders:?}, not token {}", kept.token());

@@ -43,7 +43,7 @@ pub enum BenchVerb {
     Sessions(SessionsArgs),
     /// 70% uncontended locks, 15% try-locks on held locks, 10% waits for contended locks, 5% reads
     Mixed(LocksArgs),
-    /// Leases expire while the next client waits; measures the delay until it gets the lock
+    /// Leases expire while the next client waits; measures the delay from expiry to the next grant
     Expiry(ExpiryArgs),
     /// Run the same workload on Leasehold and other systems in turn, starting each cluster automatically
     Compare(CompareArgs),
@@ -60,8 +60,8 @@ pub struct LoadArgs {
     /// Which nodes to connect to
     #[arg(long, value_enum, default_value_t = Target::All)]
     pub(super) target: Target,
-    /// Start three nodes and measure those, instead of --endpoints. With --secret-file they use TLS, with a newly
-    /// generated secret
+    /// Start and benchmark a local three-node cluster instead of using --endpoints. With --secret-file it uses TLS,
+    /// with a newly generated secret
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight

@@ -66,7 +66,8 @@ pub struct ReachArgs {
         value_parser = Reader(ClientTls::of_authority_file)
     )]
     tls_ca: Option<Read<ClientTls>>,
-    /// Certificate from that CA for a node name, such as node-1; grants the same access as the cluster secret
+    /// Client certificate issued by the --tls-ca CA for a node name such as node-1; grants the same access as the
+    /// cluster secret
     #[arg(
         id = "own_certificate",
         long = "tls-cert",
@@ -131,7 +132,7 @@ fn trust_secret(path: &Path) -> Result<ClientTls, String> {
 pub struct ClientArgs {
     #[command(flatten)]
     pub reach: ReachArgs,
-    /// Namespace of the lock names
+    /// Namespace of the locks
     #[arg(long, env = "LEASEHOLD_NAMESPACE", default_value = "default", value_parser = namespace)]
     pub namespace: String,
 }

@@ -9,14 +9,15 @@ use leasehold_state_machine::storage::files::RecordError;
 use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
 /// For a node whose own data are of no use.
-pub(crate) const REPLACE: &str = "Run `leasehold cluster status` against another node. If it reports a leader and no \
-     problem, the cluster has all locks: move this data directory aside and restart this node, and it will rejoin. \
-     Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in docs/runbook.md";
+pub(crate) const REPLACE: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
+     reports no errors, the cluster still has all locks: move this data directory aside and restart this node, and it \
+     will rejoin. Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in \
+     docs/runbook.md";
 
 /// For a node that does not reach a majority.
 pub(crate) const ASK_OTHERS: &str = "Run `leasehold cluster status` against every other node before you change \
-     anything. If one reports a leader and no problem, the cluster works, and only this node is cut off. Otherwise \
-     see \"Loss of quorum\" in docs/runbook.md";
+     anything. If any of them shows a leader and reports no errors, the cluster is available and only this node is cut \
+     off. Otherwise see \"Loss of quorum\" in docs/runbook.md";
 
 /// What to do about a file that cannot be used. Only its content can be damaged. A missing permission, too many open
 /// files or a failing disk say nothing about that.

@@ -53,7 +53,9 @@ pub enum CallError {
     )]
     WaitLost,
     /// A watch ended because this node has known no leader for too long. Other nodes may go on without this one.
-    #[error("the watch lost contact with the leader; resume after the last revision on another node")]
+    #[error(
+        "the watch lost contact with the leader; connect to another node and resume after the last received revision"
+    )]
     WatchAdrift,
     /// A wait took longer than any call may. Its place in the queue is kept until its deadline.
     #[error("the wait exceeded the maximum call duration; the request stays queued until its deadline")]
@@ -63,7 +65,7 @@ pub enum CallError {
     CallerDeadline,
     /// The caller's deadline ended the call. Its wait goes on with its session.
     #[error(
-        "the call's deadline expired; the request stays queued until the wait's deadline: retry with the same request \
+        "the call's deadline expired; the request stays queued until its wait times out: retry with the same request \
          id, or cancel it"
     )]
     CallerDeadlineKept,
@@ -100,9 +102,9 @@ pub enum CallError {
     },
     /// The client of a watch did not read fast enough.
     #[error(
-        "the watch fell behind: it received all events up to revision {}, but the oldest on this node is {}; resume \
-         after the last received revision on another node, or read the current state and start \
-         a new watch", shown(.revision), shown(.oldest)
+        "the watch fell behind: it received all events up to revision {}, but the oldest on this node is {}; connect \
+         to another node and resume after the last received revision, or read the current state and start a new \
+         watch", shown(.revision), shown(.oldest)
     )]
     WatchTooSlow {
         /// All events up to this were sent, or did not concern the watch.
@@ -156,7 +158,7 @@ pub enum CallError {
         max: usize,
     },
     /// A bound of another node was reached, and all nodes hold the same locks. Nothing was done.
-    #[error("{limit} is at its limit on node {node}, which also has to store every lock; nothing was done")]
+    #[error("{limit} is at its limit on node {node}, and every node must store every lock; nothing was done")]
     NodeFull {
         /// The name of the limit.
         limit: &'static str,
@@ -165,8 +167,9 @@ pub enum CallError {
     },
     /// The connection has as many long calls as it may. Nothing was done.
     #[error(
-        "{max} {what} are open on this connection, the maximum that leaves room for renewals and releases; nothing \
-         was done. Use a `Connect` stream, which supports thousands of waits and watches, or open another connection"
+        "{max} {what} are open on this connection, which is the limit (the remaining capacity is reserved for renewals \
+         and releases); nothing was done. Use a `Connect` stream, which supports thousands of waits and watches, or \
+         open another connection"
     )]
     ConnectionFull {
         /// The name of the limit.
@@ -183,7 +186,7 @@ pub enum CallError {
         id: u64,
     },
     /// The lock changed hands after each look at it, before the command that followed. Nothing was done.
-    #[error("the lock changed hands between the read and the write in each of {looks} attempts; nothing was done")]
+    #[error("gave up after {looks} attempts because the lock changed hands during each one; nothing was done")]
     Moving {
         /// How many looks there were.
         looks: usize,

@@ -144,7 +144,10 @@ pub(crate) fn install() {
             "Client connections rejected because of the connection limit or the open file limit"
         );
         describe_counter!(REDIS_REFUSED, "Redis commands and scripts rejected without effect, by kind");
-        describe_counter!(REDIS_UNCHECKED, "Operations allowed by a Redis API policy, by operation (what)");
+        describe_counter!(
+            REDIS_UNCHECKED,
+            "Unsafe Redis operations that a policy setting allowed, by operation (what)"
+        );
         // A counter that begins with its first event hides this event from `increase`.
         counter!(CONNECTIONS_REFUSED).increment(0);
         Some(handle)

@@ -99,7 +99,7 @@ impl Page {
         self.counter("leasehold_states_compared_total", help, node.comparisons.compared);
         let help = "State hash comparisons that found a mismatch; alert if not 0";
         self.counter("leasehold_states_differ_total", help, node.comparisons.differing);
-        let help = "Log time not counted against lease TTLs while this node was the leader, since startup";
+        let help = "Total time by which leases were extended because this node stalled as the leader, since startup";
         self.gauge("leasehold_log_time_dropped_seconds", help, node.log_time_dropped.as_secs_f64());
     }
 
@@ -116,8 +116,8 @@ impl Page {
         for (reason, count) in node.tally.leases_ended() {
             self.line(ended, &format!("{{reason=\"{reason}\"}}"), count);
         }
-        let help =
-            "Log time that a request waited before it was granted, measured on the leader; excludes immediate grants";
+        let help = "Time that a request waited for its lock, measured by log timestamps on the leader; excludes \
+             immediate grants";
         self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &waits(&node.tally))]);
     }
 

@@ -146,11 +146,11 @@ async fn enter_missing(node: &Node, passwords: &[Password]) -> Option<bool> {
         let (secret, operation) = (Some(Principal::Secret), Operation::ChangeAccess(change));
         match node.submit_for(secret, operation, deadline_after(SUBMIT_MAX)).await.ok()?.outcome {
             Outcome::Refused(refusal) => {
-                warn!(name, %refusal, "the cluster rejected the name of a configured password: its clients remain \
-                     unnamed");
+                warn!(name, %refusal, "cannot register a configured password as a principal: clients that use the \
+                     password have no principal name");
                 return Some(false);
             }
-            _ => info!(name, "registered the name of a configured password in the cluster"),
+            _ => info!(name, "registered a configured password as a principal"),
         }
     }
     Some(true)

@@ -210,17 +210,17 @@ mod tests {
 
     #[test]
     fn no_leader_is_unavailable_with_advice() {
-        let why = Some("no majority: 1 of 3 nodes responds (unreachable: 2, 3)".into());
+        let why = Some("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)".into());
         let error = CallError::Submit(SubmitError::NoLeader { retry_after: Duration::from_millis(250), why });
         let status = status(&error);
         assert_eq!(status.code(), Code::Unavailable);
         let info = status.get_details_error_info().unwrap();
         assert_eq!((info.reason.as_str(), info.domain.as_str()), ("NO_LEADER", "leasehold"));
-        assert_eq!(info.metadata["trouble"], "no majority: 1 of 3 nodes responds (unreachable: 2, 3)");
+        assert_eq!(info.metadata["trouble"], "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
         assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(Duration::from_millis(250)));
         let answer = answer(&error);
         assert_eq!((answer.code, answer.reason.as_str(), answer.retry_after_ms), (14, "NO_LEADER", 250));
-        let told = "no leader: no majority: 1 of 3 nodes responds (unreachable: 2, 3); nothing was done";
+        let told = "no leader: no majority: 1 of 3 nodes is reachable (unreachable: 2, 3); nothing was done";
         assert_eq!((status.message(), answer.message.as_str()), (told, told));
     }
 

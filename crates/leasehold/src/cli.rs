@@ -39,9 +39,9 @@ const COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
  any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET messages are \
  relayed to systemd. When CMD exits or the lock is about to be lost, every process CMD started gets SIGTERM, then \
- SIGKILL, before the lease expires; leasehold reports which ones it stopped.\n\nExit code: that of CMD (128 + signal; \
- a signal that leasehold also received terminates both); 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be \
- run.";
+ SIGKILL, before the lease expires; leasehold reports which processes it stopped.\n\nExit code: that of CMD, or 128 + \
+ N if signal N killed it; 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be run. If CMD is killed by a signal \
+ that leasehold also received, leasehold terminates with the same signal.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -50,7 +50,7 @@ pub(crate) enum Verb {
     /// Run a node, standalone or as part of a cluster
     #[command(alias = "start")]
     Serve(ServeArgs),
-    /// Watch a real cluster lose its leader and keep its lock
+    /// Start a local cluster and show that a lock survives a leader failure
     Demo(DemoArgs),
     /// Inspect and manage the cluster
     #[command(subcommand)]
@@ -72,7 +72,7 @@ pub(crate) enum Verb {
     Release(ReleaseArgs),
     /// Forcibly release a lock that another client holds
     ForceRelease(ForceReleaseArgs),
-    /// Show a lock's holders, its queue and how its last grant ended
+    /// Show a lock's holders, its queue and its previous holder
     Get(GetArgs),
     /// Show the recent holders of a lock, and the requests that gave up waiting for it
     History(HistoryArgs),
@@ -91,7 +91,7 @@ pub(crate) enum Verb {
     /// Wait to be elected leader, run a command, then resign
     #[command(after_help = COMMAND_HELP)]
     Elect(ElectArgs),
-    /// Print the leader of an election whenever it changes
+    /// Print an election's current leader and every change of leader
     Observe(ObserveArgs),
     /// Manage sessions: one keep-alive for many locks
     #[command(subcommand)]
@@ -127,9 +127,9 @@ pub(crate) enum ClusterVerb {
     RaiseLevel(RaiseLevelArgs),
     /// Transfer leadership to another node, for example before stopping the leader
     TransferLeader(TransferLeaderArgs),
-    /// Print a backup for restoring the cluster after a permanent loss of quorum: limits and members, no locks
+    /// Print a backup of the limits and members (not the locks), for recovery from a permanent loss of quorum
     Backup(BackupArgs),
-    /// Remove a node permanently; to replace a lost disk, just restart the node
+    /// Remove a node permanently; not needed after a disk failure: just restart the node on a new disk
     Remove(RemoveArgs),
 }
 
@@ -174,7 +174,7 @@ pub(crate) enum SessionVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugVerb {
-    /// Write one file for a bug report: versions, settings, status, metrics and logs, without secrets
+    /// Create a support bundle with versions, settings, status, metrics and logs, but no secrets
     #[command(after_help = BUNDLE_HELP)]
     Bundle(Box<BundleArgs>),
     /// Print a stopped node's log: entries, outcomes, state hash
@@ -232,7 +232,7 @@ pub(crate) struct TakeArgs {
     /// Thread or task that makes the request, for deadlock detection
     #[arg(long, requires = "session", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) actor: Option<String>,
-    /// How long the lock cannot be acquired after this grant expires or is force-released
+    /// How long the lock stays unavailable after it expires or is force-released
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(crate) lock_delay: Option<Duration>,
     #[command(flatten)]

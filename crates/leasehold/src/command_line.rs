@@ -322,7 +322,8 @@ fn remark_on_lock(name: &str) -> Option<String> {
         _ => {
             let odd = settings::deceptive_in(name)?;
             return Some(format!(
-                "lock name {} contains the character U+{:04X}: a name without it may look the same but is a different lock",
+                "lock name {} contains the character U+{:04X}: it is a different lock from the similar-looking name \
+                 without that character",
                 settings::written_out(name),
                 u32::from(odd)
             ));
@@ -341,7 +342,8 @@ pub(crate) fn remark_on_name(setting: &str, typed: &str) -> Option<String> {
     } else {
         let odd = settings::deceptive_in(meant)?;
         Some(format!(
-            "{setting}: {meant:?} contains the character U+{:04X}: a name without it may look the same but is different",
+            "{setting}: {meant:?} contains the character U+{:04X}: it differs from the similar-looking name without \
+             that character",
             u32::from(odd)
         ))
     }

@@ -131,7 +131,7 @@ impl Settings {
         let (id, count, folder) = (node.node_id, node.peers.len(), node.data_dir.display());
         let backup = node.anew.as_ref().and_then(|anew| anew.backup.as_ref());
         let restores = backup.map_or(String::new(), |backup| {
-            format!(". Restores cluster {} from a backup of {}", backup.cluster, backup.made())
+            format!(". Will restore cluster {} from the backup dated {}", backup.cluster, backup.made())
         });
         format!("configuration OK: node {id} of {count}, data in {folder}, clients on {listen}{redis}{restores}")
     }

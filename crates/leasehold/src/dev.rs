@@ -30,11 +30,12 @@ const READY_INTERVAL: Duration = Duration::from_millis(20);
 /// Arguments of `leasehold dev`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DevArgs {
-    /// Serve gRPC on this port of 127.0.0.1, and peers, HTTP and Redis on the next three (default: from 7400, or any
-    /// free ports)
+    /// Serve gRPC on this port of 127.0.0.1, and peers, HTTP and Redis on the next three (default: 7400, or any free
+    /// ports if those are in use)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - 3)))]
     port: Option<u16>,
-    /// Config file as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and log-format are used
+    /// Config file in the same format as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and
+    /// log-format are used
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Password that lets operators force-release locks over HTTP (default: random)

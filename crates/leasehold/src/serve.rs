@@ -156,7 +156,8 @@ impl Running {
         if files_max.is_some_and(|max| max < FILES_FEW) {
             warn!(
                 files_max,
-                "the open file limit is low, and each client connection uses one: raise LimitNOFILE or ulimit -n"
+                "the open file limit is low, and each client connection needs a file descriptor: raise LimitNOFILE or \
+                 ulimit -n"
             );
         }
         let peer_port = Listener::from(listeners.peer);

@@ -66,7 +66,7 @@ impl AccessToken {
                 return Err("has more than one token: keep only the one to use".to_owned());
             }
         }
-        found.ok_or_else(|| "is empty: write the token that `leasehold access grant` prints to it".to_owned())
+        found.ok_or_else(|| "is empty: it must contain a token from `leasehold access grant`".to_owned())
     }
 
     fn of_line(line: &str) -> Result<Self, String> {

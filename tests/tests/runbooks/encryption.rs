@@ -98,8 +98,9 @@ pub(crate) async fn change(site: &mut Site, runbook: &mut Runbook) -> Result<()>
         }
         // Each node asks the others for their secrets, and a busy one may answer late.
         let is_last = round == "the third round";
-        let is_done =
-            |told: &String| told.contains("nodes 1, 2, 3: secret ") && told.contains("Start the next step") != is_last;
+        let is_done = |told: &String| {
+            told.contains("nodes 1, 2, 3: secret ") && told.contains("Start the next rotation step") != is_last
+        };
         let told = || async { site.run_in_shell(1, &status).await.ok().filter(is_done).map(drop) };
         eventually(PATIENCE, &format!("the status says that {round} is over"), told).await?;
         load.finish(round).await?;

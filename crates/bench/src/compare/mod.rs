@@ -84,7 +84,7 @@ pub struct CompareArgs {
     /// Number of concurrent clients, each with one operation in flight
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = at_most(CALLERS_MAX))]
     callers: usize,
-    /// Connection counts to try; each system uses the one it performs best with
+    /// Connection counts to try; each system is measured with its fastest count
     #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
     connections: Vec<usize>,
     /// Number of locks that the clients share (contended, try-busy)

@@ -158,7 +158,8 @@ where
             | Code::ResourceExhausted => {
                 let reason = format!("{:?}", status.code());
                 // It may be refused because it is done: a node that was removed is unknown from then on.
-                let doubt = if in_doubt { "; an earlier node did not respond, and may have done it" } else { "" };
+                let doubt =
+                    if in_doubt { "; an earlier attempt got no response and may have been applied" } else { "" };
                 let message = message + doubt;
                 return Err(Error::Refused { reason, message, over_limit: status.code() == Code::ResourceExhausted });
             }

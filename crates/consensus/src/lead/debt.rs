@@ -91,8 +91,8 @@ impl Recall {
                 let missing = promise.last.map_or(0, |id| id.index).saturating_sub(has.1.map_or(0, |id| id.index));
                 tracing::warn!(
                     missing,
-                    "this data directory is older than what this node has acknowledged to its peers: was it reverted \
-                     to an old copy? The node will not vote until it has caught up"
+                    "this data directory is missing writes that this node has acknowledged to its peers: was it \
+                     reverted to an old copy? The node will not vote until it has caught up"
                 );
                 owed = Some(promise);
             }

@@ -24,13 +24,14 @@ pub(super) const BUILT_AFTER: Duration = Duration::from_secs(1_776_124_800);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ClockBehind {
     #[error(
-        "this node's clock is wrong: it is {days} days behind this build. Fencing tokens start from the clock, so the \
-         cluster cannot be bootstrapped until the clock is corrected: check `date` and NTP"
+        "this node's clock is wrong: it is {days} days behind the date of this build. Fencing tokens are seeded from \
+         the clock, so the cluster cannot be bootstrapped until the clock is corrected: check `date` and NTP"
     )]
     Build { days: u64 },
     #[error(
-        "this node's clock is wrong, or the backup's was: it is {seconds} s before the time of the backup. Fencing \
-         tokens would decrease, so the restore cannot start until the clock is corrected: check `date` and NTP"
+        "this node's clock is wrong, or the backup was made with a wrong clock: this node is {seconds} s behind the \
+         backup's timestamp. Fencing tokens would decrease, so the restore cannot start until the clock is corrected: \
+         check `date` and NTP"
     )]
     Backup { seconds: u64 },
 }
@@ -130,7 +131,7 @@ mod tests {
     fn a_clock_that_is_behind_the_build_is_refused_with_the_way_out() {
         for unix in [Duration::ZERO, BUILT_AFTER - Duration::from_nanos(1)] {
             let told = counter_start(unix).unwrap_err().to_string();
-            assert!(told.contains("days behind this build") && told.contains("`date`"), "{told}");
+            assert!(told.contains("days behind the date of this build") && told.contains("`date`"), "{told}");
         }
         assert_eq!(counter_start(Duration::ZERO), Err(ClockBehind::Build { days: 20_557 }));
     }
@@ -147,7 +148,7 @@ mod tests {
         assert_eq!(at(time + 9), Ok(next_number + (10 << 20)));
         let told = at(time - 3).unwrap_err();
         assert_eq!(told, ClockBehind::Backup { seconds: 3 });
-        assert!(told.to_string().contains("3 s before the time of the backup"), "{told}");
+        assert!(told.to_string().contains("3 s behind the backup's timestamp"), "{told}");
         let Ok(Operation::Refound(refound)) = founding.operation(ClusterId(5), Duration::from_secs(time), 3) else {
             panic!("it takes the place of a lost cluster")
         };

@@ -27,7 +27,7 @@ pub(crate) async fn hand_over(raft: &Raft) {
     let successor = slot_of(successor);
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
-        Err(_) => tracing::warn!(successor, "no other node is the leader yet; stopping anyway"),
+        Err(_) => tracing::warn!(successor, "leadership transfer timed out; stopping anyway"),
     }
 }
 
@@ -47,7 +47,8 @@ pub(crate) async fn hand_over_to(raft: &Raft, shared: &Shared, to: Option<NodeId
             let successor = slot_of(successor);
             tracing::warn!(
                 successor,
-                "the target node did not accept the last entry in time; this node remains the leader"
+                "leadership transfer cancelled: the target node did not catch up with the log in time; this node \
+                 remains the leader"
             );
         }
     }

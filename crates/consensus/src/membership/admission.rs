@@ -78,17 +78,18 @@ impl Old {
             Self::Succeeded(silent) if silent >= MOVE_MAX => Ok(()),
             Self::Silent(silent) if silent >= SILENCE_MAX => Ok(()),
             Self::Succeeded(_) => Err(format!(
-                "node {slot} was running on another data directory a moment ago: this node will replace it in {} s",
+                "node {slot} was recently running with a different data directory: waiting {} s before this node \
+                 replaces the old member",
                 MOVE_MAX.as_secs()
             )),
             Self::Answers => Err(format!(
-                "node {slot} is already running at {address} on another data directory: two nodes have the ID {slot}. \
-                 Stop one of them, or give the new one a unique ID"
+                "node {slot} is already running at {address} with a different data directory: two nodes have the ID \
+                 {slot}. Stop one of them, or give the new one a unique ID"
             )),
             Self::Silent(silent) => Err(format!(
                 "node {slot} was last seen at {address} {} s ago, and this node has a different address. This node \
-                 will replace that node once that node has been unreachable for {} minutes. To skip the wait, start \
-                 this node at {address}, or run `leasehold cluster remove {slot}` and start it with --join",
+                 will replace the old member once that member has been unreachable for {} minutes. To skip the wait, \
+                 start this node at {address}, or run `leasehold cluster remove {slot}` and start it with --join",
                 silent.as_secs(),
                 SILENCE_MAX.as_secs() / 60
             )),
@@ -148,7 +149,9 @@ impl Admission {
             Some(known) if known.incarnation != candidate.member.incarnation => {
                 return told(
                     State::Refused,
-                    "another data directory has the same ID: move this one aside and restart the node".to_owned(),
+                    "another data directory has the same ID: move this node's data directory aside and restart the \
+                     node"
+                        .to_owned(),
                 );
             }
             Some(_) => {
@@ -261,7 +264,7 @@ mod tests {
         assert!(told(Old::Silent(Duration::from_secs(40))).contains("40 s ago"));
         assert!(told(Old::Silent(SILENCE_MAX - Duration::from_secs(1))).contains("10 minutes"));
         // A new leader may not have heard yet that it has moved.
-        assert!(told(Old::Succeeded(MOVE_MAX - Duration::from_millis(1))).contains("a moment ago"));
+        assert!(told(Old::Succeeded(MOVE_MAX - Duration::from_millis(1))).contains("was recently running"));
         assert_eq!((told(Old::Silent(SILENCE_MAX)), told(Old::Succeeded(MOVE_MAX))), (String::new(), String::new()));
     }
 

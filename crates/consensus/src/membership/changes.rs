@@ -151,7 +151,7 @@ impl Changes {
             learners(now.membership()).filter(|learner| self.silence(*learner) >= SILENCE_MAX).collect();
         if !silent.is_empty() {
             let nodes: Vec<u64> = silent.iter().map(|id| slot_of(*id)).collect();
-            tracing::info!(?nodes, "these nodes became unreachable while joining: no longer waiting for them");
+            tracing::info!(?nodes, "removing nodes that became unreachable while joining");
             self.make(now, ChangeMembers::RemoveNodes(silent)).await;
         }
     }

@@ -53,7 +53,7 @@ impl Departure {
             return Outcome::Refused(why);
         }
         if !voters.iter().any(|(id, _)| is_its(id)) && learners.iter().any(|(id, is_up)| is_its(id) && *is_up) {
-            return Outcome::Refused(format!("node {slot} is joining and would keep trying: stop it first"));
+            return Outcome::Refused(format!("node {slot} is joining and would rejoin if removed: stop it first"));
         }
         if is_its(&self.changes.own()) {
             // Another leader removes this node.

@@ -62,7 +62,7 @@ impl Opening {
         self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
         // The tables tell what came of it.
         if fate.await.is_ok() && self.shared.state.read().quiet_left_ms().is_none() {
-            tracing::info!("the grace period has ended: the cluster is open");
+            tracing::info!("the grace period has ended: the cluster now grants locks");
         }
     }
 }

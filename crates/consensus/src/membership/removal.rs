@@ -124,8 +124,8 @@ fn farewell(slot: u64, has_successor: bool, date: Option<String>) -> String {
     if has_successor {
         let on = date.map(|date| format!(" on {date}")).unwrap_or_default();
         format!(
-            "this data directory was replaced{on}: node {slot} has joined the cluster with another one. Keep this \
-             node stopped, or stop the other one and move this directory aside so that node {slot} can join from here"
+            "this data directory was replaced{on}: node {slot} has joined the cluster with a different directory. Keep \
+             this node stopped. To run node {slot} here again, stop its replacement and move this directory aside"
         )
     } else {
         format!("node {slot} was removed from the cluster, so this data directory can no longer be used")

@@ -61,9 +61,9 @@ impl Strangers {
         }
         self.named().map(|named| {
             format!(
-                "{named}, so this node grants no new locks. Run `leasehold ls` against each node to find the one \
-                 whose locks are in use, and keep its data directory. Start the others with empty directories and \
-                 --join: see \"Nodes of different clusters\" in docs/runbook.md"
+                "{named}, so this node grants no new locks. Run `leasehold ls` against each node to find out which \
+                 node has the locks that clients are using, and keep that node's data directory. Start the others with \
+                 empty directories and --join: see \"Nodes of different clusters\" in docs/runbook.md"
             )
         })
     }

@@ -25,14 +25,14 @@ pub enum SubmitError {
         why: String,
     },
     /// Too many commands already wait. The command has had and will have no effect.
-    #[error("too many commands are pending to run this one in time (limit: {pending}); nothing was done")]
+    #[error("too many commands are pending: this request would time out (limit: {pending}); nothing was done")]
     Busy {
         /// Pending commands.
         pending: usize,
     },
     /// This node was cut off from the others for longer than the call may take. So it counted the call's deadline from
     /// a time that was long past. The command has had and will have no effect.
-    #[error("this node was partitioned and timed out the call; nothing was done, try again")]
+    #[error("the call timed out because this node was partitioned from the cluster; nothing was done, try again")]
     Behind,
     /// The command was sent, and no outcome came back in time. It may have taken effect, or may do so later. The same
     /// request may be sent again through any node.

@@ -226,8 +226,8 @@ impl Formation {
         if self.options.peers.len() == 1 {
             if let Some(seeker) = self.transport.book.seeker() {
                 return Step::Hindered(format!(
-                    "this node has lost its data, but is a member of another cluster: add {seeker} to --peers so that \
-                     it can rejoin"
+                    "this node has lost its data, but an existing cluster still lists it as a member: add {seeker} to \
+                     --peers so that it can rejoin"
                 ));
             }
             let waited = self.options.clock.monotonic().saturating_sub(self.since);
@@ -271,7 +271,8 @@ impl Formation {
         if own.cluster.is_some() {
             // It may have voted, and has no log.
             return Step::Refused(StopReason::Identity(format!(
-                "the cluster has replaced this data directory of node {}: move it aside so that the node can rejoin",
+                "the cluster has replaced this data directory with a newer one for node {}: move this directory aside \
+                 so that the node can rejoin",
                 own.node_id
             )));
         }
@@ -314,7 +315,7 @@ impl Formation {
         tracing::info!(%cluster, members = members.len(), "forming the cluster");
         if !is_anew {
             tracing::info!(
-                "this cluster is new. If it replaces a lost one, clients may still act on locks from that cluster: \
+                "this cluster is new. If it replaces a lost one, clients may still act on locks from the lost cluster: \
                  see \"Restore the cluster\" in docs/runbook.md"
             );
         }

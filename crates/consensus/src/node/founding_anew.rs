@@ -32,7 +32,7 @@ pub(super) fn check_folder(
     }
     Err(StartError::Identity(format!(
         "restore: data directory {} belongs to cluster {own}, which was not restored from this backup. Restore into a \
-         new directory, or start this node without restore to keep its current data",
+         new directory, or start this node without --restore to keep its current data",
         data_dir.display()
     )))
 }
@@ -65,7 +65,7 @@ impl Formation {
             }
             return Some(Step::Hindered(format!(
                 "node {node} belongs to cluster {theirs}, which was not restored from this backup. Start this node \
-                 without restore to join that cluster. To restore anyway and lose the locks of cluster {theirs}, \
+                 without --restore to join that cluster. To restore anyway and lose the locks of cluster {theirs}, \
                  first stop its nodes and move their data directories aside"
             )));
         }
@@ -101,7 +101,7 @@ impl Formation {
 
 fn still_there(node: u64, address: &str) -> String {
     format!(
-        "node {node} at {address} is still running on the data of the cluster that was backed up. If that cluster has \
+        "node {node} at {address} is still running as a member of the cluster that was backed up. If that cluster has \
          a quorum, there is nothing to restore. Otherwise stop that node, move its data directory aside, and restart \
          it so that it joins"
     )

@@ -98,8 +98,8 @@ pub(super) fn doubt(
         (false, true) if leader(answers).is_some() => None,
         (false, true) => Some(format!("{found}, which has no leader, and the others are new. {ASK_OTHERS}")),
         (false, false) => Some(format!(
-            "{found}, and the others may belong to another one. Start the unreachable nodes, or remove those that no \
-             longer exist from --peers. {ASK_OTHERS}; unreachable: {}",
+            "{found}, and the others may belong to a different cluster. Start the unreachable nodes, or remove those \
+             that no longer exist from --peers. {ASK_OTHERS}; unreachable: {}",
             silent.join("; ")
         )),
     }

@@ -56,7 +56,10 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
     {
         if let Some(why) = read(data_dir, mark)? {
             let path = path(data_dir, mark);
-            return Err(refusal(format!("this node stopped earlier and left {}: {why}", path.display())));
+            return Err(refusal(format!(
+                "this node stopped earlier and recorded the reason in {}: {why}",
+                path.display()
+            )));
         }
     }
     Ok(())

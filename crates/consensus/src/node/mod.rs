@@ -262,7 +262,7 @@ impl Node {
             return Readiness::Closed(why);
         }
         match parts.leadership.needed() {
-            None => Readiness::NotReady("this node has just found its leader".into()),
+            None => Readiness::NotReady("this node is still synchronizing with the leader".into()),
             Some(needed) if *parts.shared.applied.borrow() < needed => {
                 Readiness::NotReady(parts.catching_up(parts.leadership.committed()))
             }
@@ -383,8 +383,8 @@ impl Parts {
         let left_ms = self.shared.state.read().quiet_left_ms()?;
         let awaited = opening::awaited(&self.raft, &self.transport.book);
         let earlier = if left_ms > 0 {
-            ". If no client holds its locks any more, restart one node with --holders-stopped, or with a shorter \
-             --grace-period"
+            ". If no client still holds locks from the lost cluster, restart one node with --holders-stopped, or with \
+             a shorter --grace-period"
         } else {
             ""
         };
@@ -392,8 +392,8 @@ impl Parts {
         // A flag that was left behind may have had an emptied node found a cluster beside its own.
         let strangers = self.strangers.named().map(|named| {
             format!(
-                ". However, {named}. If the locks in use are there, stop this node, move its data directory aside, \
-                 and start it without --restore, --grace-period and --holders-stopped"
+                ". However, {named}. If clients are using locks on those nodes, stop this node, move its data \
+                 directory aside, and start it without --restore, --grace-period and --holders-stopped"
             )
         });
         let advice = strangers.unwrap_or_else(|| earlier.to_owned());

@@ -311,7 +311,7 @@ fn open_checkpoint(
     let mut opened = open();
     if !expendable && matches!(opened, Err(CheckpointError::Interrupted { .. })) {
         tracing::warn!(
-            "a previous process exited while reading the checkpoint, which cannot be rebuilt: reading it again"
+            "the previous run exited while reading the checkpoint; retrying, because the checkpoint cannot be rebuilt"
         );
         Checkpoint::forget_attempt(dir).map_err(|error| again(&error))?;
         opened = open();
@@ -322,7 +322,7 @@ fn open_checkpoint(
         Err(error) if !error.is_discardable() => Err(StartError::Data(error.to_string())),
         Err(error) if !expendable => Err(StartError::Data(remedy::of_checkpoint(&error))),
         Err(error) => {
-            tracing::warn!(%error, "the checkpoint cannot be used; rebuilding it from snapshot and log");
+            tracing::warn!(%error, "the checkpoint cannot be used; rebuilding it from the snapshot and the log");
             backend.discard_checkpoint(dir).map_err(|error| again(&error))?;
             Ok((backend.open_checkpoint(dir).map_err(|error| again(&error))?, None))
         }

@@ -25,7 +25,7 @@ pub(super) fn if_outrun(data_dir: &Path, storage: &Storage) -> Result<(), StartE
     tracing::warn!(
         data = %target.display(),
         "this node is rejoining, and its old data was moved aside. Delete the old data once you are sure that no lock \
-         is missing. The reason was: {why}"
+         is missing. Reason for rejoining: {why}"
     );
     Ok(())
 }

@@ -151,7 +151,7 @@ pub(crate) fn no_majority(members: &[NodeState]) -> Option<String> {
     silent.sort_unstable();
     (!silent.is_empty() && 2 * silent.len() >= nodes.len()).then(|| {
         let up = nodes.len() - silent.len();
-        let answer = if up == 1 { "responds" } else { "respond" };
+        let answer = if up == 1 { "is reachable" } else { "are reachable" };
         format!("no majority: {up} of {} nodes {answer} (unreachable: {})", nodes.len(), slot::list(&silent))
     })
 }
@@ -262,13 +262,13 @@ mod tests {
         let silence = |words: &str| format!("{words}. {ASK_OTHERS}");
         assert_eq!(
             told(Some(1), &[true, false, false]),
-            silence("no majority: 1 of 3 nodes responds (unreachable: 2, 3)")
+            silence("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)")
         );
-        let half = silence("no majority: 2 of 4 nodes respond (unreachable: 3, 4)");
+        let half = silence("no majority: 2 of 4 nodes are reachable (unreachable: 3, 4)");
         assert_eq!(told(None, &[true, true, false, false]), half);
         assert_eq!(told(None, &[true, true, false]), "no leader has been elected yet");
         let joined_again = [node(1, true), node(3, false), NodeState { member_id: 70, ..node(2, false) }];
-        assert_eq!(no_majority(&joined_again).unwrap(), "no majority: 1 of 3 nodes responds (unreachable: 2, 3)");
+        assert_eq!(no_majority(&joined_again).unwrap(), "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
         let forming = trouble(None, &Standing::Founding("unreachable: node 3".to_owned()), &of(&[true])).unwrap();
         assert_eq!(forming, "cluster not formed yet: unreachable: node 3");
     }

@@ -149,7 +149,7 @@ impl PeerLink {
             _ => false,
         };
         if is_damaged {
-            tracing::error!(%error, "the snapshot for peers is corrupt on this node's disk: writing a new one");
+            tracing::error!(%error, "the local snapshot to be sent to peers is corrupt: writing a new one");
             self.shared.snapshot_wanted.notify_one();
         }
     }

@@ -321,7 +321,9 @@ impl Peer for PeerService {
         let pre_vote = message.pre_vote;
         let vote = convert::vote_request_from_pb(message).map_err(malformed)?;
         if self.debt.forbids(&vote) || self.contradictions.is_outcast(candidate) {
-            return Err(Status::failed_precondition("this node may have had entries that the candidate lacks"));
+            return Err(Status::failed_precondition(
+                "vote rejected: this node may have acknowledged entries that the candidate lacks",
+            ));
         }
         let answer = async {
             let answer = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };

@@ -133,16 +133,16 @@ impl Transfers {
             biased;
             _ = takers.wait_for(|takers| takers.are_beyond(snapshot)) => {}
             _ = applied.wait_for(is_long) => {
-                tracing::warn!(snapshot, "a peer that received a snapshot is still behind the next one after \
-                     {KEPT_ENTRIES_MAX} entries: it will need another");
+                tracing::warn!(snapshot, "a peer catching up from a snapshot is still behind after {KEPT_ENTRIES_MAX} \
+                     more entries: it will need a new snapshot");
             }
             _ = kept_from.changed() => {
-                tracing::warn!(snapshot, "a peer that received a snapshot is still behind the next one, and the log \
-                     uses too much disk space: it will need another");
+                tracing::warn!(snapshot, "the log uses too much disk space to keep entries for a peer catching up from \
+                     a snapshot: the peer will need a new snapshot");
             }
             () = self.all_are_stuck() => {
-                tracing::warn!(snapshot, "a peer that received a snapshot has made no progress for {STUCK_MAX:?}: it \
-                     will need another");
+                tracing::warn!(snapshot, "a peer catching up from a snapshot has made no progress for {STUCK_MAX:?}: \
+                     it will need a new snapshot");
             }
         }
         self.takers.send_if_modified(|takers| !std::mem::take(&mut takers.catching_up).is_empty());

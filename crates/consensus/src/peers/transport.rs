@@ -156,7 +156,7 @@ impl Transport {
             return Ok(answer.address);
         }
         self.leave(address);
-        Err("a different node or data directory is at that address".to_owned())
+        Err("the peer at this address has a different node ID or data directory than expected".to_owned())
     }
 
     /// A request that names the cluster and both ends.

@@ -115,7 +115,7 @@ async fn a_second_node_of_one_number_does_not_replace_the_first() {
     cluster.hindered(3, "two nodes have the ID 3").await;
     // Nor does it when the first is away for a moment.
     first.shutdown().await;
-    cluster.hindered(3, "will replace that node").await;
+    cluster.hindered(3, "will replace the old member").await;
     assert_eq!(member_ids(&cluster, 1).await[2], (3, 3));
     drop((first, folder));
 }

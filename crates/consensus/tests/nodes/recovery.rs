@@ -113,7 +113,7 @@ async fn without_a_quorum_calls_end_and_with_it_they_work_again() {
     let read = node.read_barrier(deadline_after(Duration::from_secs(5))).await;
     assert!(matches!(read, Err(ReadError::NoLeader { .. })), "{read:?}");
     let told = async {
-        let names = |told: &str| told.contains("no majority: 1 of 3 nodes responds (unreachable: 2, 3)");
+        let names = |told: &str| told.contains("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
         while !names(&node.read_barrier(deadline_after(Duration::from_secs(1))).await.unwrap_err().to_string()) {}
         while !names(
             &node

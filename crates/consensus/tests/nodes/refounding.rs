@@ -252,7 +252,7 @@ async fn nothing_is_restored_by_a_clock_that_is_behind_the_backup() {
     cluster.anew.insert(1, anew(&backup, Some(Duration::ZERO)));
     cluster.clock = Clock::new(Arc::new(Behind(Clock::system(), Duration::from_secs(3_600))));
     cluster.restart(1).await;
-    cluster.hindered(1, "before the time of the backup").await;
+    cluster.hindered(1, "behind the backup's timestamp").await;
     cluster.stop(1).await;
     cluster.clock = Clock::system();
     cluster.restart(1).await;

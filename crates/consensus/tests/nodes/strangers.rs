@@ -30,7 +30,10 @@ async fn nodes_that_were_started_alone_tell_each_other_apart_and_become_one_clus
     for id in 1..=3 {
         cluster.hindered(id, "belong to other clusters, so this node grants no new locks").await;
         let trouble = cluster.running[&id].status().await.trouble.unwrap_or_default();
-        assert!(trouble.contains("keep its data directory") && trouble.contains("empty directories"), "{trouble}");
+        assert!(
+            trouble.contains("keep that node's data directory") && trouble.contains("empty directories"),
+            "{trouble}"
+        );
     }
     // The first one is to stay. It goes on while the nodes that it lists are silent.
     for id in [2, 3] {

@@ -120,7 +120,7 @@ impl Connections {
                             self.rejections.add(&FEW_DESCRIPTORS);
                             continue;
                         }
-                        self.rejections.add(&format_args!("{max} are open, the maximum for this port"));
+                        self.rejections.add(&format_args!("this port has reached its limit of {max} connections"));
                         runtime::spawn(close(stream, Arc::clone(&self.closing)));
                         continue;
                     };

@@ -53,7 +53,7 @@ impl Calls {
             level,
             nodes: known_addresses.into_iter().take(ECHOED_MAX).map(echo).collect(),
             trouble: if is_ready { String::new() } else { "this node is not ready".to_owned() },
-            advice: "the list of nodes requires a valid token or the cluster secret (--token-file, --secret-file)"
+            advice: "listing the nodes requires a valid token or the cluster secret (--token-file, --secret-file)"
                 .to_owned(),
             ..Default::default()
         }

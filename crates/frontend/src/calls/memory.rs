@@ -84,8 +84,8 @@ impl MemoryLimit {
                             used,
                             max,
                             count,
-                            "out of memory for new locks (MiB): rejecting them until others are released. See \
-                             tuning.memory-mib"
+                            "out of memory for new locks: rejecting them until existing locks are released. See \
+                             tuning.memory-mib (used and max are in MiB)"
                         );
                     } else {
                         info!(used, max, count, "memory is available for new locks again");
@@ -104,9 +104,12 @@ impl MemoryLimit {
     fn note_full_node(&self, full: u64) {
         let before = self.full_node.swap(full, Ordering::Relaxed);
         if full != 0 && full != before {
-            warn!(node = full, "another node is out of memory for new locks: rejecting them until others are released");
+            warn!(
+                node = full,
+                "another node is out of memory for new locks: rejecting them until existing locks are released"
+            );
         } else if full != before {
-            info!(node = before, "the other node has memory for new locks again");
+            info!(node = before, "memory is available for new locks again on another node");
         }
     }
 

@@ -68,7 +68,7 @@ async fn left_behind(read: impl FnOnce() -> Vec<Wait>, is_gone: impl Future<Outp
 
 async fn cancel(node: &Node, waits: Vec<Wait>) {
     if !waits.is_empty() {
-        info!(waits = waits.len(), "cancelling waits whose node has stopped");
+        info!(waits = waits.len(), "cancelling requests that were queued through a node that has stopped");
     }
     for (request, attempt) in waits {
         let cancel = CancelAcquire { request, attempt, unless_renewed: false };

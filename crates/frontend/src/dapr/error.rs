@@ -61,8 +61,8 @@ impl Failure {
                 format!("resource_id must not contain {SEPARATOR}, which separates the parts of a lock name")
             }
             Self::NoAppId { from } => format!(
-                "the store isolates applications, but this call has no app-id: it must come from the {from}, and the \
-                 store has no default (app-id)"
+                "this call has no app-id, which the store needs to isolate applications: provide one through the \
+                 {from}, or set a default app-id for the store"
             ),
             Self::BadAppId { from, problem } => format!("the app-id from the {from} {problem}"),
             Self::Field { field, problem } => format!("{field} {problem}"),

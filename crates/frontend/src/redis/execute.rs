@@ -406,8 +406,10 @@ impl Execution<'_> {
         for (key, holding) in keys.iter().zip(&holdings) {
             let name = &self.names[*key];
             if holding.session {
-                let problem =
-                    format!("'{name}' is held under a session: renew the session where it was opened, not by key");
+                let problem = format!(
+                    "'{name}' is held under a session: it cannot be extended by key, so renew the session \
+                         through the API that opened it"
+                );
                 return Err(Failure::refused("session", problem));
             }
             let named = holdings.iter().filter(|other| other.lease == holding.lease).count();

@@ -34,8 +34,8 @@ pub(super) fn ttl(
         (None, SetWithoutTtl::Refuse) => {
             return Err(Failure::refused(
                 SET_WITHOUT_TTL.0,
-                "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set one (PX \
-                 or EX), or see the setting set-without-ttl",
+                "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set a TTL (PX \
+                 or EX), or see the set-without-ttl setting",
             ));
         }
     };
@@ -56,7 +56,7 @@ pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Resul
             what.0,
             format!(
                 "{verb} a lock without comparing its owner is not allowed: another client may hold the lock by now. \
-                 Use a script that compares the value first, or see the setting del-without-owner-check"
+                 Use a script that compares the value first, or see the del-without-owner-check setting"
             ),
         )),
     }

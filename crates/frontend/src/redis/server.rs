@@ -225,7 +225,7 @@ pub(crate) async fn serve(
             if is_short {
                 rejections.add(&FEW_DESCRIPTORS);
             } else {
-                rejections.add(&format_args!("{max} are open, the maximum for this port"));
+                rejections.add(&format_args!("this port has reached its limit of {max} connections"));
             }
             // A new socket has room in its buffer. If this fails, the client only sees the end.
             let _sent = stream.try_write(TOO_MANY);

@@ -96,7 +96,7 @@ impl FileDapr {
             if also.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
                 remarks.push(
                     "dapr.tokens: two tokens for different applications differ only in surrounding \
-                 quotes or spaces, so they must match exactly as written"
+                 quotes or spaces, so clients must send them exactly as written"
                         .into(),
                 );
             } else if !tokens.iter().any(|other: &DaprToken| other.token == token.token) {

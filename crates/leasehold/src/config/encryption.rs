@@ -21,14 +21,14 @@ pub(crate) struct EncryptionArgs {
     // The variable may have the secret itself, which help must not show.
     #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
-    /// Whether to accept connections without TLS (default: deny if the data directory is new or was created that way,
-    /// otherwise allow)
+    /// Whether to accept connections without TLS (default: deny if the node is new or denied plaintext on its first
+    /// start, otherwise allow)
     #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
     pub(super) plaintext: Option<Unencrypted>,
     /// Extra names and addresses for this node's certificate, such as those of load balancers
     #[arg(long, env = "LEASEHOLD_TLS_NAMES", value_name = "NAME,…")]
     pub(super) tls_names: Option<String>,
-    /// Node certificate from your own CA (PEM), instead of the secret; issued for node-1, node-2, …
+    /// Node certificate from your own CA (PEM), instead of --secret-file; needs a DNS name such as node-1
     #[arg(long, env = "LEASEHOLD_TLS_CERT", value_name = "FILE")]
     pub(super) tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert (PEM)
@@ -49,7 +49,7 @@ pub(super) enum Unencrypted {
     #[serde(rename = "allow", alias = "taken")]
     #[value(name = "allow", alias = "taken")]
     Taken,
-    /// Reject plaintext with an error that requests TLS; /livez, /readyz, /metrics and /version still respond
+    /// Reject plaintext connections with an error; /livez, /readyz, /metrics and /version still respond
     #[serde(rename = "deny", alias = "refused")]
     #[value(name = "deny", alias = "refused")]
     Refused,
@@ -106,8 +106,7 @@ impl EncryptionArgs {
                 return Ok(None);
             }
             (Some(_), _) => {
-                let problem =
-                    "conflicts with secret-file: a node gets its certificate from one or the other, so set only one";
+                let problem = "conflicts with secret-file: both provide the node's certificate, so set only one";
                 return Err(ConfigError::new("tls-cert", problem));
             }
             (None, own) => {

@@ -14,7 +14,7 @@ use crate::logging::LogFormat;
 /// Flags of `serve`. Each flag has a variable, too.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ServeArgs {
-    /// Config file (TOML), with the same names as these flags plus the tables "tuning", "dapr" and "redis"
+    /// Config file (TOML), with keys named after these flags, plus the tables "tuning", "dapr" and "redis"
     #[arg(long, env = "LEASEHOLD_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Unique id of this node, starting at 1. "hostname" derives it from the pod name: leasehold-0 is node 1
@@ -44,32 +44,33 @@ pub(crate) struct ServeArgs {
     /// Listen address for Redis lock libraries (default: disabled; the usual port is 7403)
     #[arg(long, env = "LEASEHOLD_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub(super) redis_listen: Option<String>,
-    /// Address that other nodes redirect Redis clients to (default: the redis-listen address; if that is a wildcard,
-    /// with the host from `advertise` or `peers`)
+    /// Address that other nodes redirect Redis clients to (default: the redis-listen address, with a wildcard host
+    /// replaced by the host from `advertise` or `peers`)
     #[arg(long, env = "LEASEHOLD_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) redis_advertise: Option<String>,
     /// All members and their peer addresses: 1=HOST:PORT,2=HOST:PORT
     #[arg(long, env = "LEASEHOLD_PEERS", value_name = "ID=HOST:PORT,…")]
     pub(super) peers: Option<String>,
-    /// Address advertised to clients and shown by `cluster status` (default: the listen address; if that is a wildcard,
-    /// with the host from `peers`)
+    /// Address advertised to clients and shown by `cluster status` (default: the listen address, with a wildcard host
+    /// replaced by the host from `peers`)
     #[arg(long, env = "LEASEHOLD_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) advertise: Option<String>,
-    /// Form a new cluster once all peers report that they are new; no effect on an existing cluster. The clock must be
-    /// correct at that point, because it seeds the fencing tokens
+    /// Form a new cluster once all peers report that they are new; no effect on an existing cluster. The system clock
+    /// must be correct during bootstrap, because it seeds the fencing tokens
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap: Option<bool>,
-    /// Join an existing cluster as a new member; no effect on a member. Not needed for a node that lost its data
+    /// Join an existing cluster as a new member; no effect if this node is already a member. Not needed for a node that
+    /// lost its data
     #[arg(long, env = "LEASEHOLD_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) join: Option<bool>,
-    /// Restore the cluster from this `cluster backup` file, on this node only; the others start with empty data
+    /// Restore the cluster from this `cluster backup` file. Set it on one node only; the others start with empty data
     /// directories and join. Requires --bootstrap; no effect once restored
     #[arg(long, env = "LEASEHOLD_RESTORE", value_name = "FILE")]
     pub(super) restore: Option<PathBuf>,
-    /// Restore the cluster, on this node only, and grant no locks for this long, because clients may still act on locks
-    /// from the lost cluster (default with --restore: the lost cluster's maximum TTL)
+    /// Restore the cluster and grant no locks for this long, because clients may still act on locks from the lost
+    /// cluster. Set it on one node only (default with --restore: the lost cluster's maximum TTL)
     #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
           value_parser = leasehold_cli::args::duration)]
     pub(super) grace_period: Option<Duration>,

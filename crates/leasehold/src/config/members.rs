@@ -92,8 +92,8 @@ fn data_folder(path: PathBuf, as_typed: Option<&Path>, remarks: &mut Vec<String>
         Ok(()) => Ok(path),
         Err(misplaced) if is_data_folder(&path) => {
             remarks.push(format!(
-                "data-dir: {misplaced}. The directory with that literal name contains this node's data and stays \
-                 in use: to change it, stop the node, move the directory and set the new path"
+                "data-dir: {misplaced}. This node's data is already in a directory with that literal name, so the node \
+                 keeps using it. To change the path, stop the node, move the directory and set the new path"
             ));
             Ok(path)
         }

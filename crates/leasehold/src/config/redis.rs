@@ -138,7 +138,7 @@ fn passwords(files: Vec<FilePassword>, remarks: &mut Vec<String>) -> Result<Vec<
         if also.iter().filter(same).any(|other| other.namespace != password.namespace) {
             remarks.push(
                 "redis.passwords: two passwords for different namespaces differ only in surrounding \
-             quotes or spaces, so they must match exactly as written"
+             quotes or spaces, so clients must send them exactly as written"
                     .into(),
             );
         } else if !passwords.iter().any(|other| same(&other)) {
@@ -180,7 +180,8 @@ impl FilePassword {
             let meant = settings::trimmed(user);
             if meant != user || settings::is_quoted(meant) || settings::deceptive_in(user).is_some() {
                 remarks.push(format!(
-                    "{entry}.user: clients must send the name exactly as written, {}, including any surrounding characters",
+                    "{entry}.user: clients must send the name exactly as written, {}, including any surrounding quotes \
+                     or spaces",
                     settings::written_out(user)
                 ));
             }

@@ -343,8 +343,8 @@ fn tell_of_leftovers() {
     }
     if !names.is_empty() {
         note(&format!(
-            "leasehold: the command exited and left processes behind, which are stopped with its lock: {}. To \
-             keep a process running, start it under its own lock or outside any lock",
+            "leasehold: the command exited and left processes behind; stopping them before the lock is released: {}. \
+             To keep a process running, start it under its own lock or outside any lock",
             names.join(", ")
         ));
     }

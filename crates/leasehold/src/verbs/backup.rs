@@ -9,7 +9,7 @@ use leasehold_consensus::debug::{DumpError, backup_of};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Read from the data directory of a stopped node instead, for use after a loss of quorum
+    /// Create the backup from a stopped node's data directory, for example after a loss of quorum
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]

@@ -64,7 +64,10 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
         let loss = answer.ok().and_then(|answer| answer.loss);
         if loss.is_some_and(|loss| loss.reason() == LossReason::Converted) {
             let name = printable(&name);
-            note(&format!("leasehold: {name} was converted anyway; to see its new token, run: leasehold get {name}"));
+            note(&format!(
+                "leasehold: {name} was converted despite the interruption; to see its new token, run: \
+                 leasehold get {name}"
+            ));
         }
     };
     unless_signalled(&client, !wait.quiet, Box::pin(converting), last_words).await

@@ -18,7 +18,7 @@ const UNIX_MS_MAX: u64 = 253_402_300_799_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct HistoryArgs {
-    /// The lock
+    /// Lock name
     name: String,
     /// Show only the newest N entries
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=LIMIT_MAX))]

@@ -19,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 pub(crate) struct ObserveArgs {
     /// Election name (the name of its lock)
     name: String,
-    /// Exit after this many leaders or values
+    /// Exit after printing this many updates (a new leader or a new value)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     events: Option<u64>,
     #[command(flatten)]

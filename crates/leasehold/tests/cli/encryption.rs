@@ -82,7 +82,7 @@ fn a_running_cluster_is_converted_and_keeps_its_locks() {
     assert_ne!(last["nodes"][0]["secrets"][0], old_name, "{last}");
     server.secret = Some(path);
     let refused = server.run(["get", "kept", "--timeout", "3s"]);
-    assert!(refused.stderr.contains("give both the same secret file"), "{refused:?}");
+    assert!(refused.stderr.contains("give both sides the same secret file"), "{refused:?}");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn each_side_is_told_what_to_change() {
     );
     let other = ask("LEASEHOLD_SECRET_FILE", &theirs, &secured.endpoint);
     assert_eq!(other.code, 69, "{other:?}");
-    assert!(other.stderr.contains("give both the same secret file"), "{other:?}");
+    assert!(other.stderr.contains("give both sides the same secret file"), "{other:?}");
 
     let open = Server::start();
     let needless = ask("LEASEHOLD_SECRET_FILE", &ours, &open.endpoint);
@@ -160,11 +160,11 @@ fn a_node_with_another_secret_is_refused_by_name() {
     server.replace_node(3, &["--secret-file", &theirs]);
     eventually("the reason in a log", || {
         let log = |id: u32| std::fs::read_to_string(server.folder.path().join(format!("log-{id}"))).unwrap();
-        (1..=2).any(|id| log(id).contains("give both the same secret file"))
+        (1..=2).any(|id| log(id).contains("give both sides the same secret file"))
     });
     let http = server.ports()[8];
     eventually("the reason in its own /readyz", || {
-        http_get(http, "/readyz").contains("give both the same secret file")
+        http_get(http, "/readyz").contains("give both sides the same secret file")
     });
     let taken = server.run(["acquire", "a", "--try"]);
     assert_eq!(taken.code, 0, "the others go on: {taken:?}");

@@ -87,7 +87,7 @@ fn consul_2022_9788_with_all_nodes_stopped_everything_is_gone_before_the_lease_e
     scene.server.signal(Signal::CONT);
     let run = scene.going.end();
     assert_eq!(run.code, 76, "{run:?}");
-    assert!(run.stderr.contains("cannot renew its lease"), "{run:?}");
+    assert!(run.stderr.contains("its lease cannot be renewed"), "{run:?}");
 }
 
 #[test]

@@ -81,6 +81,6 @@ fn a_folder_that_has_a_nodes_data_stays_in_use() {
     std::fs::create_dir(&folder).unwrap();
     std::fs::write(folder.join("identity"), "").unwrap();
     let ended = serve(place.path(), "\"data\"");
-    assert!(ended.stderr.contains("stays in use") && ended.stderr.contains("listen: "), "{ended:?}");
+    assert!(ended.stderr.contains("keeps using it") && ended.stderr.contains("listen: "), "{ended:?}");
     assert_eq!(folders(place.path()), ["\"data\""]);
 }

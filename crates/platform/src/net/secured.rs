@@ -214,13 +214,15 @@ fn has_no_tls(error: &io::Error) -> bool {
 /// The error in words that say which side to change.
 fn explained(error: io::Error) -> io::Error {
     if has_no_tls(&error) {
-        let text = "the server does not use TLS: start that node with the secret file, or omit the file here";
+        let text = "the server does not use TLS: start that node with the secret file, or connect without TLS";
         return io::Error::new(error.kind(), text);
     }
     match cause(&error) {
         Some(rustls::Error::General(why)) => io::Error::new(error.kind(), why.clone()),
         Some(rustls::Error::AlertReceived(alert)) => {
-            let text = format!("the node rejected this side's certificate ({alert:?}): give both the same secret file");
+            let text = format!(
+                "the remote node rejected the local certificate ({alert:?}): give both sides the same secret file"
+            );
             io::Error::new(error.kind(), text)
         }
         _ => error,

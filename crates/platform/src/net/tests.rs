@@ -81,7 +81,7 @@ async fn one_line_lets_nodes_and_clients_in_and_others_not() {
         for address in [&clients, &peers] {
             let refusal = ask(&dialer, address).await.unwrap_err();
             let both = refusal.contains(&ours.name()) && refusal.contains(&theirs.name());
-            assert!(both && refusal.contains("give both the same secret file"), "{refusal}");
+            assert!(both && refusal.contains("give both sides the same secret file"), "{refusal}");
         }
     }
     ask(&with_authority(&ours), &peers).await.expect_err("a client without the secret is no node");

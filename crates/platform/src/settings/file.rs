@@ -16,7 +16,7 @@ pub struct NotText {
 
 impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not valid UTF-8: save the file in that encoding", self.line)
+        write!(f, "line {} is not valid UTF-8: save the file as UTF-8", self.line)
     }
 }
 
@@ -102,7 +102,7 @@ impl Secret {
         let lines = text.lines().count();
         if lines > 1 {
             return Some(format!(
-                "has {lines} lines, which together are used as the secret: keep one line and nothing else"
+                "has {lines} lines, and all of them are treated as the secret: the file should contain a single line"
             ));
         }
         if let Some((name, _)) =
@@ -113,7 +113,7 @@ impl Secret {
             ));
         }
         let odd = u32::from(deceptive_in(text)?);
-        Some(format!("has the character U+{odd:04X} in the middle, so clients must send it too"))
+        Some(format!("has the character U+{odd:04X} inside the secret, so clients must send that character too"))
     }
 
     /// Reads the secret in a file. An error gives the reason in words, without the path.

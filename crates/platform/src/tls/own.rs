@@ -47,8 +47,8 @@ impl CertificateFiles {
                 format!("{path} is not valid yet: check this machine's clock (`date`)")
             }
             Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature) => format!(
-                "{path} was not issued by a CA in {authority}: get a certificate from one, or add its CA to that file \
-                 on all nodes. Intermediate certificates belong in {path}"
+                "{path} was not issued by a CA in {authority}: get a certificate from one of those CAs, or add the \
+                 issuing CA to that file on all nodes. Intermediate certificates belong in {path}"
             ),
             Error::InvalidCertificate(Flaw::InvalidPurpose | Flaw::InvalidPurposeContext { .. }) => {
                 format!("{path} is not valid for both servers and clients: get one with both extended key usages")

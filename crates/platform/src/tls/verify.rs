@@ -57,8 +57,8 @@ impl Check {
         }
         let theirs = authority_in(certificate).map_or("another CA".to_owned(), |name| format!("secret {name}"));
         Error::General(format!(
-            "its certificate was issued by {theirs}, but this side trusts {}: give both the same secret file, or give \
-             a client the matching ca.pem",
+            "its certificate was issued by {theirs}, but this side trusts {}: give both sides the same secret file, or \
+             give the client the matching ca.pem",
             self.trusts
         ))
     }

@@ -80,7 +80,7 @@ static TABLE: &[Spec] = &[
     writes("expire", -3, (1, 1, 1), "Sets the TTL of a held lock in seconds."),
     writes("mset", -3, (1, -1, 2), "Acquires several locks."),
     writes("msetnx", -3, (1, -1, 2), "Acquires several locks if all are free."),
-    writes("persist", 2, (1, 1, 1), "Gives a held lock the TTL used for locks set without one, if a policy allows it."),
+    writes("persist", 2, (1, 1, 1), "Resets a held lock's TTL according to the set-without-ttl policy, if allowed."),
     writes("pexpire", -3, (1, 1, 1), "Sets the TTL of a held lock in milliseconds."),
     writes("psetex", 4, (1, 1, 1), "Acquires a lock with a TTL in milliseconds, or extends it for its owner."),
     writes("set", -3, (1, 1, 1), "Acquires a lock, or extends it for its owner."),

@@ -58,10 +58,10 @@ impl Keyspace<'_> {
                 slot.change = Change::Taken { value: value.clone(), ttl_ms };
                 Ok(())
             }
-            (Change::Released { .. }, _) => {
-                Err(slot
-                    .refused("mixed_effects", "is released and then acquired again: only one of the two is allowed"))
-            }
+            (Change::Released { .. }, _) => Err(slot.refused(
+                "mixed_effects",
+                "is released and then acquired again: a script or transaction cannot do both",
+            )),
             (_, Entry::Held(held)) if held.owner != value => {
                 Err(slot.refused("changes_owner", "is held by another owner: SET cannot transfer it"))
             }

@@ -70,7 +70,7 @@ impl Operator {
                         _ => "",
                     };
                     let is_unknown = refused.contains("has no node");
-                    if is_unknown && !in_doubt && !refused.contains("may have done it") {
+                    if is_unknown && !in_doubt && !refused.contains("an earlier attempt got no response") {
                         stage.violation(format!("node {node} is a member, and the cluster says that it is none"));
                     }
                     in_doubt |= matches!(removed, Err(Error::FateUnknown { .. } | Error::Unavailable { .. }));

@@ -58,8 +58,9 @@ fn present(shared: &Shared) -> Option<u64> {
     let present = shared.peer_clocks.present(&shared.clock, known);
     if present.is_none() {
         tracing::warn!(
-            "this node's clock is wrong: it is far from the time implied by the fencing tokens, so they were not \
-             raised. If a data directory was reverted to an old copy, tokens can repeat: check `date` and NTP"
+            "this node's clock is wrong: it is far from the time implied by the latest fencing token, so the token \
+             counter was not advanced. If a data directory was reverted to an old copy, tokens can repeat: check \
+             `date` and NTP"
         );
     }
     present.map(|present| numbers_in(present).min(COUNTERS_RAISED_MAX))

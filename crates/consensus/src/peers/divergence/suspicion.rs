@@ -82,12 +82,12 @@ fn reason(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, judgement: &Judgem
         let _ = write!(text, "{comma} {hash:032x} on node {}{here}", slot_of(*node));
     }
     text.push_str(match judgement {
-        Judgement::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so it is stopping",
+        Judgement::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so this node is stopping",
         _ => ". No majority of the voters is known to agree, so every node that differs is stopping",
     });
     text.push_str(
-        ". It will not serve from this state again. Report a bug with the output of `leasehold debug log` for its \
-         data directory. ",
+        ". This node will not restart with the diverged state. Report a bug and attach the output of `leasehold debug \
+         log` for this data directory. ",
     );
     text.push_str(REPLACE);
     text

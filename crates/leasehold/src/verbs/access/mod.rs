@@ -220,7 +220,8 @@ async fn change_token(options: &ClientOptions, token: AccessChange, name: &str) 
     if changed.as_ref().is_err_and(|failure| failure.in_doubt) {
         let name = printable(name);
         note(&format!(
-            "leasehold: if `leasehold access ls` shows a new token for {name}, revoke {name} and start over"
+            "leasehold: if `leasehold access ls` shows a new token for {name}, it was issued but cannot be shown: \
+             revoke {name} and start over"
         ));
     }
     changed.map(drop)

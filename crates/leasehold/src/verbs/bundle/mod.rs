@@ -23,10 +23,10 @@ use self::redact::Redactor;
 
 /// What the program cannot find by itself.
 pub(crate) const HELP: &str = "\
-Works while nodes are down and while the cluster has no leader. The file has versions, the settings of this machine, \
-the status and metrics of each node, and logs. It has no secrets, tokens, passwords or keys, and no names or values of \
-locks.\n\n\
-Logs come from the journal of this machine (journalctl --unit leasehold). Add those of other machines and containers:\n  \
+Works while nodes are down and while the cluster has no leader. The bundle contains versions, this machine's settings, \
+the status and metrics of each node, and logs. It contains no secrets, tokens, passwords or keys, and no lock \
+names or values.\n\n\
+Logs come from the local journal (journalctl --unit leasehold). To add logs from other machines or containers:\n  \
 ssh 10.0.0.2 journalctl --unit leasehold --output cat --lines 10000 > node-2.log\n  \
 kubectl logs leasehold-1 --namespace locks > node-2.log\n  \
 leasehold debug bundle --log node-2.log";
@@ -39,13 +39,14 @@ pub(crate) struct BundleArgs {
     /// A log file to add; can be repeated
     #[arg(long, value_name = "FILE")]
     log: Vec<PathBuf>,
-    /// Config file of the node on this machine (default: that of the running node, or /etc/leasehold/leasehold.toml)
+    /// Config file of the node on this machine (default: the file that the running node uses, or
+    /// /etc/leasehold/leasehold.toml)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// HTTP ports of the nodes, for their metrics (default: two above their client ports)
+    /// HTTP addresses to collect node metrics from (default: each node's client port + 2)
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     http: Vec<String>,
-    /// Also include names: audit lines of the log, which name locks, clients and reasons, and namespaces
+    /// Also include namespace names and audit log lines, which contain lock names, client names and reasons
     #[arg(long)]
     with_names: bool,
     #[command(flatten)]

@@ -42,8 +42,8 @@ pub(super) fn secrets(nodes: &[NodeStatus]) -> Option<String> {
     let told: Vec<String> = groups.iter().map(|(secret, nodes)| format!("{nodes}: {secret}")).collect();
     let advice = match SecretRound::of(nodes) {
         None => "",
-        Some(SecretRound::Open) => ". Give all nodes the same file before the next step",
-        Some(SecretRound::Done) => ". Start the next step once all clients also have this file",
+        Some(SecretRound::Open) => ". Give all nodes the same secret file before the next rotation step",
+        Some(SecretRound::Done) => ". Start the next rotation step once all clients also have this secret file",
     };
     Some(told.join("; ") + advice)
 }
@@ -84,7 +84,8 @@ mod tests {
         assert_eq!(told(&["own", "own"]), "");
         assert_eq!(told(&["?", "?"]), "");
         assert_eq!(told(&["a", "a"]), "nodes 1, 2: secret a");
-        let done = "nodes 1, 2: secret a, also trusts b. Start the next step once all clients also have this file";
+        let done = "nodes 1, 2: secret a, also trusts b. Start the next rotation step once all clients also have this \
+             secret file";
         assert_eq!(told(&["a b", "a b"]), done);
         let open = told(&["a b", "a", "?"]);
         assert!(

@@ -55,7 +55,9 @@ pub(super) async fn supervise(
     subject: &Subject<'_>,
     signals: &mut Signals,
 ) -> Result<Ending, Failure> {
-    let failed = |error: io::Error| Failure::internal(format!("cannot start the command's reaper: {error}"));
+    let failed = |error: io::Error| {
+        Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"))
+    };
     // If the reaper dies, its descendants become children of this process. Some containers refuse that.
     let _refused = set_child_subreaper(Some(getpid()));
     let mut job = Signals::for_a_command()?;
@@ -266,7 +268,7 @@ impl<'a> Watch<'a> {
 
     fn running_out(&mut self) {
         if self.lost.is_none() {
-            self.losing("cannot renew its lease before it expires".to_owned());
+            self.losing("its lease cannot be renewed in time".to_owned());
         }
     }
 
@@ -295,10 +297,12 @@ impl<'a> Watch<'a> {
             (Some(why), ..) => Ok(Ending::Lost(why)),
             (None, Some(signal), ..) => Ok(Ending::Signalled { signal, told, is_over }),
             (None, None, Some(code), _) => Ok(Ending::Exited { code, is_over }),
-            (None, None, None, Ok(status)) => {
-                Err(Failure::internal(format!("the command was stopped because its reaper exited: {status}")))
+            (None, None, None, Ok(status)) => Err(Failure::internal(format!(
+                "the command was stopped because its supervisor process (reaper) exited: {status}"
+            ))),
+            (None, None, None, Err(error)) => {
+                Err(Failure::internal(format!("cannot wait for the command's supervisor process (reaper): {error}")))
             }
-            (None, None, None, Err(error)) => Err(Failure::internal(format!("cannot wait for the reaper: {error}"))),
         }
     }
 }
