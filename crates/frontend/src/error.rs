@@ -20,7 +20,7 @@ pub enum CallError {
     },
     /// The state machine refused the command. Nothing was done.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(Refusal),
     /// The client lacks permission. Nothing was done.
     #[error(transparent)]
     Denied(Box<Denial>),
@@ -218,6 +218,16 @@ impl From<SubmitError> for CallError {
 impl From<Denial> for CallError {
     fn from(denial: Denial) -> Self {
         Self::Denied(Box::new(denial))
+    }
+}
+
+impl From<Refusal> for CallError {
+    /// An invalid field is the same error whether the node or `apply` finds it.
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Invalid { field, problem } => Self::Invalid { field, problem },
+            other => Self::Refused(other),
+        }
     }
 }
 

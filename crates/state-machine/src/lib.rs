@@ -22,6 +22,7 @@ pub mod storage;
 mod tables;
 mod tally;
 mod text;
+pub mod validate;
 mod view;
 
 pub use access::*;

@@ -129,7 +129,7 @@ async fn send_command<S: Submit>(node: &S, batch: Vec<Job>) {
     let renew = Operation::Renew(Renew { leases, all_or_nothing: false });
     let result = match node.submit(caller, renew, deadline).await {
         Ok(Outcome::Renewed(renewed)) => Ok(renewed),
-        Ok(Outcome::Refused(refusal)) => Err(CallError::Refused(refusal)),
+        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
         Ok(_) => Err(CallError::ForeignOutcome { command: "Renew" }),
         Err(error) => Err(error.into()),
     };

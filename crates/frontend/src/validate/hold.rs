@@ -6,9 +6,8 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Acquire, Attempt, FencingToken, Hold, LeaseRequest, Limits, RequestId, Wait};
 use sha2::{Digest, Sha256};
 
-use super::acquire::{delay, locks};
-use super::lease::ttl;
-use super::{TTL_MS_DEFAULT, length, text};
+use super::acquire::locks;
+use super::{rules, ttl};
 use crate::{CallError, id_ranges};
 
 const ID_DIGITS: usize = 32;
@@ -43,42 +42,37 @@ pub(crate) fn hold(
     limits: &Limits,
 ) -> Result<Hold, CallError> {
     let request = hold_id(&message.id)?;
-    let ttl_ms = if message.ttl_ms == 0 { TTL_MS_DEFAULT } else { message.ttl_ms };
-    ttl("ttl_ms", ttl_ms, limits)?;
+    let ttl_ms = ttl(message.ttl_ms);
     let owner = match (message.owner, address) {
         (owner, Some(address)) if owner.is_empty() => address.ip().to_canonical().to_string(),
         (owner, _) => owner,
     };
-    text("owner", &owner, limits.owner_bytes_max)?;
-    length("metadata", message.metadata.len(), limits.metadata_bytes_max)?;
-    delay(message.lock_delay_ms, limits)?;
     if message.send == Attempt::MAX {
-        return Err(CallError::invalid("send", format!("is above {}", Attempt::MAX - 1)));
+        return Err(CallError::invalid("send", format!("must be at most {}", Attempt::MAX - 1)));
     }
     let actor = match (message.client.as_str(), message.actor.as_str()) {
         ("", _) | (_, "") => None,
         (client, actor) => Some(format!("{client}/{actor}")),
     };
     if let Some(actor) = &actor {
-        text("client and actor", actor, limits.actor_bytes_max)?;
+        rules::text("client and actor", actor, limits.actor_bytes_max as usize)?;
     }
-    Ok(Hold {
-        acquire: Acquire {
-            request,
-            attempt: message.send,
-            lowest_unanswered: 0,
-            namespace: namespace.to_owned(),
-            locks: locks(&message.locks, limits)?,
-            owner,
-            metadata: message.metadata,
-            lease: LeaseRequest::Hold { ttl_ms },
-            wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(limits.wait_ms_max) }),
-            actor,
-            lock_delay_ms: message.lock_delay_ms,
-            value: Default::default(),
-        },
-        token: (message.token != 0).then_some(FencingToken(message.token)),
-    })
+    let acquire = Acquire {
+        request,
+        attempt: message.send,
+        lowest_unanswered: 0,
+        namespace: namespace.to_owned(),
+        locks: locks(message.locks)?,
+        owner,
+        metadata: message.metadata,
+        lease: LeaseRequest::Hold { ttl_ms },
+        wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(limits.wait_ms_max) }),
+        actor,
+        lock_delay_ms: message.lock_delay_ms,
+        value: Default::default(),
+    };
+    rules::acquire(&acquire, limits)?;
+    Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })
 }
 
 #[cfg(test)]

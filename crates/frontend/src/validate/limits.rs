@@ -18,7 +18,7 @@ pub(crate) fn limit_changes(
     for change in changes {
         let limit = named(&change.name, fixed)?;
         if checked.iter().any(|earlier| earlier.limit == limit) {
-            return Err(CallError::invalid(limit.name(), "named twice in this request"));
+            return Err(CallError::invalid(limit.name(), "appears twice in this request"));
         }
         // Builds may differ in the limits of a new cluster. So the log has the value.
         let default = || namespace.is_none().then(|| limit.of(&Limits::default()));
@@ -34,7 +34,7 @@ fn named(name: &str, fixed: &[ClusterUse]) -> Result<Limit, CallError> {
         return Ok(limit);
     }
     if let Some(fixed) = fixed.iter().find(|fixed| fixed.limit == name) {
-        return Err(CallError::invalid(fixed.limit, format!("always {}; it cannot be changed", fixed.max)));
+        return Err(CallError::invalid(fixed.limit, format!("is fixed at {} and cannot be changed", fixed.max)));
     }
     let known = Limit::ALL.map(Limit::name).join(", ");
     Err(CallError::invalid("changes", format!("{name:?} is not a known limit; the limits are {known}")))
@@ -78,7 +78,7 @@ mod tests {
         refused(&[change("ttl_ms_max", Some(u64::MAX))], &["ttl_ms_max", "maximum of 2592000000", "crashed holder"]);
         refused(&[change("wait_ms_max", Some(60_000))], &["wait_ms_max: 60000", "only 30000", "repeat the wait"]);
         refused(&[change("leases", Some(1))], &["\"leases\" is not a known limit", "leases_max"]);
-        refused(&[change("instances_max", Some(1))], &["instances_max", "always 9", "cannot be changed"]);
+        refused(&[change("instances_max", Some(1))], &["instances_max", "fixed at 9", "cannot be changed"]);
         refused(&[change("leases_max", Some(1)), change("leases_max", None)], &["leases_max", "twice"]);
     }
 

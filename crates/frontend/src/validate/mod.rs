@@ -1,6 +1,6 @@
-//! Checks requests before they are submitted. An error names the field as the .proto file does.
+//! Turns requests into commands. An error names the field as the .proto file does.
 //!
-//! The state machine checks the same again, and only its answer counts. The checks here give the better message.
+//! Only what concerns the form of a message is checked here. The rules for commands are in [`rules`].
 
 mod acquire;
 mod hold;
@@ -13,44 +13,27 @@ use std::fmt::Display;
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    Attempt, FencingToken, HeldLock, LeaseId, Limit, Limits, NAMESPACE_BYTES_MAX, RELEASES_MAX, RequestId, Revision,
-    TTL_MS_USUAL, has_control,
+    Attempt, FencingToken, HeldLock, LeaseId, Limit, RequestId, Revision, TTL_MS_USUAL, validate as rules,
 };
 
 pub(crate) use self::acquire::acquire;
 pub(crate) use self::hold::{hold, hold_id};
 pub(crate) use self::lease::{open_session, renewals};
 pub(crate) use self::limits::limit_changes;
+pub(crate) use self::rules::{force_reason as reason, value};
 use crate::watch::{Filter, Target};
 use crate::{CallError, id_ranges};
 
 /// The namespace of requests that name none.
 const NAMESPACE_DEFAULT: &str = "default";
-/// The time to live of requests that name none.
-const TTL_MS_DEFAULT: u64 = TTL_MS_USUAL;
 /// Locks or sessions in a page, if the request does not say.
 pub(crate) const PAGE_SIZE_DEFAULT: usize = 100;
 /// The most locks or sessions in a page.
 pub(crate) const PAGE_SIZE_MAX: usize = 1_000;
 
-/// Checks a text that others will see: it must not be empty, too long or unprintable. The field's name is only
-/// formatted for an error.
-fn text(field: impl Display, value: &str, bytes_max: u32) -> Result<(), CallError> {
-    if value.is_empty() {
-        return Err(CallError::invalid(field.to_string(), "must not be empty"));
-    }
-    length(&field, value.len(), bytes_max)?;
-    if has_control(value) {
-        return Err(CallError::invalid(field.to_string(), "must not contain control characters"));
-    }
-    Ok(())
-}
-
-fn length(field: impl Display, length: usize, bytes_max: u32) -> Result<(), CallError> {
-    if length <= bytes_max as usize {
-        return Ok(());
-    }
-    Err(CallError::invalid(field.to_string(), format!("must be at most {bytes_max} bytes long, not {length}")))
+/// The time to live of a request. 0 means the default.
+fn ttl(ttl_ms: u64) -> u64 {
+    if ttl_ms == 0 { TTL_MS_USUAL } else { ttl_ms }
 }
 
 /// The namespace of a request. Empty means the default one.
@@ -58,7 +41,7 @@ pub(crate) fn namespace(value: String) -> Result<String, CallError> {
     if value.is_empty() {
         return Ok(NAMESPACE_DEFAULT.to_owned());
     }
-    text("namespace", &value, NAMESPACE_BYTES_MAX as u32)?;
+    rules::namespace(&value)?;
     Ok(value)
 }
 
@@ -70,7 +53,7 @@ pub(crate) fn namespace_or_all(value: String) -> Result<Option<String>, CallErro
 /// The name of a lock that may be held already. The limit in force counts only for an acquire: it may have been lowered
 /// since the lock was taken.
 pub(crate) fn lock_name(field: impl Display, value: &str) -> Result<(), CallError> {
-    text(field, value, longest(Limit::NameBytesMax))
+    Ok(rules::text(field, value, longest(Limit::NameBytesMax) as usize)?)
 }
 
 /// The most bytes that a text can ever have had.
@@ -125,22 +108,11 @@ pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> 
     Ok(FencingToken(value))
 }
 
-/// The value of a grant.
-pub(crate) fn value(value: &[u8], limits: &Limits) -> Result<(), CallError> {
-    length("value", value.len(), limits.value_bytes_max)
-}
-
-/// Why a grant is ended by force.
-pub(crate) fn reason(value: &str, limits: &Limits) -> Result<(), CallError> {
-    text("reason", value, limits.reason_bytes_max)
-}
-
 /// The request id of a caller.
 pub(crate) fn request_id(value: v1::RequestId) -> Result<RequestId, CallError> {
-    if value.counter == 0 {
-        return Err(CallError::invalid("request_id.counter", "must be at least 1"));
-    }
-    Ok(RequestId { client: id_ranges::of_client(value.client), counter: value.counter })
+    let id = RequestId { client: id_ranges::of_client(value.client), counter: value.counter };
+    rules::request_id(id)?;
+    Ok(id)
 }
 
 /// The number of an attempt, from 1. 0 means the first.
@@ -159,21 +131,13 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
             return Err(CallError::invalid(field, "cannot be combined with `locks`"));
         }
     }
-    let count = message.locks.len();
-    if count > RELEASES_MAX {
-        return Err(CallError::invalid("locks", format!("must name at most {RELEASES_MAX} locks, not {count}")));
-    }
-    let mut tokens = std::collections::BTreeSet::new();
     let one = |(i, lock): (usize, &v1::HeldLock)| {
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
-        let field = format!("locks[{i}].token");
-        let token = token(&field, lock.token)?;
-        if !tokens.insert(token) {
-            return Err(CallError::invalid(field, "named twice in this request"));
-        }
-        Ok(HeldLock { name: lock.name.clone(), token })
+        Ok(HeldLock { name: lock.name.clone(), token: token(&format!("locks[{i}].token"), lock.token)? })
     };
-    message.locks.iter().enumerate().map(one).collect()
+    let locks: Vec<_> = message.locks.iter().enumerate().map(one).collect::<Result<_, CallError>>()?;
+    rules::released_locks(&locks)?;
+    Ok(locks)
 }
 
 /// What a watch is about, and the revision after which it begins.

@@ -1,6 +1,6 @@
 //! Bad input, field by field.
 
-use leasehold_state_machine::{Acquire, LeaseRequest, Mode, Wait};
+use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, Wait};
 
 use super::*;
 

@@ -130,7 +130,7 @@ fn slips_are_refused_with_exit_code_64_and_change_nothing() {
         (&["set", "ttl-max=2h", "leases-max=0"], &["leases-max: 0", "minimum of 1", "no lock could be acquired"]),
         (&["set", "ttl-max=5s"], &["ttl-max: 5s", "minimum of 30s", "specify no TTL"]),
         (&["set", "value-max=1MiB"], &["value-max: 1024KiB", "maximum of 4KiB"]),
-        (&["set", "instances-max=5"], &["instances-max", "always 1,000,000", "cannot be changed"]),
+        (&["set", "instances-max=5"], &["instances-max", "fixed at 1,000,000", "cannot be changed"]),
         (&["set", "leases-max=5", "leases_max=6"], &["leases-max", "twice"]),
         (&["set", "--namespace", "", "leases-max=5"], &["--namespace", "omit it to select all"]),
         (&["set", "--namespace=", "leases-max=5"], &["--namespace"]),

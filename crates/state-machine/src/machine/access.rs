@@ -1,9 +1,9 @@
 //! Changes who may do what.
 
 use super::state::{Caller, StateMachine};
-use super::validate::{self, invalid, limit_reached};
 use crate::tables::access::bytes_of;
 use crate::tables::owners::CallerNumber;
+use crate::validate::{self, invalid, limit_reached};
 use crate::{
     ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Denied, LossReason, Outcome, Refusal, Role,
     TokenHash,

@@ -2,10 +2,10 @@
 
 use super::claim::wanted;
 use super::state::StateMachine;
-use super::validate::{self, limit_reached};
 use crate::tables::keys::WaiterId;
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{self, RememberedRefusal, Request, RequestState};
+use crate::validate::{self, limit_reached};
 use crate::{Acquire, Ended, LEVEL_REPEATS, LeaseId, LeaseRequest, LossReason, Outcome, Refusal, Wait};
 
 impl StateMachine {
@@ -105,7 +105,7 @@ impl StateMachine {
     /// Tries a request that has had no effect so far. Everything is checked before anything changes. A refusal that
     /// could turn out differently later is remembered.
     pub(super) fn acquire_new(&mut self, acquire: &Acquire, body: BodyHash) -> Result<Outcome, Refusal> {
-        validate::acquire(acquire, &self.tables.limits(&acquire.namespace))?;
+        validate::new_acquire(acquire, &self.tables.limits(&acquire.namespace))?;
         let wanted = wanted(acquire);
         let session = match acquire.lease {
             LeaseRequest::Convert { token } => return self.convert(acquire, wanted, token, body),

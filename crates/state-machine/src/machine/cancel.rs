@@ -4,9 +4,9 @@
 //! old token back would let tokens go back. So the cancel is answered with the token that counts now.
 
 use super::state::StateMachine;
-use super::validate::{self, invalid};
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
+use crate::validate::{self, invalid};
 use crate::{AbandonAcquire, CancelAcquire, Cancelled, FencingToken, LossReason, Outcome, Refusal, RequestId};
 
 impl StateMachine {
@@ -18,7 +18,7 @@ impl StateMachine {
         let id = cancel.request;
         validate::request_id(id)?;
         if cancel.attempt == 0 {
-            return Err(invalid("attempt", "counts from 1"));
+            return Err(invalid("attempt", "must be at least 1"));
         }
         self.touch_request(id);
         self.hand_over();

@@ -2,10 +2,10 @@
 
 use super::named::NamedGrant;
 use super::state::StateMachine;
-use super::validate::invalid;
 use crate::tables::keys::LockKey;
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{RememberedRefusal, Wanted};
+use crate::validate::invalid;
 use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Refusal, Wait};
 
 impl StateMachine {

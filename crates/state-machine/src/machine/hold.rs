@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 
 use super::state::StateMachine;
-use super::validate::{self, invalid};
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
+use crate::validate::{self, invalid};
 use crate::{
     Acquire, Attempt, Denied, EARLY_RELEASES_SHARE, EndHold, Ended, FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest,
     LogTime, LossReason, Outcome, REMEMBER_EARLY_RELEASE_MS, Refusal, Released, RenewLease, Renewed, RequestId, Wait,
@@ -59,7 +59,7 @@ impl StateMachine {
         let acquire = as_attempt(sent, sent.attempt.max(known.attempt))?;
         match known.state {
             RequestState::Waiting { waiter, .. } => {
-                validate::acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
+                validate::new_acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
                 match acquire.wait {
                     Wait::Try if !is_late => return Ok(self.leave_queue(&acquire, known.body, waiter)),
                     Wait::Try => {}
@@ -90,7 +90,7 @@ impl StateMachine {
         match self.renewal(&RenewLease { lease, ttl_ms: Some(ttl_ms), exact: None }, false) {
             Ok(renewal) => self.perform(&renewal),
             Err(Renewed::TtlOutOfRange { min_ms, max_ms }) => {
-                return Err(invalid("ttl_ms", format!("is {ttl_ms}, {min_ms} to {max_ms} are allowed")));
+                return Err(validate::ttl_out_of_range(ttl_ms, min_ms, max_ms));
             }
             Err(_) => return Err(Refusal::Denied(Denied::NotOwner)),
         };
@@ -166,7 +166,7 @@ impl StateMachine {
 /// The same acquire as this attempt.
 fn as_attempt(acquire: &Acquire, attempt: Attempt) -> Result<Cow<'_, Acquire>, Refusal> {
     match attempt {
-        ENDED => Err(invalid("send", format!("is above {}", ENDED - 1))),
+        ENDED => Err(invalid("send", format!("must be at most {}", ENDED - 1))),
         _ if attempt == acquire.attempt => Ok(Cow::Borrowed(acquire)),
         _ => Ok(Cow::Owned(Acquire { attempt, ..acquire.clone() })),
     }

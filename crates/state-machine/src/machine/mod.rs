@@ -36,7 +36,6 @@ mod set_value;
 mod settings;
 mod state;
 mod usage;
-mod validate;
 mod views;
 mod waiting;
 

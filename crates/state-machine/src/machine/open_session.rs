@@ -1,9 +1,9 @@
 use super::state::StateMachine;
-use super::{validate, validate::invalid, validate::limit_reached};
 use crate::containers::tokens::Tokens;
 use crate::tables::ledger::{Stamp, salted_hash};
 use crate::tables::rows::{HolderContact, Lease, Session};
 use crate::{EventKind, LogTime, OpenSession, Opened, Outcome, Refusal, codec};
+use crate::{validate, validate::invalid, validate::limit_reached};
 
 impl StateMachine {
     /// Opens a session. A repeated command is told the time that is left, and renews nothing. The id of an ended

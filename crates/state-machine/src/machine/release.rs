@@ -1,6 +1,6 @@
 use super::named::NamedGrant;
 use super::state::StateMachine;
-use super::validate;
+use crate::validate;
 use crate::{FencingToken, LEVEL_RELEASES, LossReason, Outcome, Refusal, Release, Released};
 
 impl StateMachine {

@@ -13,10 +13,10 @@
 //! by then, because its `not_after` has passed.
 
 use super::state::StateMachine;
-use super::validate::limit_reached;
 use crate::containers::slots::SlotId;
 use crate::tables::ledger::BodyHash;
 use crate::tables::rows::{Grant, Request, RequestState};
+use crate::validate::limit_reached;
 use crate::{Acquire, Attempt, FencingToken, LeaseId, LogTime, LossReason, REMEMBER_MS, Refusal, RequestId};
 
 /// Up to so many counters are looked up one by one, because a client mostly goes on by one. For more, only the known

@@ -6,8 +6,8 @@
 //! the count has grown, and when a late answer shows a lower count than it knows.
 
 use super::state::StateMachine;
-use super::validate::invalid;
-use crate::{FencingToken, LeaseId, LossReason, Outcome, RENEWALS_MAX, Refusal, Renew, RenewLease, RenewSeen, Renewed};
+use crate::validate::{self, invalid};
+use crate::{FencingToken, LeaseId, LossReason, Outcome, Refusal, Renew, RenewLease, RenewSeen, Renewed};
 
 /// A renewal that can be carried out.
 pub(super) struct Renewal {
@@ -22,12 +22,8 @@ impl StateMachine {
     /// no harm. Only a renewal that asks for an exact time can move it back. `late` says which of these find their
     /// lease renewed by others; where it is shorter, none.
     pub(super) fn renew(&mut self, renew: &Renew, late: &[bool]) -> Result<Outcome, Refusal> {
-        if renew.leases.len() > RENEWALS_MAX {
-            let problem = format!("names {} leases, at most {RENEWALS_MAX} are allowed", renew.leases.len());
-            return Err(invalid("leases", problem));
-        }
-        if let Some(at) = renew.leases.iter().position(|one| one.exact.is_some() && one.ttl_ms.is_none()) {
-            return Err(invalid(format!("leases[{at}].ttl_ms"), "an exact deadline needs one"));
+        if !renew.leases.is_empty() {
+            validate::renewals(&renew.leases)?;
         }
         let late = late.iter().copied().chain(std::iter::repeat(false));
         let renewals = renew.leases.iter().zip(late);

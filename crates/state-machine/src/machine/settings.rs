@@ -1,8 +1,8 @@
 //! Limits and the format level.
 
 use super::state::StateMachine;
-use super::validate;
 use crate::tables::own_limits::Own;
+use crate::validate;
 use crate::{
     ChangeLimits, Limit, LimitChange, LimitChanged, LimitRange, Limits, Outcome, Refusal, SetLevel, SetLimits,
 };

@@ -5,10 +5,10 @@
 
 use super::claim::wanted;
 use super::state::StateMachine;
-use super::validate::limit_reached;
 use crate::tables::keys::WaiterId;
 use crate::tables::ledger::{BodyHash, Stamp};
 use crate::tables::rows::{Claim, RememberedRefusal, Request, RequestState, Waiter, Wanted};
+use crate::validate::limit_reached;
 use crate::{Acquire, EventKind, LossReason, Outcome, Queued, Refusal, Wait};
 
 impl StateMachine {

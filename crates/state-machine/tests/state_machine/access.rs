@@ -284,7 +284,7 @@ fn a_malformed_or_superfluous_entry_is_refused_by_cause() {
         (grant_of("\n", Role::Use, "a"), "name must not contain control"),
         (grant_of(&"n".repeat(129), Role::Use, "a"), "name has 129 bytes"),
         (grant_of("ann", Role::Use, ""), "namespaces[0] must not be empty"),
-        (grant_of("ann", Role::Use, "a*b"), "namespaces[0] may have a * at its end only"),
+        (grant_of("ann", Role::Use, "a*b"), "namespaces[0] may contain * only at the end"),
         (patterns(vec![]), "namespaces names 0, 1 to 64"),
         (patterns(many), "namespaces names 65, 1 to 64"),
         (ChangeAccess::Revoke { name: "nan".into() }, "name unknown principal"),

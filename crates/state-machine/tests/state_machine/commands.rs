@@ -88,9 +88,9 @@ fn bad_fields_are_named_and_change_nothing() {
 fn problem_of_a_bad_field_states_the_limit() {
     let mut log = Log::founded();
     let refusal = log.refused(0, try_lock(id(1, 1), &"n".repeat(600), 5_000));
-    assert_eq!(refusal.to_string(), "locks[0].name: has 600 bytes, at most 512 are allowed");
+    assert_eq!(refusal.to_string(), "locks[0].name: must be at most 512 bytes long, not 600");
     let refusal = log.refused(0, try_lock(id(1, 1), "a", 5));
-    assert_eq!(refusal.to_string(), "ttl_ms: is 5, 100 to 86400000 are allowed");
+    assert_eq!(refusal.to_string(), "ttl_ms: 5 is not between 100 and 86400000");
 }
 
 #[test]

@@ -1,0 +1,235 @@
+//! Checks the fields of commands. Errors name them as the .proto does.
+//!
+//! `apply` runs these checks, and only its answer counts. Frontends run them first, to spare the log an entry. What is
+//! accepted can change only with the format level. The texts can change at any time, because no row contains them.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use crate::{
+    ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, Acquire, HeldLock, LeaseRequest, Limits, LockRequest, Mode,
+    NAMESPACE_BYTES_MAX, OpenSession, RELEASES_MAX, RENEWALS_MAX, Refusal, Release, RenewLease, RequestId, Wait,
+    has_control,
+};
+
+pub(crate) fn invalid(field: impl Display, problem: impl Into<String>) -> Refusal {
+    Refusal::Invalid { field: field.to_string(), problem: problem.into() }
+}
+
+pub(crate) fn limit_reached(limit: &str, max: u64) -> Refusal {
+    Refusal::LimitReached { limit: limit.to_owned(), max }
+}
+
+/// Refuses an empty text, control characters, and more than `bytes_max` bytes.
+pub fn text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Refusal> {
+    if text.is_empty() {
+        return Err(invalid(field, "must not be empty"));
+    }
+    length(&field, text.len(), bytes_max)?;
+    if has_control(text) { Err(invalid(field, "must not contain control characters")) } else { Ok(()) }
+}
+
+fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Refusal> {
+    if bytes <= max { Ok(()) } else { Err(invalid(field, format!("must be at most {max} bytes long, not {bytes}"))) }
+}
+
+/// The length of the list in `field`, which is also the word for its items.
+fn count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
+    match count {
+        0 => Err(invalid(field, format!("must name at least one {}", field.trim_end_matches('s')))),
+        _ if count > max => Err(invalid(field, format!("must name at most {max} {field}, not {count}"))),
+        _ => Ok(()),
+    }
+}
+
+/// The name of a namespace.
+pub fn namespace(namespace: &str) -> Result<(), Refusal> {
+    text("namespace", namespace, NAMESPACE_BYTES_MAX)
+}
+
+/// The name of a caller, and the patterns of its namespaces.
+pub(crate) fn caller(name: &str, namespaces: &[String]) -> Result<(), Refusal> {
+    text("name", name, ACCESS_NAME_BYTES_MAX)?;
+    if !(1..=ACCESS_PATTERNS_MAX).contains(&namespaces.len()) {
+        let problem = format!("must list 1 to {ACCESS_PATTERNS_MAX} patterns, not {}", namespaces.len());
+        return Err(invalid("namespaces", problem));
+    }
+    for (at, pattern) in namespaces.iter().enumerate() {
+        let name = pattern.strip_suffix('*').unwrap_or(pattern);
+        if name.contains('*') {
+            return Err(invalid(format!("namespaces[{at}]"), "may contain * only at the end"));
+        }
+        if !name.is_empty() || pattern.is_empty() {
+            text(format_args!("namespaces[{at}]"), name, NAMESPACE_BYTES_MAX)?;
+        }
+    }
+    Ok(())
+}
+
+/// The name of a lock that may be held already. Its length is not checked, because limits may have been lowered since.
+pub(crate) fn existing_lock(namespace: &str, name: &str) -> Result<(), Refusal> {
+    text("namespace", namespace, usize::MAX)?;
+    text("name", name, usize::MAX)
+}
+
+/// The parts of an acquire that name the request.
+pub fn identity(acquire: &Acquire) -> Result<(), Refusal> {
+    request_id(acquire.request)?;
+    if acquire.attempt == 0 {
+        return Err(invalid("attempt", "must be at least 1"));
+    }
+    if acquire.lowest_unanswered > acquire.request.counter {
+        let problem = format!("must not exceed this request's counter ({})", acquire.request.counter);
+        return Err(invalid("lowest_unanswered", problem));
+    }
+    Ok(())
+}
+
+/// The request id of a command.
+pub fn request_id(id: RequestId) -> Result<(), Refusal> {
+    if id.counter == 0 { Err(invalid("request_id.counter", "must be at least 1")) } else { Ok(()) }
+}
+
+/// The bound is the same under a session: a request that waits for one lock blocks others at its other locks (M11).
+pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Refusal> {
+    match wait {
+        Wait::For { wait_ms } if !(1..=limits.wait_ms_max).contains(&wait_ms) => {
+            let max = limits.wait_ms_max;
+            Err(invalid("wait_ms", format!("{wait_ms} is not between 1 and {max}; omit it to try without waiting")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a new acquire as far as that is possible without the tables.
+pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Refusal> {
+    namespace(&new.namespace)?;
+    count("locks", new.locks.len(), limits.locks_per_lease_max as usize)?;
+    acquire(new, limits)
+}
+
+/// Checks the fields of an acquire, whether it is new or repeated.
+pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Refusal> {
+    locks(&acquire.locks, limits)?;
+    match acquire.lease {
+        LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } => {
+            ttl(ttl_ms, limits)?;
+            text("owner", &acquire.owner, limits.owner_bytes_max as usize)?;
+        }
+        // An empty owner means that of the session.
+        LeaseRequest::Session { .. } if acquire.owner.is_empty() => {}
+        LeaseRequest::Session { .. } => text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
+        LeaseRequest::Convert { .. } => convert(acquire)?,
+    }
+    length("metadata", acquire.metadata.len(), limits.metadata_bytes_max as usize)?;
+    if let Some(actor) = &acquire.actor {
+        text("actor", actor, limits.actor_bytes_max as usize)?;
+        if let LeaseRequest::Own { .. } = acquire.lease {
+            return Err(invalid("actor", "identifies a task within a session, so it requires `session` or `replaces`"));
+        }
+    }
+    if acquire.lock_delay_ms > limits.lock_delay_ms_max {
+        let problem = format!("{} is above the maximum of {}", acquire.lock_delay_ms, limits.lock_delay_ms_max);
+        return Err(invalid("lock_delay_ms", problem));
+    }
+    value(&acquire.value, limits)?;
+    wait(acquire.wait, limits)
+}
+
+fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Refusal> {
+    count("locks", locks.len(), limits.locks_per_acquire_max as usize)?;
+    let mut names = BTreeSet::new();
+    for (at, lock) in locks.iter().enumerate() {
+        text(format_args!("locks[{at}].name"), &lock.name, limits.name_bytes_max as usize)?;
+        let (field, problem) = match lock.mode {
+            _ if locks.len() > 1 && !names.insert(lock.name.as_str()) => ("name", TWICE.into()),
+            Mode::Permits { limit: 0, .. } => ("limit", "must be at least 1 with MODE_PERMITS".into()),
+            Mode::Permits { permits: 0, .. } => ("permits", "must be at least 1 with MODE_PERMITS".into()),
+            Mode::Permits { permits, limit } if permits > limit => {
+                ("permits", format!("{permits} is above the lock's limit of {limit}"))
+            }
+            _ => continue,
+        };
+        return Err(invalid(format_args!("locks[{at}].{field}"), problem));
+    }
+    Ok(())
+}
+
+const TWICE: &str = "appears twice in this request";
+
+/// A convert names one lock and nothing that its grant has already.
+fn convert(acquire: &Acquire) -> Result<(), Refusal> {
+    if acquire.locks.len() != 1 {
+        return Err(invalid("locks", format!("a conversion must name exactly one lock, not {}", acquire.locks.len())));
+    }
+    if matches!(acquire.locks[0].mode, Mode::Permits { .. }) {
+        let problem = "a conversion must be to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
+        return Err(invalid("locks[0].mode", problem));
+    }
+    let kept = [
+        ("owner", acquire.owner.is_empty()),
+        ("metadata", acquire.metadata.is_empty()),
+        ("lock_delay_ms", acquire.lock_delay_ms == 0),
+        ("value", acquire.value.is_empty()),
+    ];
+    match kept.into_iter().find(|(_, empty)| !empty) {
+        Some((field, _)) => Err(invalid(field, "must be omitted in a conversion, which keeps the current setting")),
+        None => Ok(()),
+    }
+}
+
+fn ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Refusal> {
+    let (min, max) = (limits.ttl_ms_min, limits.ttl_ms_max);
+    if (min..=max).contains(&ttl_ms) { Ok(()) } else { Err(ttl_out_of_range(ttl_ms, min, max)) }
+}
+
+pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Refusal {
+    invalid("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
+}
+
+/// The value of a grant.
+pub fn value(value: &[u8], limits: &Limits) -> Result<(), Refusal> {
+    length("value", value.len(), limits.value_bytes_max as usize)
+}
+
+/// The reason of a forced release.
+pub fn force_reason(reason: &str, limits: &Limits) -> Result<(), Refusal> {
+    text("reason", reason, limits.reason_bytes_max as usize)
+}
+
+/// What a client chooses for a session, except its id.
+pub fn open_session(open: &OpenSession, limits: &Limits) -> Result<(), Refusal> {
+    namespace(&open.namespace)?;
+    ttl(open.ttl_ms, limits)?;
+    text("owner", &open.owner, limits.owner_bytes_max as usize)?;
+    length("metadata", open.metadata.len(), limits.metadata_bytes_max as usize)
+}
+
+pub(crate) fn release(release: &Release) -> Result<(), Refusal> {
+    if let [held] = release.locks.as_slice() {
+        return existing_lock(&release.namespace, &held.name);
+    }
+    text("namespace", &release.namespace, usize::MAX)?;
+    released_locks(&release.locks)
+}
+
+/// The list of a release.
+pub fn released_locks(locks: &[HeldLock]) -> Result<(), Refusal> {
+    count("locks", locks.len(), RELEASES_MAX)?;
+    let mut tokens = BTreeSet::new();
+    for (at, held) in locks.iter().enumerate() {
+        text(format_args!("locks[{at}].name"), &held.name, usize::MAX)?;
+        if !tokens.insert(held.token) {
+            return Err(invalid(format_args!("locks[{at}].token"), TWICE));
+        }
+    }
+    Ok(())
+}
+
+/// The leases of a renewal.
+pub fn renewals(leases: &[RenewLease]) -> Result<(), Refusal> {
+    count("leases", leases.len(), RENEWALS_MAX)?;
+    let Some(at) = leases.iter().position(|one| one.exact.is_some() && one.ttl_ms.is_none()) else { return Ok(()) };
+    let problem = "required with `exact_for_token`: specify the lease's exact remaining TTL";
+    Err(invalid(format_args!("leases[{at}].ttl_ms"), problem))
+}
