@@ -15,7 +15,7 @@ use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
 use crate::accept::connections::Connections;
-use crate::calls::{Calls, Followers, Waits};
+use crate::calls::{Calls, Followers, News, WaitEnd, Waits};
 use crate::metrics::Door;
 use crate::node_health::HealthMonitor;
 use crate::watch::EventHub;
@@ -83,7 +83,7 @@ impl ApplyObserver for Observer {
     fn reset(&self, state: &StateMachine) {
         self.guard_peers(state);
         self.waits.reset(state);
-        self.followers.end_all();
+        self.followers.tell_all(&News::Unknown);
         self.hub.reset(state);
     }
 }
@@ -164,8 +164,8 @@ impl Frontend {
         let note = move |in_touch| {
             leaderless_touch.set(in_touch);
             if !in_touch {
-                leaderless_waits.end_without_leader();
-                leaderless_followers.end_all();
+                leaderless_waits.tell_all(&WaitEnd::NoLeader);
+                leaderless_followers.tell_all(&News::Unknown);
                 leaderless_hub.end_without_leader();
             }
         };
@@ -202,8 +202,8 @@ impl Frontend {
         let cut_off = async {
             stop.cancelled().await;
             info!("frontend stopping");
-            waits.close();
-            followers.close();
+            waits.close(&WaitEnd::Stopping);
+            followers.close(&News::Unknown);
             hub.close();
             tokio::time::sleep(options.shutdown_max).await;
         };
@@ -250,7 +250,6 @@ mod tests {
     use leasehold_state_machine::RequestId;
 
     use super::*;
-    use crate::calls::WaitEnd;
 
     #[tokio::test]
     async fn waits_outlast_a_short_election_but_not_a_lost_quorum() {

@@ -254,7 +254,7 @@ impl Calls {
     ) -> Result<AcquireAnswer, CallError> {
         guard.note_outcome(&outcome);
         match outcome {
-            Ok(Outcome::Granted(granted)) => Ok(held(convert::granted(granted), guard)),
+            Ok(Outcome::Granted(granted)) => Ok(with_grant(convert::granted(granted), guard)),
             Ok(Outcome::Held(held)) => Ok(settled(self.mask_acquired(caller, convert::held(held)), guard)),
             Ok(Outcome::Ended(ended)) => Ok(settled(convert::ended(ended), guard)),
             Ok(Outcome::Deadlock(deadlock)) => {
@@ -284,7 +284,7 @@ impl Calls {
         match end {
             WaitEnd::Granted(granted) => {
                 guard.note_grant();
-                Ok(held(convert::granted(granted), guard))
+                Ok(with_grant(convert::granted(granted), guard))
             }
             WaitEnd::Expired => Ok(settled(convert::wait_ended(self.queue_length(queue)), guard)),
             WaitEnd::Ended(ended) if ended.reason == LossReason::Cancelled => {
@@ -374,7 +374,7 @@ fn outlives_its_call(acquire: &Acquire) -> bool {
 }
 
 /// An answer that tells of a grant. The guard stays armed until the answer is handed out.
-fn held(response: v1::AcquireResponse, guard: CancelGuard) -> AcquireAnswer {
+fn with_grant(response: v1::AcquireResponse, guard: CancelGuard) -> AcquireAnswer {
     failpoint!("grant::answer::before", pass);
     AcquireAnswer { response, guard: Some(guard) }
 }

@@ -2,25 +2,23 @@
 //!
 //! Several calls may follow one hold, through this node or others, and each of them is answered.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_state_machine::{Event, EventKind, Granted, LeaseId, LogTime, LossReason, RequestId};
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
+use super::registry::{Registered, Registry};
 use crate::CallError;
 
 /// What a call follows: a request that waits, or the lease of one that was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Followed {
+pub(crate) enum Followed {
     Request(RequestId),
     Lease(LeaseId),
 }
 
 /// What happened to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum News {
+pub(crate) enum News {
     /// With the log time of the grant.
     Granted(Granted, LogTime),
     Lost {
@@ -34,101 +32,33 @@ pub(super) enum News {
 }
 
 /// The calls of a node that follow holds.
-#[derive(Debug)]
-pub(crate) struct Followers {
-    max: usize,
-    table: Mutex<Table>,
-}
-
-#[derive(Debug, Default)]
-struct Table {
-    calls: BTreeMap<(Followed, u64), oneshot::Sender<News>>,
-    next: u64,
-    closed: bool,
-}
-
-/// A call that follows a hold, until this is dropped.
-#[derive(Debug)]
-pub(super) struct Follower {
-    followers: Arc<Followers>,
-    key: (Followed, u64),
-    receiver: oneshot::Receiver<News>,
-}
+pub(crate) type Followers = Registry<Followed, News>;
+pub(super) type Follower = Registered<Followed, News>;
 
 impl Followers {
-    /// Takes at most `max` calls at the same time.
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, table: Mutex::default() })
-    }
-
     /// Begins to follow. News from before this are missed.
     pub(super) fn follow(self: &Arc<Self>, followed: Followed) -> Result<Follower, CallError> {
-        let mut table = self.table.lock();
-        if table.closed {
-            return Err(CallError::Stopping);
-        }
-        if table.calls.len() >= self.max {
-            return Err(CallError::LimitReached { limit: "waits_max", max: self.max });
-        }
-        let key = (followed, table.next);
-        table.next += 1;
-        let (sender, receiver) = oneshot::channel();
-        table.calls.insert(key, sender);
-        Ok(Follower { followers: Arc::clone(self), key, receiver })
+        self.add(followed, |_| Ok(()))
     }
 
     /// Takes in the events of one entry.
     pub(crate) fn applied(&self, events: &[Event]) {
-        if events.is_empty() {
-            return;
-        }
-        let mut table = self.table.lock();
-        if table.calls.is_empty() {
-            return;
-        }
-        for event in events {
-            match &event.kind {
-                EventKind::Granted { request, granted, .. } => {
-                    table.tell(Followed::Request(*request), || News::Granted(granted.clone(), event.at));
-                }
-                EventKind::WaitEnded { request, reason, .. } => {
-                    table.tell(Followed::Request(*request), || News::WaitEnded(*reason));
-                }
-                EventKind::Lost { lease, reason, note, .. } => {
-                    table.tell(Followed::Lease(*lease), || News::Lost { reason: *reason, note: note.clone() });
-                }
-                EventKind::Queued { .. }
-                | EventKind::Converted { .. }
-                | EventKind::ValueSet { .. }
-                | EventKind::SessionOpened { .. }
-                | EventKind::SessionEnded { .. } => {}
+        self.for_each(events, |table, event| match &event.kind {
+            EventKind::Granted { request, granted, .. } => {
+                table.tell(Followed::Request(*request), || News::Granted(granted.clone(), event.at));
             }
-        }
-    }
-
-    /// Ends all calls: events were skipped, or no leader has been known for too long.
-    pub(crate) fn end_all(&self) {
-        let calls = std::mem::take(&mut self.table.lock().calls);
-        for sender in calls.into_values() {
-            // The call may have ended in this moment.
-            let _gone = sender.send(News::Unknown);
-        }
-    }
-
-    /// The same, and takes no more.
-    pub(crate) fn close(&self) {
-        self.table.lock().closed = true;
-        self.end_all();
-    }
-}
-
-impl Table {
-    fn tell(&mut self, followed: Followed, news: impl Fn() -> News) {
-        while let Some((&key, _)) = self.calls.range((followed, 0)..=(followed, u64::MAX)).next() {
-            if let Some(sender) = self.calls.remove(&key) {
-                let _gone = sender.send(news());
+            EventKind::WaitEnded { request, reason, .. } => {
+                table.tell(Followed::Request(*request), || News::WaitEnded(*reason));
             }
-        }
+            EventKind::Lost { lease, reason, note, .. } => {
+                table.tell(Followed::Lease(*lease), || News::Lost { reason: *reason, note: note.clone() });
+            }
+            EventKind::Queued { .. }
+            | EventKind::Converted { .. }
+            | EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. } => {}
+        });
     }
 }
 
@@ -136,12 +66,6 @@ impl Follower {
     /// The first news.
     pub(super) async fn news(&mut self) -> News {
         (&mut self.receiver).await.unwrap_or(News::Unknown)
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        self.followers.table.lock().calls.remove(&self.key);
     }
 }
 
@@ -169,7 +93,7 @@ mod tests {
         assert_eq!(calls[0].news().await, News::WaitEnded(LossReason::Released));
         assert_eq!(calls[1].news().await, News::WaitEnded(LossReason::Released));
         assert_eq!(followers.table.lock().calls.len(), 1);
-        followers.close();
+        followers.close(&News::Unknown);
         assert_eq!(calls[2].news().await, News::Unknown);
         drop(calls);
         assert!(followers.table.lock().calls.is_empty());

@@ -107,9 +107,9 @@ impl Calls {
                 if let RequestView::Ended { ended, .. } = known {
                     return Ok(self.lost(ended, &namespace, &names));
                 }
-                Ok(until_lost(follower, end, held(&granted, &names, granted.left_ms)).await)
+                Ok(until_lost(follower, end, holding(&granted, &names, granted.left_ms)).await)
             }
-            Outcome::Granted(granted) => Ok(held(&granted, &names, granted.left_ms)),
+            Outcome::Granted(granted) => Ok(holding(&granted, &names, granted.left_ms)),
             Outcome::Queued(queued) => {
                 let kept = |ahead| State::Waiting(v1::HoldWaiting { ttl_ms: safe(place_ms), ahead });
                 let Some((mut follower, hold)) = waiting else { return Ok(kept(queued.ahead)) };
@@ -118,11 +118,11 @@ impl Calls {
                     Ok(News::Granted(granted, at))
                         if ttl_ms <= place_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
                     {
-                        held(&granted, &names, ttl_ms)
+                        holding(&granted, &names, ttl_ms)
                     }
                     Ok(News::Granted(granted, _)) => {
                         let granted = self.extend(hold, granted, &caller).await;
-                        held(&granted, &names, ttl_ms.min(granted.left_ms))
+                        holding(&granted, &names, ttl_ms.min(granted.left_ms))
                     }
                     Ok(News::WaitEnded(LossReason::Released)) => lost(Some(LossReason::Released), String::new()),
                     Ok(News::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
@@ -220,7 +220,7 @@ fn answer(state: State) -> v1::HoldResponse {
 }
 
 /// The grants in the order of `names`, which may differ between the requests of a hold.
-fn held(granted: &Granted, names: &[String], ttl_ms: u64) -> State {
+fn holding(granted: &Granted, names: &[String], ttl_ms: u64) -> State {
     let mut grants = convert::grants(&granted.grants);
     grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
     State::Held(v1::HoldHeld { grants, ttl_ms: safe(ttl_ms) })

@@ -1,16 +1,12 @@
 //! The acquires that wait on this node. What the node applies ends their waits (M29).
-//!
-//! Waits end in the order of their request ids, so that a simulation repeats.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_state_machine::{
     Attempt, Ended, Event, EventKind, Granted, LossReason, RequestId, RequestView, StateMachine,
 };
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
+use super::registry::{Registered, Registry, Table};
 use crate::CallError;
 
 /// What ended a wait.
@@ -31,104 +27,25 @@ pub(crate) enum WaitEnd {
 }
 
 /// The waiting calls of a node, by request id. A call registers before it submits, so it misses nothing.
-#[derive(Debug)]
-pub(crate) struct Waits {
-    max: usize,
-    table: Mutex<Table>,
-}
+pub(crate) type Waits = Registry<(RequestId, Attempt), WaitEnd>;
+pub(crate) type Wait = Registered<(RequestId, Attempt), WaitEnd>;
 
-#[derive(Debug, Default)]
-struct Table {
-    calls: BTreeMap<RequestId, Call>,
-    generation: u64,
-    closed: bool,
-}
-
-#[derive(Debug)]
-struct Call {
-    attempt: Attempt,
-    generation: u64,
-    sender: oneshot::Sender<WaitEnd>,
-}
-
-/// A registered call. Dropping this ends the registration.
-#[derive(Debug)]
-pub(crate) struct Wait {
-    waits: Arc<Waits>,
-    request: RequestId,
-    generation: u64,
-    receiver: oneshot::Receiver<WaitEnd>,
-}
-
-impl Waits {
-    /// Takes at most `max` calls at the same time.
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, table: Mutex::default() })
-    }
-
-    /// Registers a call. This ends an earlier call of the same request, unless that has a later attempt (M21).
-    pub(crate) fn register(self: &Arc<Self>, request: RequestId, attempt: Attempt) -> Result<Wait, CallError> {
-        let mut table = self.table.lock();
-        if table.closed {
-            return Err(CallError::Stopping);
-        }
-        match table.calls.get(&request) {
-            Some(earlier) if earlier.attempt > attempt => return Err(CallError::Superseded { by: earlier.attempt }),
-            Some(_) => table.end(request, WaitEnd::Superseded { by: attempt }),
-            None if table.calls.len() >= self.max => {
-                return Err(CallError::LimitReached { limit: "waits_max", max: self.max });
-            }
-            None => {}
-        }
-        table.generation += 1;
-        let generation = table.generation;
-        let (sender, receiver) = oneshot::channel();
-        table.calls.insert(request, Call { attempt, generation, sender });
-        Ok(Wait { waits: Arc::clone(self), request, generation, receiver })
-    }
-
-    /// Ends all waits for want of a leader.
-    pub(crate) fn end_without_leader(&self) {
-        self.table.lock().end_all(&WaitEnd::NoLeader);
-    }
-
-    /// Ends all waits and takes no more.
-    pub(crate) fn close(&self) {
-        let mut table = self.table.lock();
-        table.closed = true;
-        table.end_all(&WaitEnd::Stopping);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.table.lock().calls.len()
-    }
-}
-
-impl Table {
-    fn end(&mut self, request: RequestId, end: WaitEnd) {
-        if let Some(call) = self.calls.remove(&request) {
-            // The call may have ended in this moment.
-            let _gone = call.sender.send(end);
-        }
-    }
-
-    fn end_all(&mut self, end: &WaitEnd) {
-        for (_, call) in std::mem::take(&mut self.calls) {
-            let _gone = call.sender.send(end.clone());
-        }
+impl Table<(RequestId, Attempt), WaitEnd> {
+    /// The attempt of the call that waits for a request. There is at most one.
+    fn attempt_of(&self, request: RequestId) -> Option<Attempt> {
+        self.find((request, 0)..=(request, Attempt::MAX)).map(|(_, attempt)| attempt)
     }
 
     /// Takes in what happened to `attempt` of a request. An earlier attempt than the registered one does not matter,
     /// and a later one supersedes it.
     fn note(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
-        let Some(call) = self.calls.get(&request) else { return };
-        if attempt > call.attempt {
-            self.end(request, WaitEnd::Superseded { by: attempt });
-        } else if attempt == call.attempt
+        let Some(waiting) = self.attempt_of(request) else { return };
+        if attempt > waiting {
+            self.tell((request, waiting), || WaitEnd::Superseded { by: attempt });
+        } else if attempt == waiting
             && let Some(end) = end()
         {
-            self.end(request, end);
+            self.tell((request, waiting), || end.clone());
         }
     }
 }
@@ -142,43 +59,45 @@ pub(super) fn ended(ended: Ended) -> WaitEnd {
     }
 }
 
-/// Called by [`leasehold_consensus::ApplyObserver`].
 impl Waits {
+    /// Registers a call. This ends an earlier call of the same request, unless that has a later attempt (M21).
+    pub(crate) fn register(self: &Arc<Self>, request: RequestId, attempt: Attempt) -> Result<Wait, CallError> {
+        self.add((request, attempt), |table| {
+            match table.attempt_of(request) {
+                Some(by) if by > attempt => return Err(CallError::Superseded { by }),
+                Some(earlier) => table.tell((request, earlier), || WaitEnd::Superseded { by: attempt }),
+                None => {}
+            }
+            Ok(())
+        })
+    }
+
     /// Takes in the events of one entry.
     pub(crate) fn applied(&self, events: &[Event]) {
-        if events.is_empty() {
-            return;
-        }
-        let mut table = self.table.lock();
-        if table.calls.is_empty() {
-            return;
-        }
-        for event in events {
-            match &event.kind {
-                EventKind::Granted { request, attempt, granted, owner: _ } => {
-                    table.note(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
-                }
-                EventKind::Queued { request, attempt, .. } => table.note(*request, *attempt, || None),
-                EventKind::WaitEnded { request, attempt, timed_out: true, .. } => {
-                    table.note(*request, *attempt, || Some(WaitEnd::Expired));
-                }
-                EventKind::WaitEnded { request, attempt, reason, timed_out: false, .. } => {
-                    let ended = Ended { reason: *reason, token: None };
-                    table.note(*request, *attempt, || Some(WaitEnd::Ended(ended)));
-                }
-                EventKind::Lost { .. }
-                | EventKind::Converted { .. }
-                | EventKind::ValueSet { .. }
-                | EventKind::SessionOpened { .. }
-                | EventKind::SessionEnded { .. } => {}
+        self.for_each(events, |table, event| match &event.kind {
+            EventKind::Granted { request, attempt, granted, owner: _ } => {
+                table.note(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
             }
-        }
+            EventKind::Queued { request, attempt, .. } => table.note(*request, *attempt, || None),
+            EventKind::WaitEnded { request, attempt, timed_out: true, .. } => {
+                table.note(*request, *attempt, || Some(WaitEnd::Expired));
+            }
+            EventKind::WaitEnded { request, attempt, reason, timed_out: false, .. } => {
+                let ended = Ended { reason: *reason, token: None };
+                table.note(*request, *attempt, || Some(WaitEnd::Ended(ended)));
+            }
+            EventKind::Lost { .. }
+            | EventKind::Converted { .. }
+            | EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. } => {}
+        });
     }
 
     /// Looks every call up, after a snapshot whose events were skipped.
     pub(crate) fn reset(&self, state: &StateMachine) {
         let mut table = self.table.lock();
-        let requests: Vec<RequestId> = table.calls.keys().copied().collect();
+        let requests: Vec<RequestId> = table.calls.keys().map(|((request, _), _)| *request).collect();
         for request in requests {
             match state.request(request) {
                 // The acquire is still on its way, or its call will time out.
@@ -198,15 +117,6 @@ impl Wait {
     pub(crate) async fn ended(&mut self) -> WaitEnd {
         // The sender leaves the table only after it was used.
         (&mut self.receiver).await.unwrap_or(WaitEnd::Stopping)
-    }
-}
-
-impl Drop for Wait {
-    fn drop(&mut self) {
-        let mut table = self.waits.table.lock();
-        if table.calls.get(&self.request).is_some_and(|call| call.generation == self.generation) {
-            table.calls.remove(&self.request);
-        }
     }
 }
 

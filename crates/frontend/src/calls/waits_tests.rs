@@ -62,9 +62,9 @@ fn a_later_attempt_on_this_node_supersedes_and_an_earlier_one_is_refused() {
     assert_eq!(end_of(&mut first), Some(WaitEnd::Superseded { by: 2 }));
     assert_eq!(waits.register(REQUEST, 1).unwrap_err(), CallError::Superseded { by: 2 });
     drop(first);
-    assert_eq!(waits.len(), 1, "the superseded call leaves its successor registered");
+    assert_eq!(waits.table.lock().calls.len(), 1, "the superseded call leaves its successor registered");
     drop(second);
-    assert_eq!(waits.len(), 0);
+    assert_eq!(waits.table.lock().calls.len(), 0);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn waits_are_bounded() {
 fn a_stopping_node_ends_its_waits_and_takes_no_more() {
     let waits = Waits::new(10);
     let mut wait = waits.register(REQUEST, 1).unwrap();
-    waits.close();
+    waits.close(&WaitEnd::Stopping);
     assert_eq!(end_of(&mut wait), Some(WaitEnd::Stopping));
     assert_eq!(waits.register(REQUEST, 2).unwrap_err(), CallError::Stopping);
 }
@@ -106,7 +106,7 @@ fn a_stopping_node_ends_its_waits_and_takes_no_more() {
 fn a_node_without_leader_ends_its_waits_but_takes_new_ones() {
     let waits = Waits::new(10);
     let mut wait = waits.register(REQUEST, 1).unwrap();
-    waits.end_without_leader();
+    waits.tell_all(&WaitEnd::NoLeader);
     assert_eq!(end_of(&mut wait), Some(WaitEnd::NoLeader));
     assert!(waits.register(REQUEST, 2).is_ok());
 }
