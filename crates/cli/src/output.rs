@@ -111,19 +111,25 @@ pub struct Columns {
 }
 
 impl Columns {
-    pub fn under<const N: usize>(header: [&'static str; N]) -> Self {
-        Self { header: Some(header.to_vec()), widths: vec![0; N] }
+    pub fn under(header: impl IntoIterator<Item = &'static str>) -> Self {
+        let header = Vec::from_iter(header);
+        Self { widths: vec![0; header.len()], header: Some(header) }
+    }
+
+    /// Leaves a name out of the header, unless that was printed.
+    pub fn leave_unnamed(&mut self, name: &str) {
+        self.header.iter_mut().flatten().filter(|known| **known == name).for_each(|known| *known = "");
     }
 
     /// Returns false if stdout has no reader any more.
-    pub fn print<const N: usize>(&mut self, rows: impl Iterator<Item = [String; N]>) -> bool {
+    pub fn print(&mut self, rows: impl Iterator<Item: IntoIterator<Item = String>>) -> bool {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);
         if let Some(header) = self.header.take() {
             table.set_header(header);
         }
         for row in rows {
-            table.add_row(row.iter().map(|cell| printable(cell)));
+            table.add_row(row.into_iter().map(|cell| printable(&cell)));
         }
         for (column, least) in table.column_iter_mut().zip(&self.widths) {
             column.set_padding((0, 2));

@@ -17,6 +17,8 @@ pub struct HolderJson<'a> {
     left_ms: u64,
     metadata: &'a str,
     actor: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    principal: Option<&'a str>,
     version: u64,
     #[serde(flatten)]
     value: ValueJson,
@@ -33,6 +35,7 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
             left_ms: holder.left_ms,
             metadata: &holder.metadata,
             actor: some_text(&holder.actor),
+            principal: some_text(&holder.principal),
             version: holder.version,
             value: holder.value.as_slice().into(),
         }

@@ -247,6 +247,12 @@ impl Model {
         if let Who::Known(number) = self.who { Some(number) } else { None }
     }
 
+    /// The name that grants record.
+    pub(crate) fn sender_name(&self) -> String {
+        let named = self.sender().filter(|_| self.level >= leasehold_state_machine::LEVEL_PRINCIPALS);
+        named.and_then(|number| self.access.number(number)).map(|entry| entry.name.clone()).unwrap_or_default()
+    }
+
     /// Whether a waiter may have what it waits for: its caller was not revoked, and has a name if it needs one.
     pub(crate) fn is_still_welcome(&self, waiter: u64) -> bool {
         match self.tables.waiters[&waiter].taken_by {

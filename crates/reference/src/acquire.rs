@@ -171,7 +171,7 @@ impl Model {
     }
 
     /// What the request itself asks for.
-    fn asked(acquire: &Acquire) -> Claim {
+    fn asked(&self, acquire: &Acquire) -> Claim {
         Claim {
             request: acquire.request,
             namespace: acquire.namespace.clone(),
@@ -179,6 +179,7 @@ impl Model {
             owner: acquire.owner.clone(),
             metadata: acquire.metadata.clone(),
             actor: acquire.actor.clone(),
+            principal: self.sender_name(),
             delay_ms: acquire.lock_delay_ms,
             value: acquire.value.clone(),
             grant_lease: match acquire.lease {
@@ -192,7 +193,7 @@ impl Model {
 
     /// The same with its session or its grant looked up.
     fn resolve(&self, acquire: &Acquire) -> Result<Claim, Outcome> {
-        let mut claim = Self::asked(acquire);
+        let mut claim = self.asked(acquire);
         match claim.grant_lease {
             GrantLease::Own { .. } | GrantLease::Hold { .. } => {}
             GrantLease::Session(session) => {
@@ -311,7 +312,7 @@ impl Model {
 
     /// The first lock that blocks the request now. For a repeated answer that may be none, then the first lock.
     fn in_the_way(&self, acquire: &Acquire) -> Held {
-        let claim = Self::asked(acquire);
+        let claim = self.asked(acquire);
         let keys: Vec<LockKey> = claim.keys().collect();
         let key = keys.iter().find(|key| !self.fits_at(&claim, key, None)).unwrap_or(&keys[0]);
         let asks = match acquire.lease {

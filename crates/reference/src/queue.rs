@@ -145,6 +145,7 @@ impl Model {
                 owner: claim.owner.clone(),
                 metadata: claim.metadata.clone(),
                 actor: claim.actor.clone(),
+                principal: claim.principal.clone(),
                 delay_ms: claim.delay_ms,
                 version: 0,
                 value: claim.value.clone(),

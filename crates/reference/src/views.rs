@@ -140,7 +140,7 @@ impl Model {
     /// The holders that a refusal lists.
     pub(crate) fn held_by(&self, key: &LockKey) -> Vec<HolderView> {
         let holders = self.tables.holders(key).take(HELD_HOLDERS_MAX);
-        holders.map(|(token, grant)| self.holder(token, grant)).collect()
+        holders.map(|(token, grant)| HolderView { principal: String::new(), ..self.holder(token, grant) }).collect()
     }
 
     fn holder(&self, token: u64, grant: &Grant) -> HolderView {
@@ -155,6 +155,7 @@ impl Model {
             actor: grant.actor.clone().unwrap_or_default(),
             version: grant.version,
             value: grant.value.clone(),
+            principal: grant.principal.clone(),
         }
     }
 

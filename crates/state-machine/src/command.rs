@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_COUNTERS, LEVEL_HOLDS,
     LEVEL_LIMITS, LEVEL_REFOUND, LEVEL_RENEWALS, LEVEL_REPEATS, LEVEL_SHORTER_QUIET, LeaderStamp, LeaseId, Limit,
@@ -35,6 +36,9 @@ pub struct Command {
     /// What to do.
     pub operation: Operation,
 }
+
+tail!(Command: Command { operation, .. } => operation);
+tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire);
 
 /// What a command does. RULES.md has the rules that `apply` keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +93,10 @@ impl Operation {
     /// The lowest format level at which the operation may be proposed. Below it, `apply` refuses it.
     #[must_use]
     pub fn level(&self) -> u32 {
+        self.fixed_level().max(self.tail_level())
+    }
+
+    fn fixed_level(&self) -> u32 {
         match self {
             Self::Found(_)
             | Self::CancelAcquire(_)
@@ -196,6 +204,8 @@ pub struct Acquire {
     /// version.
     pub value: Bytes,
 }
+
+tail!(Acquire {});
 
 impl Acquire {
     fn level(&self) -> u32 {

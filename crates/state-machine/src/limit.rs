@@ -123,11 +123,11 @@ impl Limit {
             }
             Self::MetadataBytesMax => range(0, "", 1024, SLOW),
             Self::TtlMsMin => {
-                let above = "clients that specify no TTL request this one";
+                let above = "clients use this TTL by default";
                 range(100, "no client could renew in time", TTL_MS_USUAL, above)
             }
             Self::TtlMsMax => {
-                let below = "clients that specify no TTL request this one";
+                let below = "clients use this TTL by default";
                 range(TTL_MS_USUAL, below, 30 * DAY_MS, "a lock would outlive a crashed holder for too long")
             }
             Self::WaitMsMax => {

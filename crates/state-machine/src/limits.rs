@@ -147,7 +147,8 @@ pub const LEVEL_MAX: u32 = 4;
 /// 2. the whole lock model
 /// 3. [`LEVEL_REPEATS`], [`LEVEL_SHORT_ENTRIES`], [`LEVEL_LIMITS`], [`LEVEL_RELEASES`], [`LEVEL_RENEWALS`],
 ///    [`LEVEL_REFOUND`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
-/// 4. [`LEVEL_COUNTERS`], [`LEVEL_SHORTER_QUIET`] and [`LEVEL_HOLD_ORDER`]
+/// 4. [`LEVEL_COUNTERS`], [`LEVEL_SHORTER_QUIET`], [`LEVEL_HOLD_ORDER`], [`LEVEL_PRINCIPALS`] and
+///    [`LEVEL_SHARED_DETAILS`]
 pub const LEVEL_FIRST: u32 = 1;
 /// From this level on the tables note whether a request was sent several times. So a node can abandon one send without
 /// harm to the others.
@@ -174,6 +175,10 @@ pub const LEVEL_SHORTER_QUIET: u32 = 4;
 /// From this level on, the requests of a hold count in the order of `send`, its locks may be listed in any order, a
 /// grant from the queue lasts no longer than the queue position, and releasing an unknown id reports no success.
 pub const LEVEL_HOLD_ORDER: u32 = 4;
+/// From this level on, a grant records the name of the principal that acquired it.
+pub const LEVEL_PRINCIPALS: u32 = 4;
+/// From this level on, the metadata and value of a request for several locks are stored once.
+pub const LEVEL_SHARED_DETAILS: u32 = 4;
 /// The highest number that a leader can raise the counters to. It leaves 2^43 numbers below 2^53, which is as far as
 /// JavaScript and Lua count exactly. Time reaches it in 2241.
 pub const COUNTERS_RAISED_MAX: u64 = (1 << 53) - (1 << 43);

@@ -133,6 +133,9 @@ pub struct HolderView {
     pub version: u64,
     /// Its value.
     pub value: Bytes,
+    /// The principal that acquired it, if that had a token. Empty in outcomes, which nodes of different builds exchange.
+    #[serde(skip)]
+    pub principal: String,
 }
 
 /// How many holders a refusal lists.
@@ -335,7 +338,7 @@ pub enum Refusal {
         max: u64,
     },
     /// The token belongs to another lock, or was never given out.
-    #[error("token {token} is not a token of lock {name} in this namespace")]
+    #[error("token {token} was not issued for lock {name} in this namespace")]
     WrongToken {
         /// The token of the command.
         token: FencingToken,
@@ -346,7 +349,7 @@ pub enum Refusal {
     #[error("request id was already used with a different body")]
     BodyMismatch,
     /// The request id is below the mark of its client instance, so it was answered before.
-    #[error("request id {counter} is below the lowest unanswered {mark}")]
+    #[error("request counter {counter} is below lowest_unanswered ({mark})")]
     AlreadyAnswered {
         /// Counter of the refused id.
         counter: u64,
@@ -380,7 +383,7 @@ pub enum Refusal {
         asked: u32,
     },
     /// The token that a convert replaces is no longer current.
-    #[error("token {token} of lock {name} is no longer held{}", told(.reason))]
+    #[error("lock {name} is no longer held with token {token}{}", told(.reason))]
     NotHeld {
         /// The token.
         token: FencingToken,

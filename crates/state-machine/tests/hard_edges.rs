@@ -30,7 +30,7 @@ const EDGES: &[(&[&str], &str, &str)] = &[
     (&["std::thread", "std::env", "std::net", "std::process"], "storage/", "nothing of the process comes in"),
     (&["std::fs", "std::io"], "storage/", "apply does no input or output"),
     (&["sled"], "storage/", "only the storage module knows sled"),
-    (&["bincode"], "codec.rs", "only one module encodes bytes"),
+    (&["bincode"], "codec/", "only one module encodes bytes"),
     (&["f32", "f64"], "nowhere", "floating point may differ between platforms"),
     (&["unsafe"], "nowhere", "forbidden in the workspace"),
 ];
@@ -58,7 +58,7 @@ fn sources_keep_the_hard_edges() {
 #[test]
 fn check_sees_what_it_looks_for() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    assert!(contains_word(&code(&root.join("codec.rs")), "bincode"));
+    assert!(contains_word(&code(&root.join("codec/value.rs")), "bincode"));
     let mut storage = vec![];
     sources(&root.join("storage"), &mut storage);
     assert!(storage.iter().any(|path| contains_word(&code(path), "sled")));

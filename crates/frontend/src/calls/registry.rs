@@ -93,8 +93,8 @@ impl<K: Copy + Ord, T> Table<K, T> {
 
     /// Tells all calls that wait under a key.
     pub(super) fn tell(&mut self, key: K, message: impl Fn() -> T) {
-        for (_, sender) in self.calls.extract_if((key, 0)..=(key, u64::MAX), |_, _| true) {
-            let _gone = sender.send(message());
+        while let Some((&call, _)) = self.calls.range((key, 0)..=(key, u64::MAX)).next() {
+            let _gone = self.calls.remove(&call).map(|sender| sender.send(message()));
         }
     }
 }

@@ -61,6 +61,7 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
         actor: view.actor,
         version: view.version,
         value: view.value.into(),
+        principal: view.principal,
         permits,
         limit,
     }
@@ -113,6 +114,7 @@ mod tests {
             actor: String::new(),
             version: 0,
             value: vec![7; 4096].into(),
+            principal: "p".repeat(128),
         };
         let view = LockView {
             namespace: "default".into(),

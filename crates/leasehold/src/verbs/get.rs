@@ -43,11 +43,12 @@ fn print_table(name: &str, lock: &LockInfo) {
         note(&format!("leasehold: {name}: {}", loss_text(loss)));
     }
     let holder = |holder: &Holder| {
-        let Holder { owner, token, lease, held_ms, left_ms, metadata, actor, value, .. } = holder;
+        let Holder { owner, token, lease, held_ms, left_ms, metadata, actor, value, principal, .. } = holder;
         let mode = mode_text(holder.mode(), holder.permits, holder.limit);
         let (token, held, left) = (token.to_string(), span_ms(*held_ms), span_ms(*left_ms));
         let (metadata, actor, value) = (metadata.clone(), actor.clone(), value_text(value));
-        ["holder".to_owned(), owner.clone(), mode, token, lease.clone(), held, left, metadata, value, actor]
+        let principal = principal.clone();
+        ["holder".to_owned(), owner.clone(), mode, token, lease.clone(), held, left, metadata, value, actor, principal]
     };
     let waiter = |waiter: &Waiter| {
         let Waiter { position, owner, waited_ms, left_ms, lease, actor, metadata, converts, .. } = waiter;
@@ -57,9 +58,10 @@ fn print_table(name: &str, lock: &LockInfo) {
         let token = if *converts == 0 { String::new() } else { converts.to_string() };
         let (waited, left) = (span_ms(*waited_ms), span_ms(*left_ms));
         let (metadata, actor) = (metadata.clone(), actor.clone());
-        [role, owner.clone(), mode, token, lease.clone(), waited, left, metadata, String::new(), actor]
+        [role, owner.clone(), mode, token, lease.clone(), waited, left, metadata, String::new(), actor, String::new()]
     };
     let rows = lock.holders.iter().map(holder).chain(lock.waiters.iter().map(waiter));
-    let header = ["ROLE", "OWNER", "MODE", "TOKEN", "LEASE", "SINCE", "LEFT", "METADATA", "VALUE", "ACTOR"];
+    let header =
+        ["ROLE", "OWNER", "MODE", "TOKEN", "LEASE", "SINCE", "LEFT", "METADATA", "VALUE", "ACTOR", "PRINCIPAL"];
     output::table_without_empty(7, header, rows);
 }

@@ -1,5 +1,7 @@
 //! `leasehold ls`.
 
+use std::collections::BTreeSet;
+
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Columns, Format, note, span_ms};
@@ -56,11 +58,11 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
 
 /// Prints pages as one list.
 enum Printer {
-    Table(Columns),
-    /// A table with the longest wait for each lock.
-    Waits(Columns),
-    /// The same, with the namespace of each lock.
-    Namespaces(Columns),
+    Table {
+        columns: Columns,
+        /// The columns of [`HEADER`] that were asked for.
+        shown: Vec<usize>,
+    },
     /// Whether a lock was printed before.
     Json(bool),
 }
@@ -68,20 +70,15 @@ enum Printer {
 impl Printer {
     fn new(args: &LsArgs) -> Self {
         match args.output.output {
-            Format::Table if args.all_namespaces => Self::Namespaces(Columns::under([
-                "NAMESPACE",
-                "LOCK",
-                "MODE",
-                "OWNER",
-                "TOKEN",
-                "LEFT",
-                "WAITERS",
-                "LONGEST WAIT",
-            ])),
-            Format::Table if args.longest_wait => {
-                Self::Waits(Columns::under(["LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT"]))
+            Format::Table => {
+                let is_shown = |at: &usize| match HEADER[*at] {
+                    "NAMESPACE" => args.all_namespaces,
+                    "LONGEST WAIT" => args.all_namespaces || args.longest_wait,
+                    _ => true,
+                };
+                let shown: Vec<usize> = (0..HEADER.len()).filter(is_shown).collect();
+                Self::Table { columns: Columns::under(shown.iter().map(|at| HEADER[*at])), shown }
             }
-            Format::Table => Self::Table(Columns::under(["LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"])),
             Format::Json => Self::Json(false),
         }
     }
@@ -89,9 +86,13 @@ impl Printer {
     /// Returns whether stdout still has a reader.
     fn print(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
         let is_continued = match self {
-            Self::Table(columns) => return Ok(columns.print(locks.iter().map(row))),
-            Self::Waits(columns) => return Ok(columns.print(locks.iter().map(row_with_wait))),
-            Self::Namespaces(columns) => return Ok(columns.print(locks.iter().map(row_with_namespace))),
+            Self::Table { columns, shown } => {
+                if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {
+                    columns.leave_unnamed("PRINCIPAL");
+                }
+                let cells = |row: [String; 9]| shown.iter().map(move |at| row[*at].clone());
+                return Ok(columns.print(locks.iter().map(whole_row).map(cells)));
+            }
             Self::Json(is_continued) => is_continued,
         };
         // All pages make one array on one line.
@@ -108,16 +109,16 @@ impl Printer {
     }
 }
 
-fn row_with_namespace(lock: &LockInfo) -> [String; 8] {
-    let [name, mode, owner, token, left, waiters, longest] = row_with_wait(lock);
-    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest]
-}
+const HEADER: [&str; 9] =
+    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL"];
 
-fn row_with_wait(lock: &LockInfo) -> [String; 7] {
+fn whole_row(lock: &LockInfo) -> [String; 9] {
     // An upgrade stands first in the queue and can be younger than the next one.
     let longest = lock.waiters.iter().map(|waiter| waiter.waited_ms).max();
     let [name, mode, owner, token, left, waiters] = row(lock);
-    [name, mode, owner, token, left, waiters, span_ms(longest.unwrap_or_default())]
+    let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
+    let principals = principals.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
+    [lock.namespace.clone(), name, mode, owner, token, left, waiters, span_ms(longest.unwrap_or_default()), principals]
 }
 
 fn row(lock: &LockInfo) -> [String; 6] {

@@ -112,6 +112,22 @@ fn the_locks_of_a_principal_are_listed_in_all_namespaces() {
 }
 
 #[test]
+fn get_and_ls_name_the_principal_even_after_it_is_revoked() {
+    let shop = Shop::open();
+    assert_eq!(shop.run(None, &["acquire", "a", "--ttl", "10m"]).code, 0);
+    assert!(!shop.server.run(["ls"]).stdout.contains("PRINCIPAL"), "the column is shown only when it is used");
+    let token = shop.grant("billing", "*");
+    assert_eq!(shop.run(Some(&token), &["acquire", "b", "--ttl", "10m"]).code, 0);
+    assert_eq!(shop.server.run(["access", "revoke", "billing"]).code, 0);
+    for table in [shop.server.run(["get", "b"]), shop.server.run(["ls"])] {
+        let last_words: Vec<_> = table.stdout.lines().filter_map(|line| line.split_whitespace().last()).collect();
+        assert_eq!((last_words.first(), last_words.last()), (Some(&"PRINCIPAL"), Some(&"billing")), "{table:?}");
+    }
+    let listed = shop.server.run(["ls", "-o", "json"]).json();
+    assert_eq!([0, 1].map(|lock| listed[lock]["holders"][0]["principal"].as_str()), [None, Some("billing")]);
+}
+
+#[test]
 fn a_command_under_a_lock_is_ended_when_its_caller_is_revoked() {
     let shop = Shop::open();
     let token = shop.grant("night", "*");

@@ -128,7 +128,7 @@ fn slips_are_refused_with_exit_code_64_and_change_nothing() {
         (&["set", "leases-max"], &["use a form such as leases-max=100000"]),
         (&["set", "lease-max=5"], &["did you mean leases-max?"]),
         (&["set", "ttl-max=2h", "leases-max=0"], &["leases-max: 0", "minimum of 1", "no lock could be acquired"]),
-        (&["set", "ttl-max=5s"], &["ttl-max: 5s", "minimum of 30s", "specify no TTL"]),
+        (&["set", "ttl-max=5s"], &["ttl-max: 5s", "minimum of 30s", "this TTL by default"]),
         (&["set", "value-max=1MiB"], &["value-max: 1024KiB", "maximum of 4KiB"]),
         (&["set", "instances-max=5"], &["instances-max", "fixed at 1,000,000", "cannot be changed"]),
         (&["set", "leases-max=5", "leases_max=6"], &["leases-max", "twice"]),

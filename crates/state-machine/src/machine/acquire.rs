@@ -162,7 +162,7 @@ impl StateMachine {
         };
         let namespace = self.tables.namespace_of(lease);
         if **namespace != *acquire.namespace {
-            return Err(validate::invalid("session", format!("was opened in another namespace, {namespace}")));
+            return Err(validate::invalid("session", format!("was opened in a different namespace ({namespace})")));
         }
         Ok(())
     }

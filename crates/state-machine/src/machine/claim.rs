@@ -1,10 +1,12 @@
 //! What an acquire asks for, and whether another send asks for the same.
 
-use super::state::StateMachine;
+use super::state::{Caller, StateMachine};
+use crate::codec::tail::Tail as _;
+use crate::tables::details::Details;
 use crate::tables::keys::LockKey;
 use crate::tables::ledger::{BodyHash, salted_hash};
-use crate::tables::rows::{Claim, Extra, Extras, Request, Wanted};
-use crate::{Acquire, LEVEL_HOLD_ORDER, LeaseRequest, LockRequest, codec};
+use crate::tables::rows::{Claim, Request, Wanted};
+use crate::{Acquire, LEVEL_HOLD_ORDER, LEVEL_PRINCIPALS, LEVEL_SHARED_DETAILS, LeaseRequest, LockRequest, codec};
 
 impl StateMachine {
     pub(super) fn claim(&mut self, acquire: &Acquire, wanted: Box<[Wanted]>) -> Claim {
@@ -20,11 +22,19 @@ impl StateMachine {
             }
             _ => {}
         }
-        let extra = Extra {
+        let principal = match self.caller {
+            Caller::Known(number) if self.level() >= LEVEL_PRINCIPALS => self.tables.access().at(number).name.clone(),
+            _ => String::new(),
+        };
+        let is_bulky = wanted.len() > 1 && !(acquire.metadata.is_empty() && acquire.value.is_empty());
+        let details = Details {
+            metadata: acquire.metadata.clone(),
             actor: actor.map(Into::into),
             lock_delay_ms: acquire.lock_delay_ms,
             version: 0,
             value: acquire.value.as_ref().into(),
+            principal,
+            is_shared: is_bulky && self.level() >= LEVEL_SHARED_DETAILS,
         };
         Claim {
             request: acquire.request,
@@ -32,7 +42,7 @@ impl StateMachine {
             wanted,
             lease: acquire.lease,
             owner: owner.unwrap_or_else(|| self.tables.share_owner(&acquire.owner)),
-            extras: Extras::new(acquire.metadata.as_str().into(), extra),
+            extras: details.into(),
         }
     }
 
@@ -46,7 +56,7 @@ impl StateMachine {
             return self.body_of_hold(acquire, self.level() >= LEVEL_HOLD_ORDER);
         }
         let body = codec::encode(&(namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value));
-        salted_hash(body, self.salt())
+        self.hash_body(body, acquire)
     }
 
     fn body_of_hold(&self, acquire: &Acquire, sorts_locks: bool) -> BodyHash {
@@ -55,7 +65,13 @@ impl StateMachine {
         if sorts_locks {
             locks.sort_unstable();
         }
-        salted_hash(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), self.salt())
+        self.hash_body(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), acquire)
+    }
+
+    /// All added fields belong to the body.
+    fn hash_body(&self, mut body: Vec<u8>, acquire: &Acquire) -> BodyHash {
+        acquire.write_tail(&mut body);
+        salted_hash(body, self.salt())
     }
 
     /// Whether an acquire with this hash is the known request. A hold that began below [`LEVEL_HOLD_ORDER`] was hashed

@@ -25,13 +25,13 @@ impl StateMachine {
             (Mode::Permits { .. }, _) => {
                 return Err(invalid("locks[0].mode", "a grant of permits cannot be converted"));
             }
-            _ => return Err(invalid("locks[0].mode", "is how the lock is held already")),
+            _ => return Err(invalid("locks[0].mode", "the lock is already held in this mode")),
         }
         // With another actor, the grant would change its place in the graph of waiting actors, and no search would see
         // whether that closes a cycle.
         if acquire.actor.is_some() && acquire.actor.as_deref() != grant.extras.actor() {
             let actor = grant.extras.actor().unwrap_or("none");
-            return Err(invalid("actor", format!("must be absent, or that of the grant, which is {actor}")));
+            return Err(invalid("actor", format!("must be omitted or match the grant's actor ({actor})")));
         }
         self.touch_locks(&wanted);
         self.check_room_for(acquire.request)?;

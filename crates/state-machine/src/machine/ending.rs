@@ -85,7 +85,7 @@ impl StateMachine {
         if reason == LossReason::Forced {
             self.tables.count_forced(places.lease);
         }
-        let delay_ms = grant.extras.lock_delay_ms();
+        let delay_ms = grant.extras.lock_delay_ms;
         if delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.put_delay(lock.clone(), self.now().plus_ms(delay_ms));
         }

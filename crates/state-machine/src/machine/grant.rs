@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::state::StateMachine;
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
+use crate::tables::details::Extras;
 use crate::tables::ledger::{BodyHash, Stamp};
 use crate::tables::owners::CallerNumber;
 use crate::tables::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Wanted};
@@ -82,7 +83,8 @@ impl StateMachine {
         let locks = u32::try_from(claim.wanted.len()).expect("the locks of an acquire are bounded by a u32");
         let converted = claim.converts().is_some();
         let state = RequestState::Granted { first, locks, converted, live: locks, asked_again: false };
-        self.tables.put_request(claim.request, Request::new(attempt, body, state))
+        let shared = if claim.extras.is_shared { claim.extras.clone() } else { Extras::default() };
+        self.tables.put_request(claim.request, Request { shared, ..Request::new(attempt, body, state) })
     }
 
     /// Emits the event of a grant.
@@ -155,6 +157,7 @@ impl StateMachine {
             mode: claim.wanted[0].mode,
             since: self.now(),
             stamp: Stamp::default(),
+            extras: old.extras.unshared(),
             ..old
         };
         let name = lock.name().to_owned();

@@ -23,7 +23,7 @@ impl StateMachine {
     pub(super) fn hold(&mut self, hold: &Hold) -> Result<Outcome, Refusal> {
         let acquire = &hold.acquire;
         let LeaseRequest::Hold { ttl_ms } = acquire.lease else {
-            return Err(invalid("lease", "must be that of a hold"));
+            return Err(invalid("lease", "must be a hold lease"));
         };
         let id = acquire.request;
         self.tables.set_current_client(id.client);

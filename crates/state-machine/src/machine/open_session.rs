@@ -11,7 +11,7 @@ impl StateMachine {
     pub(super) fn open_session(&mut self, open: &OpenSession) -> Result<Outcome, Refusal> {
         let session = open.session;
         if !session.is_session() {
-            return Err(invalid("session", "is an id that only the cluster gives: the first half must not be 0"));
+            return Err(invalid("session", "ids whose first 64 bits are zero are reserved"));
         }
         self.touch_lease(session);
         let body = salted_hash(codec::encode(open), self.salt());

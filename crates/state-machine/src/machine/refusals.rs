@@ -63,9 +63,10 @@ impl StateMachine {
         let lock = self.tables.locks().get(key);
         let tokens = lock.map_or(&[][..], |lock| lock.holders());
         let waiters = lock.map_or(0, |lock| lock.waiter_count());
+        let holders = tokens.iter().take(holders_max).filter_map(|token| self.holder_view(*token));
         Held {
             name: key.name().to_owned(),
-            holders: tokens.iter().take(holders_max).filter_map(|token| self.holder_view(*token)).collect(),
+            holders: holders.map(|holder| HolderView { principal: String::new(), ..holder }).collect(),
             waiters: u32::try_from(waiters).unwrap_or(u32::MAX),
             by_self: asking.is_some_and(|lease| self.tables.holds(lease, key)),
             delay_left_ms: self.delay_left_ms(key),

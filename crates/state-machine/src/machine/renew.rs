@@ -48,10 +48,7 @@ impl StateMachine {
     /// The same, but an exact renewal does nothing if its lease was renewed since somebody looked at it.
     pub(super) fn renew_seen(&mut self, RenewSeen { renew, seen }: &RenewSeen) -> Result<Outcome, Refusal> {
         if seen.len() != renew.leases.len() {
-            return Err(invalid(
-                "seen",
-                format!("names {} leases, and {} are renewed", seen.len(), renew.leases.len()),
-            ));
+            return Err(invalid("seen", format!("has {} entries for {} leases", seen.len(), renew.leases.len())));
         }
         // Looked up before any of them is renewed, because one lease may be named twice.
         let is_late =

@@ -13,10 +13,10 @@ impl StateMachine {
             return Ok(Outcome::ValueSet(ValueSet::NotHeld { reason }));
         }
         let grant = self.tables.grants().get(&set.token).expect("a held token has a grant");
-        let (version, lease) = (grant.extras.version(), self.tables.lease_of(grant).key);
+        let (version, lease) = (grant.extras.version, self.tables.lease_of(grant).key);
         let next = set.version.saturating_add(1);
         if version != set.version {
-            let again = version == next && grant.extras.value() == set.value;
+            let again = version == next && grant.extras.value == set.value;
             let outcome = if again { ValueSet::Set { version } } else { ValueSet::Conflict { version } };
             return Ok(Outcome::ValueSet(outcome));
         }

@@ -92,7 +92,7 @@ fn check_limits(limits: &Limits) -> Result<(), Refusal> {
 fn check_changes(change: &ChangeLimits) -> Result<(), Refusal> {
     let count = change.changes.len();
     if !(1..=Limit::ALL.len()).contains(&count) {
-        let problem = format!("names {count} limits, 1 to {} are allowed", Limit::ALL.len());
+        let problem = format!("must name 1 to {} limits, not {count}", Limit::ALL.len());
         return Err(validate::invalid("changes", problem));
     }
     for (at, LimitChange { limit, value }) in change.changes.iter().enumerate() {
@@ -100,7 +100,7 @@ fn check_changes(change: &ChangeLimits) -> Result<(), Refusal> {
         let problem = match value {
             Some(value) if (lowest..=highest).contains(value) => continue,
             None if change.namespace.is_some() => continue,
-            Some(value) => format!("{name} is {value}, {lowest} to {highest} are allowed"),
+            Some(value) => format!("{name} must be between {lowest} and {highest}, not {value}"),
             None => format!("{name} needs a value for the whole cluster"),
         };
         return Err(validate::invalid(format!("changes[{at}].value"), problem));

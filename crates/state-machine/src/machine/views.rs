@@ -218,10 +218,11 @@ impl StateMachine {
             mode: grant.mode,
             held_ms: grant.since.ms_until(self.now()),
             left_ms: self.now().ms_until(lease.deadline),
-            metadata: grant.extras.metadata().to_owned(),
+            metadata: grant.extras.metadata.clone(),
             actor: grant.extras.actor().unwrap_or_default().to_owned(),
-            version: grant.extras.version(),
-            value: Bytes::copy_from_slice(grant.extras.value()),
+            version: grant.extras.version,
+            value: Bytes::copy_from_slice(&grant.extras.value),
+            principal: grant.extras.principal.clone(),
         })
     }
 
@@ -271,7 +272,7 @@ impl StateMachine {
                     left_ms: self.now().ms_until(waiter.deadline),
                     lease: self.tables.lease_of_claim(claim),
                     actor: claim.extras.actor().unwrap_or_default().to_owned(),
-                    metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata().to_owned(),
+                    metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata.clone(),
                     converts: claim.converts(),
                 }
             })

@@ -14,7 +14,7 @@ use leasehold_failpoints::failpoint;
 
 use super::bounded_batch::BoundedBatch;
 use super::compaction::{self, DB_FILE, mark_path};
-use super::files::{sync_parent, with_suffix};
+use super::files::sync_parent;
 use super::gathered::Gathered;
 use super::temporary::remove_if_there;
 use super::{CheckpointError, RowBatch, RowScan, RowStore, room};

@@ -4,9 +4,10 @@ use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::RowKey;
 use super::rows::{Instance, Request, RequestState};
+use crate::codec::tail;
 use crate::containers::slots::SlotId;
 use crate::containers::table::Row;
-use crate::{FencingToken, LogTime, RequestId, codec};
+use crate::{FencingToken, LogTime, RequestId};
 
 impl Tables {
     /// Stores what is known of a request now, and returns its slot.
@@ -23,14 +24,14 @@ impl Tables {
     /// The same for a request that is known already.
     pub(crate) fn change_request(&mut self, at: SlotId, mut request: Request) {
         let Row { key: id, value: old } = self.requests.row_mut(at);
-        request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), || codec::encode(old));
+        request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), || tail::encode(old));
         self.deadlines.replace(old.forget_after(), request.forget_after(), Item::Request(*id));
         *old = request;
     }
 
     pub(crate) fn remove_request(&mut self, at: SlotId) {
         let Row { key: id, value: request } = self.requests.take(at);
-        self.ledger.note_removed(request.stamp, || RowKey::Request(id), || codec::encode(&request));
+        self.ledger.note_removed(request.stamp, || RowKey::Request(id), || tail::encode(&request));
         if let Some(until) = request.forget_after() {
             self.deadlines.remove(until, Item::Request(id));
         }
@@ -51,7 +52,7 @@ impl Tables {
         if let Some(at) = self.find_instance(client) {
             let instance = &mut self.instances.row_mut(at).value;
             instance.stamp =
-                self.ledger.note_change(instance.stamp, || RowKey::Instance(client), || codec::encode(instance));
+                self.ledger.note_change(instance.stamp, || RowKey::Instance(client), || tail::encode(instance));
             let before = instance.mark;
             instance.mark = before.max(mark);
             // This only grows. So the index of deadlines is corrected when the old deadline is reached.
@@ -66,7 +67,7 @@ impl Tables {
 
     pub(crate) fn remove_instance(&mut self, client: u64) {
         let Some(instance) = self.instances.remove(&client) else { return };
-        self.ledger.note_removed(instance.stamp, || RowKey::Instance(client), || codec::encode(&instance));
+        self.ledger.note_removed(instance.stamp, || RowKey::Instance(client), || tail::encode(&instance));
         self.deadlines.remove(instance.indexed_deadline, Item::Instance(client));
     }
 

@@ -12,7 +12,8 @@ use super::all::Tables;
 use super::bit_rows::NUMBERS_PER_ROW;
 use super::keys::{Age, LockKey, Place, RowKey};
 use super::rows::{LeaseEnd, Loss};
-use crate::{FencingToken, LeaseId, LossReason, REMEMBER_MS, codec};
+use crate::codec::tail;
+use crate::{FencingToken, LeaseId, LossReason, REMEMBER_MS};
 
 /// How many old rows of tokens a release forgets. With more than one, there are ever fewer of them.
 const FORGOTTEN_PER_RELEASE: usize = 2;
@@ -43,7 +44,7 @@ impl Tables {
 
     fn note_loss_removed(&mut self, row: Option<(LockKey, Loss)>) {
         if let Some(row @ (_, loss)) = &row {
-            self.ledger.note_removed(loss.stamp, || RowKey::Loss(Age(loss.number)), || codec::encode(row));
+            self.ledger.note_removed(loss.stamp, || RowKey::Loss(Age(loss.number)), || tail::encode(row));
         }
     }
 

@@ -36,7 +36,7 @@ impl Tables {
         grant.places.lock = self.locks.change_or_add(lock, |lock| lock.add_holder(token, grant.mode));
         let Row { key: lease, value } = self.leases.row_mut(grant.places.lease);
         value.grants.push(token);
-        self.lock_delays += usize::from(grant.extras.lock_delay_ms() > 0);
+        self.lock_delays += usize::from(grant.extras.lock_delay_ms > 0);
         if let Some(actor) = grant.extras.actor() {
             let lease = value.of_actors(*lease);
             self.actors.entry((lease, actor.into())).or_default().grants += 1;
@@ -52,7 +52,7 @@ impl Tables {
         let Row { key: lease, value } = self.leases.row_mut(grant.places.lease);
         value.grants.remove(token);
         let lease = value.of_actors(*lease);
-        self.lock_delays -= usize::from(grant.extras.lock_delay_ms() > 0);
+        self.lock_delays -= usize::from(grant.extras.lock_delay_ms > 0);
         if let Some(actor) = grant.extras.actor() {
             self.change_actor((lease, actor.into()), |actor| actor.grants -= 1);
         }

@@ -4,8 +4,9 @@ use super::all::Tables;
 use super::deadlines::Item;
 use super::keys::{LockKey, RowKey};
 use super::rows::Delay;
+use crate::LogTime;
+use crate::codec::tail;
 use crate::containers::table::Row;
-use crate::{LogTime, codec};
 
 /// The end of a postponed hand-over. It has always passed, so the next entry resumes it before all else that is due.
 /// The rows of all format levels have this, so it cannot get a table of its own without a second set of rules.
@@ -21,7 +22,7 @@ impl Tables {
     pub(crate) fn put_delay(&mut self, lock: LockKey, until: LogTime) {
         if let Some(at) = self.delays.find(&lock) {
             let delay = &mut self.delays.row_mut(at).value;
-            delay.stamp = self.ledger.note_change(delay.stamp, || RowKey::Delay(lock), || codec::encode(delay));
+            delay.stamp = self.ledger.note_change(delay.stamp, || RowKey::Delay(lock), || tail::encode(delay));
             let before = delay.until;
             delay.until = before.max(until);
             self.deadlines.replace(Some(before), Some(delay.until), Item::Delay(delay.number));
@@ -45,7 +46,7 @@ impl Tables {
     pub(crate) fn remove_delay(&mut self, lock: &LockKey) {
         let Some(at) = self.delays.find(lock) else { return };
         let Row { key, value: delay } = self.delays.take(at);
-        self.ledger.note_removed(delay.stamp, || RowKey::Delay(key), || codec::encode(&delay));
+        self.ledger.note_removed(delay.stamp, || RowKey::Delay(key), || tail::encode(&delay));
         self.deadlines.remove(delay.until, Item::Delay(delay.number));
         self.delays_by_number.remove(&delay.number);
         self.lock_delays -= 1;

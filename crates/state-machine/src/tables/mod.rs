@@ -8,6 +8,7 @@ pub(crate) mod all;
 mod bit_rows;
 mod clients;
 pub(crate) mod deadlines;
+pub(crate) mod details;
 mod due;
 mod ends;
 mod grants;

@@ -2,16 +2,17 @@
 
 use super::all::Tables;
 use super::deadlines::Item;
+use super::details::Extras;
 use super::keys::WaiterId;
 use super::ledger::Stamp;
 use super::restore_error::{RestoreError, inconsistent};
-use super::rows::{Claim, Extras, Grant, Lease, Places, Request, RequestState};
+use super::rows::{Claim, Grant, Lease, Places, Request, RequestState};
 use super::stored::{StoredGrant, StoredLease};
 use crate::containers::tokens::Tokens;
 use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, Mode};
 
 /// A grant that is not in the tables yet.
-pub(crate) type RestoredGrant = (FencingToken, StoredGrant<'static>);
+pub(crate) type RestoredGrant = (FencingToken, StoredGrant);
 
 impl Tables {
     /// Builds all indexes, in an order in which each finds what it needs.
@@ -82,9 +83,6 @@ impl Tables {
         // The grants of one request have consecutive tokens.
         let mut extras = Extras::default();
         for (token, grant) in grants {
-            if *grant.extras != extras {
-                extras = grant.extras.into_owned();
-            }
             let lease = self.leases.find(&grant.lease);
             let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} hangs on no lease")))?;
             check(**self.namespace_of(self.leases.at(lease)) == *grant.lock.namespace(), || {
@@ -94,7 +92,20 @@ impl Tables {
             check(admitted, || format!("grant {token} is beside another on {:?}", grant.lock))?;
             let not_its_requests = || inconsistent(format!("grant {token} is not its request's"));
             let request = self.requests.find(&grant.request).ok_or_else(not_its_requests)?;
-            match &mut self.requests.row_mut(request).value.state {
+            let Request { state, shared, .. } = &mut self.requests.row_mut(request).value;
+            let mut own = grant.extras;
+            if own.is_shared {
+                let is_left_out = own == own.with_fixed(&Extras::default()) && *shared != Extras::default();
+                check(is_left_out, || format!("grant {token} and its request disagree on what they share"))?;
+                own = own.with_fixed(shared);
+            }
+            if own != extras {
+                extras = own;
+            }
+            if extras.is_shared {
+                *shared = extras.clone();
+            }
+            match state {
                 RequestState::Granted { first, locks, live, .. }
                     if (first.0..first.0 + u64::from(*locks)).contains(&token.0) =>
                 {

@@ -13,6 +13,7 @@ use super::rebuild::RestoredGrant;
 use super::restore_error::{RestoreError, inconsistent};
 use super::rows::Header;
 use super::stored::StoredGrant;
+use crate::codec::tail::{self, Tail, tail};
 use crate::codec::{self, DecodeError};
 use crate::{ClusterId, EntryId, LogTime};
 
@@ -35,7 +36,7 @@ pub struct StateHead {
 
 /// Reads the value of the row [`HEADER_KEY`] without the other rows, so without checking the hash.
 pub fn decode_head(value: &[u8]) -> Result<StateHead, DecodeError> {
-    let HeaderRow { header, state_hash } = codec::decode(value)?;
+    let HeaderRow { header, state_hash } = tail::decode(value)?;
     let Header { cluster, applied, membership, now, level, .. } = header;
     Ok(StateHead { cluster, applied, membership, now, level, state_hash })
 }
@@ -53,7 +54,7 @@ impl RowsCheck {
         let hash = if key == HEADER_KEY {
             let HeaderRow { header, state_hash } = decode(key, value)?;
             self.recorded = Some(state_hash);
-            row_hash(key, &codec::encode(&header))
+            row_hash(key, &tail::encode(&header))
         } else {
             row_hash(key, value)
         };
@@ -75,16 +76,23 @@ struct HeaderRow {
     state_hash: u128,
 }
 
-fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
+tail!(HeaderRow: HeaderRow { header, .. } => header);
+
+fn decode<T: DeserializeOwned + Tail>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
+    tail::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
+}
+
+/// Decodes a row that has no tail.
+fn decode_fixed<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
     codec::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
 }
 
 fn decode_bits(key: &[u8], value: &[u8]) -> Result<BitRow, RestoreError> {
-    Ok(BitRow { bits: decode(key, value)?, stamp: Stamp::default() })
+    Ok(BitRow { bits: decode_fixed(key, value)?, stamp: Stamp::default() })
 }
 
 fn decode_owner(key: &[u8], value: &[u8]) -> Result<Owner, RestoreError> {
-    Ok(Owner { caller: decode(key, value)?, stamp: Stamp::default() })
+    Ok(Owner { caller: decode_fixed(key, value)?, stamp: Stamp::default() })
 }
 
 /// Refuses a row that this build would write differently. Numbers have longer encodings, which can be read too. But the
@@ -110,7 +118,7 @@ impl Tables {
             }
             if key == HEADER_KEY {
                 let row: HeaderRow = decode(&key, &value)?;
-                check_canonical(&key, &value, Some(codec::encode(&row)))?;
+                check_canonical(&key, &value, Some(tail::encode(&row)))?;
                 tables.header = row.header;
                 recorded = Some(row.state_hash);
             } else {
@@ -136,7 +144,7 @@ impl Tables {
 
     pub(crate) fn header_row(&mut self) -> Vec<u8> {
         let state_hash = self.state_hash();
-        codec::encode(&HeaderRow { header: self.header.clone(), state_hash })
+        tail::encode(&HeaderRow { header: self.header.clone(), state_hash })
     }
 
     /// Adds one row without indexes. Grants are collected and added later, because they need the rows that they refer
@@ -144,11 +152,11 @@ impl Tables {
     fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
         let parsed = RowKey::parse(key).ok_or_else(|| inconsistent(format!("unknown row {key:02x?}")))?;
         match parsed.clone() {
-            RowKey::Limits(namespace) => self.restore_own_limits(namespace, Own::All(decode(key, value)?))?,
+            RowKey::Limits(namespace) => self.restore_own_limits(namespace, Own::All(decode_fixed(key, value)?))?,
             RowKey::Lease(id) => self.restore_lease(id, decode(key, value)?),
             RowKey::Grant(token) => {
-                let grant: StoredGrant<'static> = decode(key, value)?;
-                check_canonical(key, value, Some(codec::encode(&grant)))?;
+                let grant: StoredGrant = decode(key, value)?;
+                check_canonical(key, value, Some(tail::encode(&grant)))?;
                 grants.push((token, grant));
                 self.ledger.count_restored(key, value);
                 return Ok(());
@@ -157,14 +165,16 @@ impl Tables {
             RowKey::Request(id) => drop(self.requests.add(id, decode(key, value)?)),
             RowKey::Instance(client) => drop(self.instances.insert(client, decode(key, value)?)),
             RowKey::Loss(age) => self.losses.restore(age, decode(key, value)?)?,
-            RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode(key, value)?)?,
+            RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed(key, value)?)?,
             RowKey::Delay(lock) => drop(self.delays.insert(lock, decode(key, value)?)),
             RowKey::Released(row) => drop(self.releases.0.insert(row, decode_bits(key, value)?)),
             RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bits(key, value)?)),
-            RowKey::SomeLimits(namespace) => self.restore_own_limits(namespace, Own::Some(decode(key, value)?))?,
+            RowKey::SomeLimits(namespace) => {
+                self.restore_own_limits(namespace, Own::Some(decode_fixed(key, value)?))?
+            }
             RowKey::Origin => self.origin = Some(decode(key, value)?),
-            RowKey::Caller(number) => self.access.restore(number, decode(key, value)?)?,
-            RowKey::AccessRules => self.access.rules = Some(decode(key, value)?),
+            RowKey::Caller(number) => self.access.restore(number, decode_fixed(key, value)?)?,
+            RowKey::AccessRules => self.access.rules = Some(decode_fixed(key, value)?),
             RowKey::LeaseOwner(lease) => drop(self.owners.leases.insert(lease, decode_owner(key, value)?)),
             RowKey::WaiterOwner(waiter) => self.owners.add_waiter(waiter, decode_owner(key, value)?),
         }

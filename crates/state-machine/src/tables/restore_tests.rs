@@ -69,9 +69,9 @@ fn refusal(change: impl FnOnce(&State, &mut Tables)) -> Option<String> {
     // The header's hash does not know of the change.
     let rows = machine.rows().split_off(1);
     let header = machine.tables().header.clone();
-    let header_hash = row_hash(HEADER_KEY, &codec::encode(&header));
+    let header_hash = row_hash(HEADER_KEY, &tail::encode(&header));
     let state_hash = rows.iter().fold(header_hash, |sum, (key, value)| sum.wrapping_add(row_hash(key, value)));
-    let header = (HEADER_KEY.to_vec(), codec::encode(&HeaderRow { header, state_hash }));
+    let header = (HEADER_KEY.to_vec(), tail::encode(&HeaderRow { header, state_hash }));
     match StateMachine::from_rows(std::iter::once(header).chain(rows)) {
         Ok(_) => None,
         Err(RestoreError::Inconsistent(what)) => Some(what),

@@ -10,13 +10,15 @@ use std::sync::Arc;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::details::Extras;
 use super::keys::{LockKey, WaiterId};
 use super::ledger::{BodyHash, Stamp};
+use crate::codec::tail::tail;
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LeaseId, LeaseRequest, Limits,
-    LogTime, LossReason, Mode, Refusal, Replaced, RequestId,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LEVEL_SHARED_DETAILS, LeaseId,
+    LeaseRequest, Limits, LogTime, LossReason, Mode, Refusal, Replaced, RequestId,
 };
 
 /// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
@@ -39,6 +41,8 @@ pub(crate) struct Header {
     /// For every namespace without limits of its own.
     pub(crate) limits: Limits,
 }
+
+tail!(Header {});
 
 impl Default for Header {
     fn default() -> Self {
@@ -148,72 +152,6 @@ pub(crate) struct Places {
     pub(crate) request: SlotId,
 }
 
-/// Metadata and [`Extra`], which most grants do without. None: all of it has its default value. The grants
-/// of one request share them until one gets another value: a request can have 64 locks and 5 KB of them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Extras(Option<Arc<(Box<str>, Extra)>>);
-
-/// See [`Extras`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Extra {
-    /// The task of the session.
-    pub(crate) actor: Option<Box<str>>,
-    pub(crate) lock_delay_ms: u64,
-    /// The version of the value.
-    pub(crate) version: u64,
-    pub(crate) value: Box<[u8]>,
-}
-
-impl Extras {
-    pub(crate) fn new(metadata: Box<str>, extra: Extra) -> Self {
-        let is_some = !metadata.is_empty() || extra != Extra::default();
-        Self(is_some.then(|| Arc::new((metadata, extra))))
-    }
-
-    fn extra(&self) -> Option<&Extra> {
-        self.0.as_ref().map(|extras| &extras.1)
-    }
-
-    pub(crate) fn metadata(&self) -> &str {
-        self.0.as_ref().map_or("", |extras| &extras.0)
-    }
-
-    pub(crate) fn actor(&self) -> Option<&str> {
-        self.extra()?.actor.as_deref()
-    }
-
-    pub(crate) fn lock_delay_ms(&self) -> u64 {
-        self.extra().map_or(0, |extra| extra.lock_delay_ms)
-    }
-
-    pub(crate) fn version(&self) -> u64 {
-        self.extra().map_or(0, |extra| extra.version)
-    }
-
-    pub(crate) fn value(&self) -> &[u8] {
-        self.extra().map_or(&[], |extra| &extra.value)
-    }
-
-    pub(crate) fn set_value(&mut self, version: u64, value: &[u8]) {
-        let extra = &mut Arc::make_mut(self.0.get_or_insert_default()).1;
-        (extra.version, extra.value) = (version, value.into());
-    }
-}
-
-impl Serialize for Extras {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let extra = self.extra().filter(|extra| **extra != Extra::default());
-        (self.metadata(), extra).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Extras {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, extra) = <(Box<str>, Option<Extra>)>::deserialize(deserializer)?;
-        Ok(Self::new(metadata, extra.unwrap_or_default()))
-    }
-}
-
 /// A lock that an acquire asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Wanted {
@@ -245,7 +183,7 @@ impl Claim {
 
     /// How many lock-delays it may cause.
     pub(crate) fn lock_delays(&self) -> usize {
-        if self.extras.lock_delay_ms() == 0 { 0 } else { self.wanted.len() }
+        if self.extras.lock_delay_ms == 0 { 0 } else { self.wanted.len() }
     }
 }
 
@@ -259,6 +197,8 @@ pub(crate) struct Waiter {
     pub(crate) stamp: Stamp,
 }
 
+tail!(Waiter: Waiter { claim: Claim { extras, .. }, .. } => extras);
+
 /// What is known of a request id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -267,8 +207,12 @@ pub(crate) struct Request {
     /// Hash of the acquire's body. None: only its cancel was seen.
     pub(crate) body: Option<BodyHash>,
     pub(crate) state: RequestState,
+    /// What its grants share: see [`super::details::Details::is_shared`].
+    pub(crate) shared: Extras,
     pub(crate) stamp: Stamp,
 }
+
+tail!(Request { 1 => shared since LEVEL_SHARED_DETAILS, });
 
 /// Added to the stored attempt if the request was [asked again](Request::asked_again). A row without it has the same
 /// bytes as below [`crate::LEVEL_REPEATS`].
@@ -345,7 +289,7 @@ pub(crate) enum RememberedRefusal {
 
 impl Request {
     pub(crate) fn new(attempt: Attempt, body: Option<BodyHash>, state: RequestState) -> Self {
-        Self { attempt, body, state, stamp: Stamp::default() }
+        Self { attempt, body, state, shared: Extras::default(), stamp: Stamp::default() }
     }
 
     /// Whether another send of the request was applied: while it waits, of the same attempt, and since its grant, of
@@ -392,6 +336,8 @@ pub(crate) struct Instance {
     pub(crate) stamp: Stamp,
 }
 
+tail!(Instance {});
+
 /// Why a lock was last lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loss {
@@ -406,6 +352,9 @@ pub(crate) struct Loss {
     pub(crate) stamp: Stamp,
 }
 
+tail!(Loss {});
+tail!((LockKey, Loss): (_, loss) => loss);
+
 /// A lock that cannot be granted for now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delay {
@@ -416,6 +365,8 @@ pub(crate) struct Delay {
     #[serde(skip)]
     pub(crate) stamp: Stamp,
 }
+
+tail!(Delay {});
 
 /// Why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -434,3 +385,5 @@ pub(crate) struct Origin {
     #[serde(skip)]
     pub(crate) stamp: Stamp,
 }
+
+tail!(Origin {});

@@ -12,7 +12,8 @@ use super::own_limits::{Own, OwnLimits};
 use super::owners::CallerNumber;
 use super::restore_error::{RestoreError, inconsistent};
 use super::rows::Origin;
-use crate::{AccessEntry, Limit, Limits, LogTime, Replaced, codec};
+use crate::codec::tail;
+use crate::{AccessEntry, Limit, Limits, LogTime, Replaced};
 
 impl Tables {
     /// The limits in force for a namespace.
@@ -117,7 +118,7 @@ impl Tables {
     /// Moves the end of the quiet time. None opens the cluster.
     pub(crate) fn set_quiet_until(&mut self, until: Option<LogTime>) {
         let origin = self.origin.as_mut().expect("a cluster in its quiet time has an origin");
-        origin.stamp = self.ledger.note_change(origin.stamp, || RowKey::Origin, || codec::encode(&*origin));
+        origin.stamp = self.ledger.note_change(origin.stamp, || RowKey::Origin, || tail::encode(&*origin));
         origin.quiet_until = until;
     }
 }

@@ -9,6 +9,7 @@ use super::all::Tables;
 use super::keys::{HEADER_KEY, RowKey};
 use super::ledger::{self, Found, Stamp, TakenRows};
 use crate::codec;
+use crate::codec::tail;
 
 /// How many changed rows may wait to be encoded. So many take some 10 ms.
 const SETTLE_ROWS: usize = 8_192;
@@ -27,15 +28,15 @@ impl Tables {
                 let grant = self.grants.get(token);
                 grant.map(|grant| grant.encoded(&self.locks, &self.leases, &self.requests))
             }
-            RowKey::Waiter(waiter) => self.waiters.get(waiter).map(codec::encode),
-            RowKey::Request(request) => self.requests.get(request).map(codec::encode),
-            RowKey::Instance(client) => self.instances.get(client).map(codec::encode),
-            RowKey::Loss(age) => self.losses.row(*age).map(codec::encode),
+            RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
+            RowKey::Request(request) => self.requests.get(request).map(tail::encode),
+            RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
+            RowKey::Loss(age) => self.losses.row(*age).map(tail::encode),
             RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),
-            RowKey::Delay(lock) => self.delays.get(lock).map(codec::encode),
+            RowKey::Delay(lock) => self.delays.get(lock).map(tail::encode),
             RowKey::Released(row) => self.releases.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
-            RowKey::Origin => self.origin.as_ref().map(codec::encode),
+            RowKey::Origin => self.origin.as_ref().map(tail::encode),
             RowKey::Caller(number) => self.access.get(*number).map(codec::encode),
             RowKey::AccessRules => self.access.rules.as_ref().map(codec::encode),
             RowKey::LeaseOwner(lease) => self.owners.leases.get(lease).map(|owner| codec::encode(&owner.caller)),
@@ -82,13 +83,13 @@ impl Tables {
     /// Hash of all rows, header included.
     pub(crate) fn state_hash(&mut self) -> u128 {
         let sum = self.settle();
-        sum.wrapping_add(ledger::row_hash(HEADER_KEY, &codec::encode(&self.header)))
+        sum.wrapping_add(ledger::row_hash(HEADER_KEY, &tail::encode(&self.header)))
     }
 
     /// The same without keeping what it computes.
     pub(crate) fn look_at_hash(&self) -> u128 {
         let sum = self.ledger.look(|key| self.encoded(key));
-        sum.wrapping_add(ledger::row_hash(HEADER_KEY, &codec::encode(&self.header)))
+        sum.wrapping_add(ledger::row_hash(HEADER_KEY, &tail::encode(&self.header)))
     }
 
     /// Updates the hash if many rows wait for it.

@@ -10,10 +10,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::all::{Leases, Namespaces};
+use super::details::{Details, Extras};
 use super::keys::LockKey;
-use super::rows::{Extras, Grant, HolderContact, Lease, Session};
+use super::rows::{Grant, HolderContact, Lease, Session};
 use super::{locks::Locks, requests::Requests};
-use crate::{LeaseId, LogTime, Mode, RequestId, codec};
+use crate::codec::tail::{self, tail};
+use crate::{LeaseId, LogTime, Mode, RequestId};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredLease<'a> {
@@ -25,9 +27,11 @@ pub(crate) struct StoredLease<'a> {
     pub(crate) session: Option<Cow<'a, Session>>,
 }
 
+tail!(StoredLease<'_> {});
+
 impl Lease {
     pub(crate) fn encoded(&self, namespaces: &Namespaces) -> Vec<u8> {
-        codec::encode(&StoredLease {
+        tail::encode(&StoredLease {
             namespace: namespaces.row(self.namespace).key.clone(),
             ttl_ms: self.ttl_ms,
             deadline: self.deadline,
@@ -39,26 +43,32 @@ impl Lease {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredGrant<'a> {
+pub(crate) struct StoredGrant {
     pub(crate) lock: LockKey,
     pub(crate) lease: LeaseId,
     pub(crate) request: RequestId,
     pub(crate) mode: Mode,
     pub(crate) since: LogTime,
     pub(crate) owner: Arc<str>,
-    pub(crate) extras: Cow<'a, Extras>,
+    pub(crate) extras: Extras,
 }
+
+tail!(StoredGrant: StoredGrant { extras, .. } => extras);
 
 impl Grant {
     pub(crate) fn encoded(&self, locks: &Locks, leases: &Leases, requests: &Requests) -> Vec<u8> {
-        codec::encode(&StoredGrant {
+        tail::encode(&StoredGrant {
             lock: locks.name(self.places.lock).clone(),
             lease: leases.row(self.places.lease).key,
             request: requests.row(self.places.request).key,
             mode: self.mode,
             since: self.since,
             owner: self.owner.clone(),
-            extras: Cow::Borrowed(&self.extras),
+            extras: if self.extras.is_shared {
+                self.extras.with_fixed(&Details::default())
+            } else {
+                self.extras.clone()
+            },
         })
     }
 }

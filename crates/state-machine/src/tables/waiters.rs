@@ -7,7 +7,8 @@ use super::deadlines::Item;
 use super::keys::{LockKey, RowKey, WaiterId};
 use super::owners::{CallerNumber, Owner};
 use super::rows::{ACROSS_HOLDS, Claim, Waiter, Wanted};
-use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, codec};
+use crate::codec::tail;
+use crate::{FencingToken, LeaseId, LeaseRequest, LogTime};
 
 impl Tables {
     pub(crate) fn insert_waiter(&mut self, id: WaiterId, mut waiter: Waiter) {
@@ -95,7 +96,7 @@ impl Tables {
     pub(crate) fn set_waiter_deadline(&mut self, id: WaiterId, deadline: LogTime) {
         let at = self.waiters.find(&id).expect("a waiter that is re-armed exists");
         let waiter = &mut self.waiters.row_mut(at).value;
-        waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || codec::encode(waiter));
+        waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || tail::encode(waiter));
         self.deadlines.replace(Some(waiter.deadline), Some(deadline), Item::Waiter(id));
         waiter.deadline = deadline;
     }
@@ -103,13 +104,13 @@ impl Tables {
     /// Replaces the lease that a waiter will get with its grant by another one of the same kind.
     pub(crate) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
         let waiter = self.waiters.get_mut(&id).expect("a waiter that is re-armed exists");
-        waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || codec::encode(waiter));
+        waiter.stamp = self.ledger.note_change(waiter.stamp, || RowKey::Waiter(id), || tail::encode(waiter));
         waiter.claim.lease = lease;
     }
 
     pub(crate) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
         let waiter = self.waiters.remove(&id)?;
-        self.ledger.note_removed(waiter.stamp, || RowKey::Waiter(id), || codec::encode(&waiter));
+        self.ledger.note_removed(waiter.stamp, || RowKey::Waiter(id), || tail::encode(&waiter));
         self.owners.remove_waiter(id, &mut self.ledger);
         self.deadlines.remove(waiter.deadline, Item::Waiter(id));
         let claim = &waiter.claim;

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use leasehold_state_machine::{
     ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, Bounds, ChangeAccess, ChangeLimits, CloseLease, Closed,
-    Command, Denied, Found, LEVEL_ACCESS, LeaseId, LeaseRequest, Limit, LimitChange, Limits, LogTime, LossReason,
-    Operation, Outcome, Principal, Refound, Refusal, Renewed, Role, SetValue, StateMachine, TokenHash, ValueSet, codec,
+    Command, Denied, Found, LEVEL_ACCESS, LEVEL_PRINCIPALS, LeaseId, LeaseRequest, Limit, LimitChange, Limits, LogTime,
+    LossReason, Operation, Outcome, Principal, Refound, Refusal, Renewed, Role, SetValue, StateMachine, TokenHash,
+    ValueSet, codec,
 };
 
 use crate::log::*;
@@ -433,4 +434,31 @@ fn a_cluster_in_the_place_of_a_lost_one_knows_its_callers() {
     assert!(log.machine.access_entries().cloned().eq(entered));
     assert_eq!(denied(&mut log, 9, &None, try_lock(id(1, 1), "a", 60_000)), Denied::Unnamed);
     taken(&mut log, &caller("ann"), try_lock(id(1, 1), "a", 60_000));
+}
+
+#[test]
+fn a_grant_names_its_principal_from_the_level_on() {
+    for (level, names) in [(LEVEL_PRINCIPALS - 1, ["", ""]), (LEVEL_PRINCIPALS, ["ann", "ben"])] {
+        let mut log = with_callers_in(Log::founded_at(level));
+        let principal = |log: &Log| log.machine.lock(NS, "a").unwrap().holders[0].principal.clone();
+        send(&mut log, 0, &caller("ann"), try_lock(id(1, 1), "a", 5_000));
+        send(&mut log, 0, &caller("ben"), wait_lock(id(2, 1), "a", 5_000, 20_000));
+        revoke(&mut log, "ann");
+        log.restore(Bounds::default());
+        assert_eq!(principal(&log), names[0]);
+        log.tick(6_000);
+        assert_eq!(principal(&log), names[1], "the waiter kept it through the restore");
+    }
+}
+
+#[test]
+fn the_example_of_the_storage_format_is_what_a_node_writes() {
+    let example = include_str!("../../FORMAT.md").split("```text\n").find(|block| block.starts_with("02 ")).unwrap();
+    let lines = example.lines().take_while(|line| *line != "```");
+    let digits = lines.flat_map(|line| line[..20].split_whitespace());
+    let example: Vec<u8> = digits.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
+    let mut log = with_callers();
+    send(&mut log, 0, &caller("ann"), with(try_lock(id(1, 1), "a", 5_000), |acquire| acquire.owner = "me".into()));
+    let grant = log.machine.rows().into_iter().find(|(key, _)| key[0] == 3);
+    assert_eq!(grant.unwrap().1, example);
 }

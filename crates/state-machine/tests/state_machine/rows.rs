@@ -271,3 +271,20 @@ fn tables_are_not_whole_after_an_entry_that_panicked() {
     let applied = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| log.machine.apply(again, &batch)));
     assert!(applied.is_err() && !log.machine.is_whole());
 }
+
+#[test]
+fn the_locks_of_one_request_store_its_metadata_and_value_once() {
+    let names: Vec<String> = (0..64).map(|number| format!("orders/{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    for (level, copies) in [(LEVEL_SHARED_DETAILS - 1, 64), (LEVEL_SHARED_DETAILS, 1)] {
+        let mut log = Log::founded_at(level);
+        let mut acquire = acquire_of(id(1, 1), &names, 60_000, Wait::Try);
+        (acquire.metadata, acquire.value) = ("m".repeat(1_024), vec![7; 4_096].into());
+        let first = log.granted(0, Operation::Acquire(acquire.clone())).grants[0].token;
+        assert_eq!(log.machine.rows().iter().filter(|(_, row)| row.len() > 5_000).count(), copies);
+        log.released(0, names[0], first);
+        log.restore(Bounds::default());
+        let last = log.machine.lock(NS, names[63]).unwrap().holders.remove(0);
+        assert_eq!((last.metadata, last.value), (acquire.metadata, acquire.value));
+    }
+}

@@ -1,0 +1,99 @@
+//! Commands, and the batches of them that log entries contain.
+
+use bytes::Bytes;
+
+use super::tail;
+use super::value::{DecodeError, VERSION, after_version};
+use crate::{Batch, Command, LeaderStamp, LeaseId, LogTime, Operation};
+
+/// Greatest encoded size of one batch, in bytes. The proposer cuts batches well below it.
+pub const BATCH_BYTES_MAX: usize = 8 << 20;
+
+/// Encodes one command, once, on the node that took the call.
+#[must_use]
+pub fn encode_command(command: &Command) -> Bytes {
+    Bytes::from(tail::encode(command))
+}
+
+/// Decodes one command.
+pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
+    tail::decode(bytes)
+}
+
+/// The lease that a command closes, if it does nothing else. Cheap for all others, which are longer.
+#[must_use]
+pub fn closed_by(command: &[u8]) -> Option<LeaseId> {
+    // Version, whether there is a principal, a deadline, the operation and an id.
+    const BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
+    // A principal follows with its length.
+    let principal = if command.get(1) == Some(&1) { 1 + usize::from(*command.get(2)?) } else { 0 };
+    if command.len() > BYTES_MAX + principal {
+        return None;
+    }
+    match decode_command(command).ok()?.operation {
+        Operation::CloseLease(close) => Some(close.lease),
+        _ => None,
+    }
+}
+
+// A batch: version byte, at, stamping term, stamping node (u64 little endian each), number of commands (u32), then for
+// each command its length (u32) and its bytes as `encode_command` made them.
+const BATCH_HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 4;
+
+/// Puts commands that are already encoded into the bytes of one log entry.
+#[must_use]
+pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) -> Bytes {
+    let size = BATCH_HEAD_BYTES + commands.iter().map(|c| 4 + c.len()).sum::<usize>();
+    assert!(size <= BATCH_BYTES_MAX, "a batch of {size} bytes exceeds {BATCH_BYTES_MAX}");
+    let mut out = Vec::with_capacity(size);
+    out.push(VERSION);
+    out.extend_from_slice(&at.0.to_le_bytes());
+    out.extend_from_slice(&stamped_by.term.to_le_bytes());
+    out.extend_from_slice(&stamped_by.node.to_le_bytes());
+    out.extend_from_slice(&(commands.len() as u32).to_le_bytes());
+    for command in commands {
+        out.extend_from_slice(&(command.len() as u32).to_le_bytes());
+        out.extend_from_slice(command);
+    }
+    Bytes::from(out)
+}
+
+/// Decodes the bytes of one log entry.
+pub fn decode_batch(bytes: &[u8]) -> Result<Batch, DecodeError> {
+    let mut input = Input(after_version(bytes, BATCH_BYTES_MAX)?);
+    let at = LogTime(input.u64()?);
+    let stamped_by = LeaderStamp { term: input.u64()?, node: input.u64()? };
+    let count = input.u32()? as usize;
+    let mut commands = Vec::with_capacity(count.min(4096));
+    for _ in 0..count {
+        let length = input.u32()? as usize;
+        commands.push(decode_command(input.take(length)?)?);
+    }
+    if !input.0.is_empty() {
+        return Err(DecodeError::Trailing(input.0.len()));
+    }
+    Ok(Batch { at, stamped_by, commands })
+}
+
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
+        if self.0.len() < length {
+            return Err(DecodeError::Malformed(format!("{length} bytes expected, {} left", self.0.len())));
+        }
+        let (head, tail) = self.0.split_at(length);
+        self.0 = tail;
+        Ok(head)
+    }
+
+    fn u64(&mut self) -> Result<u64, DecodeError> {
+        let bytes = self.take(8)?;
+        Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
+    }
+
+    fn u32(&mut self) -> Result<u32, DecodeError> {
+        let bytes = self.take(4)?;
+        Ok(u32::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
+    }
+}

@@ -1,0 +1,159 @@
+//! Fields that were added to a row or a command after its format was released.
+//!
+//! They follow the fixed fields, each as a tag byte and its value, in ascending order of the tags. A field with its
+//! default value is not written. So old bytes stay valid, and old and new builds write the same until a field is used.
+//! An unknown tag is an error, because a node that skipped it would have another state than the others.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::value::{self, DecodeError};
+
+/// A whole row or command. Implement it with [`tail!`].
+pub(crate) trait Tail {
+    /// Appends the added fields.
+    fn write_tail(&self, out: &mut Vec<u8>);
+
+    /// Reads the value of one added field.
+    fn read_field(&mut self, tag: u8, input: &mut &[u8]) -> Result<(), DecodeError>;
+
+    /// The format level that the added fields need. 0 if all have their defaults.
+    fn tail_level(&self) -> u32;
+}
+
+/// Lists the added fields of a type, with their tags and format levels. Each field also needs `#[serde(skip)]`.
+///
+/// `tail!(Lease { 1 => label since LEVEL_LABELS, });`
+///
+/// The second form uses the tail of a part, if the value matches the pattern.
+macro_rules! tail {
+    ($type:ty { $($tag:literal => $field:ident since $level:expr,)* }) => {
+        impl $crate::codec::tail::Tail for $type {
+            fn write_tail(&self, _out: &mut Vec<u8>) {
+                const { assert!($crate::codec::tail::ascend(&[$($tag),*]), "tags must ascend from 1") };
+                $($crate::codec::tail::write_field(_out, $tag, &self.$field);)*
+            }
+
+            fn read_field(&mut self, tag: u8, _input: &mut &[u8]) -> Result<(), $crate::codec::DecodeError> {
+                $(if tag == $tag {
+                    return $crate::codec::tail::read_field(_input, &mut self.$field);
+                })*
+                Err($crate::codec::DecodeError::UnknownField(tag))
+            }
+
+            fn tail_level(&self) -> u32 {
+                0_u32$(.max(if $crate::codec::tail::is_default(&self.$field) { 0 } else { $level }))*
+            }
+        }
+    };
+    ($type:ty: $pattern:pat => $part:ident) => {
+        #[allow(irrefutable_let_patterns, unused_parens)]
+        impl $crate::codec::tail::Tail for $type {
+            fn write_tail(&self, out: &mut Vec<u8>) {
+                if let $pattern = self {
+                    $crate::codec::tail::Tail::write_tail($part, out);
+                }
+            }
+
+            fn read_field(&mut self, tag: u8, input: &mut &[u8]) -> Result<(), $crate::codec::DecodeError> {
+                let ($pattern) = self else { return Err($crate::codec::DecodeError::UnknownField(tag)) };
+                $crate::codec::tail::Tail::read_field($part, tag, input)
+            }
+
+            fn tail_level(&self) -> u32 {
+                if let $pattern = self { $crate::codec::tail::Tail::tail_level($part) } else { 0 }
+            }
+        }
+    };
+}
+pub(crate) use tail;
+
+pub(crate) const fn ascend(tags: &[u8]) -> bool {
+    match tags {
+        [] => true,
+        [first] => *first > 0,
+        [first, rest @ ..] => *first > 0 && *first < rest[0] && ascend(rest),
+    }
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(field: &T) -> bool {
+    *field == T::default()
+}
+
+pub(crate) fn write_field<T: Default + PartialEq + Serialize>(out: &mut Vec<u8>, tag: u8, field: &T) {
+    if !is_default(field) {
+        value::append(out, &(tag, field));
+    }
+}
+
+pub(crate) fn read_field<T>(input: &mut &[u8], field: &mut T) -> Result<(), DecodeError>
+where
+    T: Default + PartialEq + DeserializeOwned,
+{
+    *field = value::take(input)?;
+    if is_default(field) { Err(DecodeError::Malformed("a field has its default value".into())) } else { Ok(()) }
+}
+
+/// Encodes the fixed fields, then the tail.
+pub(crate) fn encode<T: Serialize + Tail>(value: &T) -> Vec<u8> {
+    let mut out = value::encode(value);
+    value.write_tail(&mut out);
+    out
+}
+
+/// Decodes what [`encode`] wrote.
+pub(crate) fn decode<T: DeserializeOwned + Tail>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let mut input = value::after_version(bytes, value::VALUE_BYTES_MAX + 1)?;
+    let mut value: T = value::take(&mut input)?;
+    let mut last = 0;
+    while let Some((&tag, rest)) = input.split_first() {
+        if tag <= last {
+            return Err(DecodeError::Trailing(input.len()));
+        }
+        (last, input) = (tag, rest);
+        value.read_field(tag, &mut input)?;
+    }
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Row {
+        fixed: u8,
+        #[serde(skip)]
+        text: String,
+        #[serde(skip)]
+        number: u64,
+    }
+
+    tail!(Row { 1 => text since 5, 3 => number since 6, });
+
+    #[test]
+    fn only_fields_in_use_are_written_and_need_their_level() {
+        let row = |text: &str, number| Row { fixed: 9, text: text.into(), number };
+        for (row, bytes, level) in [
+            (row("", 0), &[2, 9][..], 0),
+            (row("a", 0), &[2, 9, 1, 1, b'a'], 5),
+            (row("", 7), &[2, 9, 3, 7], 6),
+            (row("a", 7), &[2, 9, 1, 1, b'a', 3, 7], 6),
+        ] {
+            assert_eq!((encode(&row).as_slice(), row.tail_level()), (bytes, level));
+            assert_eq!(decode(bytes), Ok(row));
+        }
+    }
+
+    #[test]
+    fn a_tail_that_this_build_would_not_write_is_refused() {
+        let error = |tail: &[u8]| decode::<Row>(&[&[2, 9], tail].concat()).unwrap_err();
+        assert_eq!(error(&[2, 7]), DecodeError::UnknownField(2));
+        assert_eq!(error(&[3, 7, 3, 7]), DecodeError::Trailing(2), "twice");
+        assert_eq!(error(&[3, 7, 1, 1, b'a']), DecodeError::Trailing(3), "out of order");
+        assert!(matches!(error(&[3, 0]), DecodeError::Malformed(_)), "a default");
+        assert!(matches!(error(&[1, 2, b'a']), DecodeError::Malformed(_)), "cut short");
+    }
+}

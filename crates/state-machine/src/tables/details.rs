@@ -1,0 +1,119 @@
+//! What most grants do without. A claim has the same, and passes it on to its grants.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::codec::DecodeError;
+use crate::codec::tail::{Tail, tail};
+use crate::{LEVEL_PRINCIPALS, LEVEL_SHARED_DETAILS};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Details {
+    pub(crate) metadata: String,
+    /// The task of the session.
+    pub(crate) actor: Option<String>,
+    pub(crate) lock_delay_ms: u64,
+    /// The version of the value.
+    pub(crate) version: u64,
+    pub(crate) value: Vec<u8>,
+    /// The name of the principal that asked. It outlasts a revocation.
+    pub(crate) principal: String,
+    /// The row of the request has the fixed fields, and the rows of its grants leave them out.
+    pub(crate) is_shared: bool,
+}
+
+tail!(Details {
+    1 => principal since LEVEL_PRINCIPALS,
+    2 => is_shared since LEVEL_SHARED_DETAILS,
+});
+
+static DEFAULTS: Details = Details {
+    metadata: String::new(),
+    actor: None,
+    lock_delay_ms: 0,
+    version: 0,
+    value: Vec::new(),
+    principal: String::new(),
+    is_shared: false,
+};
+
+impl Details {
+    pub(crate) fn actor(&self) -> Option<&str> {
+        self.actor.as_deref()
+    }
+}
+
+/// [`Details`] that take no memory if they are the defaults. The grants of one request share them until one gets
+/// another value: a request can have 64 locks and 5 KB of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Extras(Option<Arc<Details>>);
+
+impl From<Details> for Extras {
+    fn from(details: Details) -> Self {
+        Self((details != DEFAULTS).then(|| Arc::new(details)))
+    }
+}
+
+impl Deref for Extras {
+    type Target = Details;
+
+    fn deref(&self) -> &Details {
+        self.0.as_deref().unwrap_or(&DEFAULTS)
+    }
+}
+
+impl Extras {
+    fn to_mut(&mut self) -> &mut Details {
+        Arc::make_mut(self.0.get_or_insert_default())
+    }
+
+    pub(super) fn set_value(&mut self, version: u64, value: &[u8]) {
+        let details = self.to_mut();
+        (details.version, details.value, details.is_shared) = (version, value.into(), false);
+    }
+
+    /// The same for a grant that gets another request.
+    pub(crate) fn unshared(mut self) -> Self {
+        if self.is_shared {
+            self.to_mut().is_shared = false;
+        }
+        self
+    }
+
+    /// These added fields with the fixed fields of `other`.
+    pub(super) fn with_fixed(&self, other: &Details) -> Self {
+        let Details { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
+        Details { metadata, actor, lock_delay_ms, version, value, ..Details::clone(self) }.into()
+    }
+}
+
+impl Serialize for Extras {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let rest = (self.actor(), self.lock_delay_ms, self.version, self.value.as_slice());
+        (&self.metadata, (rest != (None, 0, 0, &[][..])).then_some(rest)).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Extras {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (metadata, rest) = <(String, Option<_>)>::deserialize(deserializer)?;
+        let (actor, lock_delay_ms, version, value) = rest.unwrap_or_default();
+        Ok(Details { metadata, actor, lock_delay_ms, version, value, ..Details::default() }.into())
+    }
+}
+
+impl Tail for Extras {
+    fn write_tail(&self, out: &mut Vec<u8>) {
+        self.0.iter().for_each(|details| details.write_tail(out));
+    }
+
+    fn read_field(&mut self, tag: u8, input: &mut &[u8]) -> Result<(), DecodeError> {
+        self.to_mut().read_field(tag, input)
+    }
+
+    fn tail_level(&self) -> u32 {
+        Details::tail_level(self)
+    }
+}
