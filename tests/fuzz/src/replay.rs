@@ -1,7 +1,7 @@
 //! Runs what is kept of a target's inputs, and the seeds that the code makes, without a fuzzer.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// A fuzz target: its name, what it does with an input (whether the input was understood), and inputs made from real
 /// data.
@@ -27,19 +27,24 @@ pub(crate) fn replay(fuzz_dir: &Path, targets: &[Target]) {
             let _running = Running(name, format!("seed {number}"));
             assert!(run(seed), "seed {number} of {name} is not understood");
         }
-        let kept = files(&fuzz_dir.join("corpus").join(name));
+        let path = fuzz_dir.join(format!("corpus/{name}.txt"));
+        let kept = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert!(!kept.is_empty(), "{name} has no corpus");
-        for path in &kept {
-            let _running = Running(name, path.display().to_string());
-            run(&fs::read(path).expect("a file of the corpus"));
+        for (number, line) in (1..).zip(kept.lines()) {
+            let _running = Running(name, format!("{}:{number}", path.display()));
+            run(&input(line));
         }
-        println!("{name}: {} seeds, {} inputs", seeds.len(), kept.len());
+        println!("{name}: {} seeds, {} inputs", seeds.len(), kept.lines().count());
     }
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry of the corpus").path()).collect();
-    files.sort();
-    files
+/// Decodes a percent-encoded line.
+fn input(line: &str) -> Vec<u8> {
+    let mut parts = line.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        bytes.push(u8::from_str_radix(&part[..2], 16).expect("two hexadecimal digits follow each %"));
+        bytes.extend_from_slice(&part.as_bytes()[2..]);
+    }
+    bytes
 }
