@@ -608,6 +608,8 @@ pub struct Holder {
     pub permits: u32,
     #[prost(uint32, tag = "12")]
     pub limit: u32,
+    #[prost(string, tag = "13")]
+    pub principal: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Waiter {
