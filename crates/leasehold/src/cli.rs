@@ -93,7 +93,7 @@ pub(crate) enum Verb {
     Elect(ElectArgs),
     /// Print an election's current leader and every change of leader
     Observe(ObserveArgs),
-    /// Manage sessions: one keep-alive for many locks
+    /// Manage sessions: keep many locks alive with a single lease
     #[command(subcommand)]
     Session(SessionVerb),
     /// Generate a cluster secret for TLS, or print its CA certificate
@@ -111,10 +111,10 @@ pub(crate) enum Verb {
     /// Alias for `cluster status`
     #[command(hide = true)]
     Status(StatusArgs),
-    /// The process between `lock` and its command
+    /// Internal: supervise the command that `lock` runs
     #[command(hide = true)]
     Reaper(ReaperArgs),
-    /// Starts a command for the reaper, which may get the terminal
+    /// Internal: start a command for the reaper, in the terminal foreground if needed
     #[command(hide = true)]
     Launch(LaunchArgs),
 }
@@ -201,7 +201,7 @@ pub(crate) struct SelfArgs {
     /// Holder name shown to other clients (default: user@host:pid, or the session's owner)
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) owner: Option<String>,
-    /// Free-form text shown with the holder
+    /// Free-form text shown next to the holder name
     #[arg(long, value_name = "TEXT")]
     pub(crate) metadata: Option<String>,
     /// Value to publish with the grant; update it with `set-value`
@@ -226,7 +226,7 @@ pub(crate) struct TakeArgs {
     /// Lease TTL: the lock expires unless renewed within this time (default: 30s)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR", conflicts_with = "session")]
     ttl: Option<Duration>,
-    /// Hold the lock under this session, from `session open`
+    /// Attach the lock to this session (an id from `session open`)
     #[arg(long, value_parser = session_id, value_name = "ID")]
     pub(crate) session: Option<SessionId>,
     /// Thread or task that makes the request, for deadlock detection

@@ -306,7 +306,7 @@ fn remark(variable: &str, meaning: &Meaning) -> Option<String> {
     match meaning.removed {
         Some(removed) => Some(format!(
             "{variable}: ignoring the surrounding {removed} and using {:?}. Older versions treat the {removed} as part \
-             of the name, so remove the {removed} or upgrade every host",
+             of the name, so remove the {removed} or upgrade leasehold on every host",
             meaning.text
         )),
         None => remark_on_name(variable, meaning.text.to_str()?),

@@ -78,7 +78,7 @@ impl Settings {
         let is_empty = text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
         Self::merge_given(args, file, &given).map_err(|error| {
             let place = match given.variable(&error.field) {
-                Some(variable) => format!("from the variable {variable}"),
+                Some(variable) => format!("from environment variable {variable}"),
                 None if given.by_flag(&error.field) => return error,
                 // Some errors name a setting without its table.
                 None => match origin::line_of(&text, &error.field)

@@ -74,7 +74,7 @@ async fn dev(args: DevArgs) -> Result<Exit, Failure> {
         settings.frontend.dapr.stores.push(DaprStore::open_to_all(STORE_READY));
     }
     let password = match &settings.frontend.console_password {
-        Some(_) => "as set in console-password".to_owned(),
+        Some(_) => "(the configured console-password)".to_owned(),
         None => settings.frontend.console_password.insert(Secret::generate()).as_written.clone(),
     };
     let dapr = DaprListeners::bind(&settings.frontend.dapr.listeners).await;

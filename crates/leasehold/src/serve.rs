@@ -112,7 +112,10 @@ fn cannot_listen(error: &ListenError) -> Failure {
     match error.source.kind() {
         ErrorKind::AddrInUse => {
             let flag = error.field.rsplit('.').next().unwrap_or_default();
-            Failure::usage(format!("{error}: another process is using that port. Choose another with --{flag}"))
+            // Dapr listeners have no flags.
+            let is_dapr = error.field.starts_with("dapr.");
+            let how = if is_dapr { "in the config file".to_owned() } else { format!("with --{flag}") };
+            Failure::usage(format!("{error}: another process is using that port. Choose a different port {how}"))
         }
         ErrorKind::PermissionDenied | ErrorKind::InvalidInput => Failure::usage(error.to_string()),
         // When a machine boots, its network or the name may come later. This exit code tells a service manager to start

@@ -29,8 +29,8 @@ impl Listen {
         let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
         if let Some(own) = own.filter(|own| !says_peer && !is_loopback(own)) {
             let problem = format!(
-                "required: peers lists this node at {own}, but by default it listens on {PEER_LISTEN_DEFAULT}, which \
-                 other machines cannot reach"
+                "required: this node's address in `peers` is {own}, but it listens on {PEER_LISTEN_DEFAULT} by \
+                 default, which other machines cannot reach"
             );
             return Err(ConfigError::new("peer-listen", problem));
         }
@@ -94,7 +94,7 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
     let origins = items.filter(|item| !item.is_empty()).map(|origin| match origin.split_once("://") {
         Some(("http" | "https", host)) if !host.is_empty() && !host.contains(['/', '*', '@']) => Ok(origin.to_owned()),
         _ => {
-            let problem = format!("{origin:?} is not a valid origin: use a form such as https://locks.example.org");
+            let problem = format!("{origin:?} is not a valid origin: use the form https://locks.example.org");
             Err(ConfigError::new("http-origins", problem))
         }
     });
@@ -144,7 +144,7 @@ pub(super) fn check_address(field: &str, address: &str) -> Result<String, Config
         return Err(ConfigError::new(field, problem));
     }
     let problem = || {
-        let form = "HOST:PORT, without http:// and with [] around an IPv6 address";
+        let form = "HOST:PORT (omit http://, and put an IPv6 address in square brackets)";
         ConfigError::new(field, format!("{address:?} is not of the form {form}"))
     };
     let (host, port) = address.rsplit_once(':').ok_or_else(problem)?;

@@ -165,7 +165,7 @@ impl FileToken {
                 }
                 secret
             }
-            (None, None) => return Err(refuse("token", "or token-file is required".into())),
+            (None, None) => return Err(refuse("token", "required unless token-file is set".into())),
             (Some(_), Some(_)) => {
                 return Err(refuse("token", "conflicts with token-file: set only one of them".into()));
             }

@@ -21,14 +21,14 @@ pub(crate) struct EncryptionArgs {
     // The variable may have the secret itself, which help must not show.
     #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) secret_file: Option<PathBuf>,
-    /// Whether to accept connections without TLS (default: deny if the node is new or denied plaintext on its first
-    /// start, otherwise allow)
+    /// Whether to accept connections without TLS (default: deny for a new node or one that was first started with deny,
+    /// otherwise allow)
     #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
     pub(super) plaintext: Option<Unencrypted>,
     /// Extra names and addresses for this node's certificate, such as those of load balancers
     #[arg(long, env = "LEASEHOLD_TLS_NAMES", value_name = "NAME,…")]
     pub(super) tls_names: Option<String>,
-    /// Node certificate from your own CA (PEM), instead of --secret-file; needs a DNS name such as node-1
+    /// Node certificate from your own CA (PEM), instead of --secret-file; must include a DNS name such as node-1
     #[arg(long, env = "LEASEHOLD_TLS_CERT", value_name = "FILE")]
     pub(super) tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert (PEM)
@@ -100,7 +100,7 @@ impl EncryptionArgs {
                     ));
                 }
                 if self.plaintext.or(file.plaintext) == Some(Unencrypted::Refused) {
-                    let problem = "cannot be denied on a node without TLS: set --secret-file";
+                    let problem = "\"deny\" requires TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
                 }
                 return Ok(None);
@@ -113,7 +113,7 @@ impl EncryptionArgs {
                 let lacking: Vec<&str> = own.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
                 let field = lacking.first().copied().unwrap_or("tls-cert");
                 let problem = format!(
-                    "required: tls-cert, tls-key and tls-ca must be set together, and {} is missing",
+                    "required: tls-cert, tls-key and tls-ca must be set together (missing: {})",
                     lacking.join(" and ")
                 );
                 return Err(ConfigError::new(field, problem));

@@ -35,13 +35,13 @@ pub(crate) struct ServeArgs {
     /// Web origins allowed to use the HTTP port, such as https://locks.example.org; other sites are rejected
     #[arg(long, env = "LEASEHOLD_HTTP_ORIGINS", value_name = "ORIGIN,…")]
     pub(super) http_origins: Option<String>,
-    /// Password that lets operators force-release locks over HTTP, until the cluster requires tokens (default: none)
+    /// Password that lets operators force-release locks over HTTP while access tokens are optional (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     pub(super) console_password: Option<Secret>,
-    /// File with the console password, which keeps it out of the process list (default: none)
+    /// Read the console password from this file, to keep it out of the process list (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD_FILE", value_name = "FILE")]
     pub(super) console_password_file: Option<PathBuf>,
-    /// Listen address for Redis lock libraries (default: disabled; the usual port is 7403)
+    /// Listen address for Redis clients (default: disabled; the usual port is 7403)
     #[arg(long, env = "LEASEHOLD_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub(super) redis_listen: Option<String>,
     /// Address that other nodes redirect Redis clients to (default: the redis-listen address, with a wildcard host

@@ -54,7 +54,7 @@ fn parsed<'de, T: FromStr, D: Deserializer<'de>>(deserializer: D, wanted: &'stat
 
 /// A number, with or without quotes.
 pub(super) fn number<'de, N: FromStr, D: Deserializer<'de>>(deserializer: D) -> Result<Option<N>, D::Error> {
-    parsed(deserializer, "a non-negative whole number, or is too large")
+    parsed(deserializer, "a non-negative whole number in the supported range")
 }
 
 /// The number of a node, or the word for one that follows from the name of the machine.

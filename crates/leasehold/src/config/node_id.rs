@@ -21,7 +21,7 @@ impl FromStr for NodeId {
         if text.eq_ignore_ascii_case(HOSTNAME) {
             return Ok(Self::Hostname);
         }
-        text.parse().map(Self::Number).map_err(|_| format!("use a positive whole number or {HOSTNAME}"))
+        text.parse().map(Self::Number).map_err(|_| format!("use a positive whole number or \"{HOSTNAME}\""))
     }
 }
 
@@ -36,7 +36,7 @@ impl NodeId {
         let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse::<u64>().ok());
         ordinal.and_then(|ordinal| ordinal.checked_add(1)).ok_or_else(|| {
             format!(
-                "{HOSTNAME} derives the id from a name such as leasehold-0, but this machine is named {name:?}: \
+                "\"{HOSTNAME}\" derives the id from a name such as leasehold-0, but this machine is named {name:?}: \
                  set a numeric node id"
             )
         })
@@ -68,6 +68,6 @@ mod tests {
     fn a_number_or_the_one_word_is_taken() {
         assert_eq!("3".parse(), Ok(NodeId::Number(3)));
         assert_eq!("Hostname".parse(), Ok(NodeId::Hostname));
-        assert!("two".parse::<NodeId>().unwrap_err().contains("or hostname"));
+        assert!("two".parse::<NodeId>().unwrap_err().contains("or \"hostname\""));
     }
 }

@@ -63,13 +63,13 @@ pub(super) fn hint(text: &str, place: Option<Range<usize>>) -> Option<String> {
     };
     let code = u32::from(odd);
     let advice = if odd.is_whitespace() {
-        "a space"
+        "replace it with a regular space"
     } else if "“”„‘’".contains(odd) {
-        "\""
+        "replace it with a straight quote (\")"
     } else {
-        "nothing"
+        "remove it"
     };
-    Some(format!("line {number} contains the character U+{code:04X}: replace it with {advice}"))
+    Some(format!("line {number} contains the character U+{code:04X}: {advice}"))
 }
 
 /// The TOML for a line that is written as in another format.

@@ -113,7 +113,7 @@ impl FileRedis {
         };
         match (self.set_without_ttl, cap) {
             (Some(Policy::Cap), None) => {
-                refuse(field, "required with set-without-ttl = \"cap\": set the TTL for those locks, such as \"1h\"")
+                refuse(field, "required with set-without-ttl = \"cap\": specify the TTL to apply, such as \"1h\"")
             }
             (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => refuse(field, "must be at least 1ms"),
             (Some(Policy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
@@ -180,8 +180,8 @@ impl FilePassword {
             let meant = settings::trimmed(user);
             if meant != user || settings::is_quoted(meant) || settings::deceptive_in(user).is_some() {
                 remarks.push(format!(
-                    "{entry}.user: clients must send the name exactly as written, {}, including any surrounding quotes \
-                     or spaces",
+                    "{entry}.user: clients must send the name exactly as written ({}), including any surrounding \
+                     quotes or spaces",
                     settings::written_out(user)
                 ));
             }

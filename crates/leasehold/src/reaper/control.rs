@@ -212,7 +212,7 @@ pub(crate) fn open(places: &[String]) -> io::Result<(Incoming, Outgoing)> {
     let [orders, reports] = match places {
         [orders, reports] => [File::open(orders)?.into(), File::options().write(true).open(reports)?.into()],
         [name] => hand_over::take(name)?,
-        _ => return Err(io::Error::other("expected two files or one name")),
+        _ => return Err(io::Error::other("--pipe takes two paths or one socket name")),
     };
     Ok((Incoming::new(pipe::Receiver::from_owned_fd(orders)?), Outgoing::new(reports)?))
 }

@@ -33,10 +33,10 @@ pub(crate) struct LaunchArgs {
     /// Process id of `leasehold lock`
     #[arg(long)]
     instead_of: i32,
-    /// Process group of `leasehold lock`, if the command gets the terminal from it
+    /// Process group of `leasehold lock`, if the command takes over the terminal from it
     #[arg(long)]
     home: Option<i32>,
-    /// The command ignores SIGPIPE
+    /// Start the command with SIGPIPE ignored
     #[arg(long)]
     without_sigpipe: bool,
     /// The command

@@ -63,22 +63,22 @@ pub(crate) struct ReaperArgs {
     /// Process id of `leasehold lock`
     #[arg(long)]
     parent: i32,
-    /// Where the pipes of orders and reports are
+    /// Paths of the control and status pipes, or the name of an abstract socket to receive them from
     #[arg(long, required = true)]
     pipe: Vec<String>,
-    /// End of the lease as known at the start, in ns of CLOCK_BOOTTIME
+    /// Initial lease deadline, in nanoseconds (CLOCK_BOOTTIME)
     #[arg(long)]
     until: u64,
-    /// How long before the end of the lease all processes get TERM, in ms
+    /// Send SIGTERM to all processes this many milliseconds before the lease expires
     #[arg(long)]
     term_ms: u64,
-    /// How long before the end of the lease they get KILL, in ms
+    /// Send SIGKILL to all processes this many milliseconds before the lease expires
     #[arg(long)]
     kill_ms: u64,
-    /// Process group of `leasehold lock`, if the command gets the terminal from it at once
+    /// Process group of `leasehold lock`, if the command takes over the terminal from it at startup
     #[arg(long)]
     home: Option<i32>,
-    /// The command ignores SIGPIPE, as `leasehold lock` was started to do
+    /// Start the command with SIGPIPE ignored, because `leasehold lock` was started that way
     #[arg(long)]
     without_sigpipe: bool,
     /// The command
@@ -144,7 +144,7 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
     let (mut orders, reports) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
-        return Err(Failure::internal("leasehold reaper is internal: only leasehold lock can start it"));
+        return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
     }
     let started = start(&args);
     // The pipes at both ends of the command are its own: when it closes them, they end.

@@ -24,7 +24,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RaiseLevelArgs {
-    /// The level to raise to (default: the highest that all members support)
+    /// Target format level (default: the highest that all members support)
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
     #[command(flatten)]

@@ -185,8 +185,8 @@ fn a_wrong_file_is_named_and_nothing_is_started() {
     for (flags, why) in [
         (&["--secret-file", other][..], "is not a cluster secret"),
         (&["--secret-file", "/no/such"], "cannot be read"),
-        (&["--plaintext", "refused"], "without TLS: set --secret-file"),
-        (&["--tls-cert", other], "tls-key and tls-ca is missing"),
+        (&["--plaintext", "refused"], "requires TLS: set --secret-file"),
+        (&["--tls-cert", other], "missing: tls-key and tls-ca"),
         (&["--tls-cert", other, "--tls-key", other, "--tls-ca", other], "contains no PEM certificate"),
     ] {
         let refused = check(flags);

@@ -31,7 +31,7 @@ pub(crate) struct GrantArgs {
     // Remarks on the namespace of other verbs do not belong here, so the id is another one.
     #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = text::patterns)]
     namespaces: Vec<Patterns>,
-    /// Role in those namespaces
+    /// Role to grant in those namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = choice::<Role>())]
     role: Role,
     #[command(flatten)]
@@ -220,7 +220,7 @@ async fn change_token(options: &ClientOptions, token: AccessChange, name: &str) 
     if changed.as_ref().is_err_and(|failure| failure.in_doubt) {
         let name = printable(name);
         note(&format!(
-            "leasehold: if `leasehold access ls` shows a new token for {name}, it was issued but cannot be shown: \
+            "leasehold: if `leasehold access ls` shows a new token for {name}, it was issued but cannot be retrieved: \
              revoke {name} and start over"
         ));
     }

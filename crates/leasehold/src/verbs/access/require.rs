@@ -148,8 +148,8 @@ impl Unnamed {
         }
         if leases > 0 {
             note(&format!(
-                "leasehold: {leases} leases and sessions were created anonymously. Their holders could still \
-                 renew and release them, but not acquire new locks"
+                "leasehold: {leases} leases and sessions were created anonymously. Once authentication is required, \
+                 their holders can still renew and release them, but cannot acquire new locks"
             ));
         }
         if possible {

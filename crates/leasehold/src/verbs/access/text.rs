@@ -69,7 +69,7 @@ pub(super) fn patterns(text: &str) -> Result<Patterns, String> {
 /// Reads the name of a caller.
 pub(super) fn name(text: &str) -> Result<String, String> {
     let name = settings::clean(text).map_err(|flaw| flaw.to_string())?.text;
-    if name.is_empty() { Err("is empty: specify the principal that the token is for".to_owned()) } else { Ok(name) }
+    if name.is_empty() { Err("is empty: specify the name of a principal".to_owned()) } else { Ok(name) }
 }
 
 /// Finds the caller that is meant.
@@ -84,7 +84,7 @@ pub(super) fn find(known: &[AccessEntry], name: &str) -> Result<String, Failure>
     let nearest = names().min_by_key(distance).filter(|known| distance(known) <= SLIP_MAX);
     let advice = match nearest {
         Some(nearest) => format!("did you mean {}?", printable(nearest)),
-        None => "run `leasehold access ls` to list them".to_owned(),
+        None => "run `leasehold access ls` to list the principals".to_owned(),
     };
     Err(Failure::new(Exit::Refused, format!("unknown principal {}: {advice}", printable(name))))
 }

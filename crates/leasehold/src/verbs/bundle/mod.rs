@@ -24,8 +24,8 @@ use self::redact::Redactor;
 /// What the program cannot find by itself.
 pub(crate) const HELP: &str = "\
 Works while nodes are down and while the cluster has no leader. The bundle contains versions, this machine's settings, \
-the status and metrics of each node, and logs. It contains no secrets, tokens, passwords or keys, and no lock \
-names or values.\n\n\
+the status and metrics of each node, and logs. It contains no secrets, tokens, passwords, keys or lock values, \
+and no lock names unless you pass --with-names.\n\n\
 Logs come from the local journal (journalctl --unit leasehold). To add logs from other machines or containers:\n  \
 ssh 10.0.0.2 journalctl --unit leasehold --output cat --lines 10000 > node-2.log\n  \
 kubectl logs leasehold-1 --namespace locks > node-2.log\n  \

@@ -65,8 +65,8 @@ async fn get(address: &str, page: &str) -> Part {
     };
     let text = match timeout(ANSWER_MAX, asked).await {
         Ok(Ok(answer)) => answer.replace("\r\n", "\n"),
-        Ok(Err(error)) => format!("no answer from {address}: {error}"),
-        Err(_) => format!("no answer from {address} within {ANSWER_MAX:?}"),
+        Ok(Err(error)) => format!("no response from {address}: {error}"),
+        Err(_) => format!("no response from {address} within {ANSWER_MAX:?}"),
     };
     Part::new(format!("nodes/{}/{page}.txt", folder(address)), text)
 }

@@ -25,7 +25,7 @@ pub(crate) struct DemoArgs {
     /// Exit after the demo instead of leaving the cluster running
     #[arg(long)]
     exit: bool,
-    /// Enable TLS with a secret, and show which clients are rejected
+    /// Enable TLS with a generated cluster secret, and show which clients are rejected
     #[arg(long)]
     secure: bool,
 }
