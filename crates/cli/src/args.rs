@@ -66,7 +66,7 @@ pub struct ReachArgs {
         value_parser = Reader(ClientTls::of_authority_file)
     )]
     tls_ca: Option<Read<ClientTls>>,
-    /// Client certificate issued by the --tls-ca CA for a node name such as node-1; grants the same access as the
+    /// Client certificate issued for a node name such as node-1 by the CA in --tls-ca; grants the same access as the
     /// cluster secret
     #[arg(
         id = "own_certificate",

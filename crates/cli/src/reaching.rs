@@ -69,7 +69,7 @@ pub async fn remark_on_silence() -> Result<Exit, Failure> {
     tokio::time::sleep(SLOW).await;
     if let Some(trouble) = trouble().await {
         let patience =
-            ASKED.get().map_or(String::new(), |asked| format!(", for up to {:?} in total", asked.call_timeout));
+            ASKED.get().map_or(String::new(), |asked| format!(" (timeout: {:?})", asked.call_timeout));
         note(&format!("leasehold: {trouble}. Still trying{patience}"));
         readers::note_wait();
     }

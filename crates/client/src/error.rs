@@ -66,7 +66,7 @@ pub enum Error {
         reason: Option<v1::LossReason>,
     },
     /// The client has reached its limit of requests in flight.
-    #[error("this client already has {limit} requests in flight")]
+    #[error("too many requests in flight on this client (limit: {limit})")]
     TooMany {
         /// The maximum number of requests in flight.
         limit: usize,

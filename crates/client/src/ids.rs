@@ -84,7 +84,7 @@ impl FromStr for SessionId {
     fn from_str(text: &str) -> Result<Self, Error> {
         let refuse = |problem: String| Err(Error::Options { field: "session", problem });
         if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return refuse(format!("{text:?} is not 32 hexadecimal digits"));
+            return refuse(format!("{text:?} is not a valid session id: expected 32 hexadecimal digits"));
         }
         match u128::from_str_radix(text, 16) {
             Ok(id) if id >= SESSION_FIRST => Ok(Self(id)),

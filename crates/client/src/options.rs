@@ -92,7 +92,7 @@ impl ClientOptions {
         let refuse = |problem| Error::Options { field: "discover", problem: format!("{DISCOVER_VARIABLE}: {problem}") };
         if let Some(said) = settings::variable(DISCOVER_VARIABLE).map_err(|flaw| refuse(flaw.to_string()))? {
             let discovers = yes_or_no(&said.text);
-            if !discovers.ok_or_else(|| refuse(format!("{:?} is neither true nor false", said.text)))? {
+            if !discovers.ok_or_else(|| refuse(format!("{:?} must be true or false", said.text)))? {
                 options = options.without_discovery();
             }
         }
@@ -276,11 +276,11 @@ fn yes_or_no(text: &str) -> Option<bool> {
 /// Returns why this is no address, with the right form if it is known.
 fn flaw_of(endpoint: &str) -> String {
     if let Some(rest) = endpoint.strip_prefix("https://") {
-        format!("{endpoint:?}: write {rest}, and specify the cluster's secret or CA certificate for TLS")
+        format!("{endpoint:?} is a URL: use {rest}, and enable TLS with the cluster's secret or CA certificate")
     } else if is_host_and_port(&format!("{endpoint}:7400")) {
-        format!("{endpoint:?} has no port: write {endpoint}:7400")
+        format!("{endpoint:?} has no port: use {endpoint}:7400")
     } else {
-        format!("{endpoint:?} is not HOST:PORT, such as 10.0.0.1:7400 or [::1]:7400")
+        format!("{endpoint:?} is not HOST:PORT: use an address such as 10.0.0.1:7400 or [::1]:7400")
     }
 }
 
@@ -343,10 +343,10 @@ mod tests {
     #[test]
     fn what_is_no_address_is_told_the_right_form() {
         for (endpoint, advice) in [
-            ("node-1", "has no port: write node-1:7400"),
-            ("[::1]", "has no port: write [::1]:7400"),
-            ("https://node-1:7400", "write node-1:7400, and specify the cluster's secret or CA certificate for TLS"),
-            ("node-1:seven", "is not HOST:PORT, such as 10.0.0.1:7400 or [::1]:7400"),
+            ("node-1", "has no port: use node-1:7400"),
+            ("[::1]", "has no port: use [::1]:7400"),
+            ("https://node-1:7400", "use node-1:7400, and enable TLS with the cluster's secret or CA certificate"),
+            ("node-1:seven", "is not HOST:PORT: use an address such as 10.0.0.1:7400 or [::1]:7400"),
         ] {
             let refusal = ClientOptions::new([endpoint]).validate().unwrap_err().to_string();
             assert!(refusal.ends_with(advice), "{refusal}");

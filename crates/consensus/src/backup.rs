@@ -51,7 +51,7 @@ pub struct Backup {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// There is nothing in it.
-    #[error("the file is empty: the `leasehold cluster backup` command that created it failed")]
+    #[error("the file is empty: the `leasehold cluster backup` command may have failed")]
     Empty,
     /// It is another file.
     #[error("not a Leasehold backup: create one with `leasehold cluster backup`")]
@@ -64,8 +64,8 @@ pub enum BackupError {
     Damaged,
     /// This build does not know its format.
     #[error(
-        "this backup has format {found}, but this build reads formats up to {FORMAT}: install the build that created \
-         it"
+        "this backup has format version {found}, but this build only reads versions up to {FORMAT}: install the build \
+         that created it"
     )]
     Newer {
         /// Its format.
@@ -215,7 +215,7 @@ impl Backup {
             access_required: self.access_required,
         };
         let content = toml::to_string(&content).expect("numbers below 2^63, texts and maps of them are TOML");
-        let text = format!("{HEAD}: its limits and callers, no locks\n\n{}", content.trim_end());
+        let text = format!("{HEAD}: contains limits and principals, but no locks\n\n{}", content.trim_end());
         format!("{text}{CHECKSUM}{:08x}\n", crc32fast::hash(text.as_bytes()))
     }
 

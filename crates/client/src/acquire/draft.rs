@@ -106,7 +106,7 @@ impl Draft {
     pub(crate) async fn acquire(self) -> Result<Hold, Error> {
         match self.take(Wait::Forever).await? {
             Taken::Hold(hold) => Ok(hold),
-            _ => Err(Error::Server { message: "a wait without a timeout timed out".to_owned() }),
+            _ => Err(Error::Server { message: "unexpected response to an acquire with no timeout".to_owned() }),
         }
     }
 
@@ -114,7 +114,7 @@ impl Draft {
         match self.take(Wait::For(wait)).await? {
             Taken::Hold(hold) => Ok(Some(hold)),
             Taken::TimedOut => Ok(None),
-            Taken::Held(_) => Err(Error::Server { message: "unexpected try-lock response to a wait".to_owned() }),
+            Taken::Held(_) => Err(Error::Server { message: "unexpected try-lock response to an acquire".to_owned() }),
         }
     }
 

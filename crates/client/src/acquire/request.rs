@@ -190,7 +190,10 @@ impl Drop for Request {
                                 sleep(backoff.step()).await;
                                 continue;
                             }
-                            tracing::warn!(%error, "failed to cancel an acquire; any grant will expire");
+                            tracing::warn!(
+                                %error,
+                                "failed to cancel a lock request; if granted, the lock is held until its lease expires"
+                            );
                         }
                     }
                     break;

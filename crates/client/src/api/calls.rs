@@ -172,7 +172,7 @@ impl Client {
         if page.longest_wait_first {
             return Ok(page);
         }
-        let message = "the node is older than this client, and cannot list locks by longest wait: upgrade it";
+        let message = "the node is too old to list locks by longest wait: upgrade the node";
         Err(Error::Server { message: message.to_owned() })
     }
 
@@ -188,7 +188,7 @@ impl Client {
         if page.all_namespaces {
             return Ok(page);
         }
-        Err(Error::Server { message: "the node does not support listing all namespaces: upgrade it".to_owned() })
+        Err(Error::Server { message: "the node is too old to list all namespaces: upgrade the node".to_owned() })
     }
 
     fn page_request(&self, prefix: &str, page_token: &str) -> v1::ListRequest {

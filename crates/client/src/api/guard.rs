@@ -126,7 +126,7 @@ impl<M> Guard<M> {
     pub async fn release(self) -> Result<Released, Error> {
         let released = self.hold.release().await?;
         let first = released.first().map(|lock| Released { released: lock.released, reason: lock.reason });
-        first.ok_or_else(|| Error::Server { message: "no response to a release".to_owned() })
+        first.ok_or_else(|| Error::Server { message: "empty response to a release request".to_owned() })
     }
 }
 

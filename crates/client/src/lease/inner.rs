@@ -128,7 +128,7 @@ impl Inner {
         }
         let release = |deadline| self.release_grants(namespace, grants, deadline);
         if let Err(error) = self.see_to_it(Some(under), release).await {
-            tracing::warn!(?grants, %error, "failed to release locks; they will expire");
+            tracing::warn!(?grants, %error, "failed to release locks; they stay held until their lease expires");
         }
     }
 
@@ -279,7 +279,7 @@ impl Inner {
                 ValueSet::Conflict { version: found }
                     if reply.earlier_in_doubt && found > version.saturating_add(1) =>
                 {
-                    Err(Error::FateUnknown { message: format!("the value is now at version {found}") })
+                    Err(Error::FateUnknown { message: format!("the value has since changed to version {found}") })
                 }
                 set => Ok(set),
             },

@@ -190,7 +190,7 @@ impl Keeper {
             }
             // The renewals stay on the agenda, in case the client gets the right again before the leases run out.
             Ok(Answer::Error(error)) if is_denial(&error) => {
-                tracing::warn!(error = error.message, "stopped renewing leases; they will expire");
+                tracing::warn!(error = error.message, "renewal denied; leases will expire unless access is restored");
             }
             Ok(other) => {
                 tracing::debug!(answer = ?other, "renewals were rejected");

@@ -66,7 +66,7 @@ async fn open(
     if endpoints.is_of_cluster(opened.0.cluster.as_ref()) {
         return Ok(opened);
     }
-    options.dialer.look_up(&address).await.map_err(|why| format!("the node belongs to another cluster, and {why}"))?;
+    options.dialer.look_up(&address).await.map_err(|why| format!("the node belongs to another cluster; {why}"))?;
     endpoints.leave_cluster();
     Err("the node belongs to another cluster".to_owned())
 }

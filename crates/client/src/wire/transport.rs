@@ -116,7 +116,7 @@ where
 async fn dial_within(dialer: &Dialer, address: &str, bearer: &Bearer, bound: Duration) -> Result<NamedChannel, String> {
     let dialing = within(bound, dial(dialer, address, bound)).await;
     let channel = dialing.unwrap_or_else(|| {
-        Err(format!("no connection within {bound:?}: is the machine down, or blocked by a firewall?"))
+        Err(format!("connection timed out after {bound:?}: is the host down, or is a firewall blocking the port?"))
     });
     Ok(NamedChannel::new(channel?, bearer.clone()))
 }

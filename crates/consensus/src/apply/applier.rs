@@ -345,12 +345,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                 Err(ref error @ SnapshotError::Io { ref source, .. })
                     if source.kind() == io::ErrorKind::StorageFull =>
                 {
-                    tracing::warn!(%error, "the snapshot will be retried later");
+                    tracing::warn!(%error, "failed to write a snapshot: the disk is full; will retry");
                     tokio::time::sleep(FULL_PAUSE).await;
                 }
                 // The disk is not at fault, and nothing waits for a snapshot. On an error openraft would end the node.
                 Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::are_gone(source) => {
-                    tracing::warn!(%error, "the snapshot is waiting for a free file descriptor");
+                    tracing::warn!(%error, "failed to write a snapshot: out of file descriptors; will retry");
                     tokio::time::sleep(descriptors::PAUSE).await;
                 }
                 written => break written.map_err(io::Error::other)?,

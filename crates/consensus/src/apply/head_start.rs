@@ -52,8 +52,8 @@ impl HeadStart {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "this node's state includes {}, but the cluster has committed {}: the other nodes have lost \
-                     acknowledged entries",
+                    "this node's state includes log entry {}, but the cluster has committed conflicting entry {}: \
+                     the other nodes have lost acknowledged entries",
                     log_id(tables),
                     log_id(entry)
                 ),

@@ -48,7 +48,7 @@ impl Listening {
     fn note_trouble(&mut self, trouble: Option<String>) {
         match (&self.trouble, &trouble) {
             (_, Some(trouble)) if self.trouble.as_ref() != Some(trouble) => {
-                note(&format!("leasehold: no events, the cluster is unavailable: {trouble}. Still listening"));
+                note(&format!("leasehold: the cluster is unavailable: {trouble}. Still waiting for events"));
             }
             (Some(_), None) => note("leasehold: the cluster is available again"),
             _ => {}

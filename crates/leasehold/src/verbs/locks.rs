@@ -53,7 +53,7 @@ pub(super) fn held_text(held: &HeldInfo) -> String {
         true => String::new(),
         false => format!("; lock delay ends in {}", span(held.delay_left)),
     };
-    let by_self = if held.by_self { "; the same session holds it" } else { "" };
+    let by_self = if held.by_self { "; this session already holds it" } else { "" };
     let others = match held.holders.len() {
         0 | 1 => String::new(),
         count => format!(" and {} more", count - 1),

@@ -19,7 +19,7 @@ pub(crate) struct LsArgs {
     /// Only contended locks, longest wait first
     #[arg(long)]
     longest_wait: bool,
-    /// List contended locks in every namespace that you may read; implies --longest-wait
+    /// List contended locks in every namespace that you can read; implies --longest-wait
     #[arg(short = 'A', long)]
     all_namespaces: bool,
     /// Show only the first N locks
@@ -48,7 +48,7 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
         let is_last = page_token.is_empty() || left == 0;
         if is_last && page.locks.is_empty() && args.prefix.contains(['*', '?']) {
             let prefix = args.prefix.split(['*', '?']).next().unwrap_or_default();
-            note(&format!("leasehold: ls takes a prefix, not a glob such as {:?}: leasehold ls {prefix}", args.prefix));
+            note(&format!("leasehold: ls takes a prefix, not a glob ({:?}): try `leasehold ls {prefix}`", args.prefix));
         }
         if !printer.print(&page.locks, is_last)? || is_last {
             return Ok(Exit::Ok);

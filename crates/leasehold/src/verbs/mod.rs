@@ -136,7 +136,7 @@ async fn run_to_its_end(verb: Verb) -> Result<Exit, Failure> {
         Verb::Secret(args) => secret::run(&args),
         Verb::Completions(args) => manual::completions(&args),
         Verb::Man(args) => manual::man(&args),
-        _ => Err(Failure::internal("this command is dispatched elsewhere")),
+        _ => Err(Failure::internal("internal error: no handler for this command")),
     }
 }
 

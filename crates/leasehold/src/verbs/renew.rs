@@ -72,7 +72,7 @@ async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, F
         Some(holder) => Ok(LeaseId(holder.lease.clone())),
         None => {
             let lost = lock.loss.as_ref().filter(|loss| loss.token == number).map(loss_text);
-            let why = lost.map_or(String::new(), |lost| format!(": {lost}"));
+            let why = lost.map_or(String::new(), |lost| format!("; {lost}"));
             Err(Failure::new(Exit::Refused, format!("{} is not held with token {number}{why}", printable(name))))
         }
     }

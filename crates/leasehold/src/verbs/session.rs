@@ -17,7 +17,7 @@ use crate::cli::session_id;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SessionOpenArgs {
-    /// Session TTL: it expires unless renewed within this time
+    /// Session TTL: the session expires unless renewed within this time (default: 30s)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     ttl: Option<Duration>,
     /// Owner name shown to other clients (default: user@host)

@@ -19,7 +19,7 @@ pub(crate) struct SetValueArgs {
     token: u64,
     /// New value
     value: String,
-    /// Expected current version: starts at 0 for each grant and increases by 1 with each change
+    /// Set the value only if this is its current version (0 for a new grant, incremented by each change)
     #[arg(long)]
     version: u64,
     #[command(flatten)]

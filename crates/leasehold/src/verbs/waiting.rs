@@ -77,7 +77,7 @@ impl Waiting<'_> {
                 Exit::NotAcquired,
                 format!(
                     "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
-                     deadlock: acquire it in only one of the two places"
+                     deadlock: acquire it in either the outer or the inner command, not both"
                 ),
             ));
         }

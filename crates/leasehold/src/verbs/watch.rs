@@ -90,12 +90,13 @@ fn print_line(item: &WatchItem, progress: bool) -> bool {
         WatchItem::Event(event) => return output::data(&line(event)),
         WatchItem::Started { from } => note(&format!("leasehold: watching after revision {}", RevisionText(*from))),
         WatchItem::Gap { after, from } if after.index > from.index => note(&format!(
-            "leasehold: the log ends at revision {}, so {} is in the future or from another cluster: watching from now on",
+            "leasehold: the latest revision is {}, so revision {} is in the future or from another cluster; \
+             watching for new events",
             RevisionText(*from),
             RevisionText(*after)
         )),
         WatchItem::Gap { after, from } => note(&format!(
-            "leasehold: events between revisions {} and {} are no longer retained",
+            "leasehold: skipping events between revisions {} and {}: they are no longer retained",
             RevisionText(*after),
             RevisionText(*from)
         )),

@@ -56,7 +56,7 @@ fn a_limit_below_what_is_in_use_harms_no_holder_and_says_so() {
     server.acquire("b");
     let lowered = limits(&server, &["set", "--namespace", "default", "leases-max=1", "-o", "json"]);
     assert_eq!(lowered.code, 0, "{lowered:?}");
-    assert!(lowered.stderr.contains("namespace default uses 2 of leases-max, which is now 1"), "{lowered:?}");
+    assert!(lowered.stderr.contains("default exceeds the new leases-max (usage 2, limit 1)"), "{lowered:?}");
     let answer = lowered.json();
     let limit = one(&answer, "leases_max");
     assert_eq!((&limit["value"], &limit["value_before"], &limit["used"]), (&json!(1), &json!(4_000_000), &json!(2)));

@@ -58,7 +58,7 @@ fn the_variable_that_led_there_is_named() {
     let told = |variable: &str, value: &str| run(leasehold().args(["get", "a"]).env(variable, value));
     let refused = told("LEASEHOLD_ENDPOINTS", "node-1");
     assert!(
-        refused.code == 64 && refused.stderr.contains("LEASEHOLD_ENDPOINTS: \"node-1\" has no port: write node-1:7400"),
+        refused.code == 64 && refused.stderr.contains("LEASEHOLD_ENDPOINTS: \"node-1\" has no port: use node-1:7400"),
         "{refused:?}"
     );
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();

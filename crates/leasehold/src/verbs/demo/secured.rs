@@ -69,7 +69,7 @@ impl Secured {
             let options = ClientOptions { namespace: namespace.to_owned(), ..options()?.with_token(token.text())? };
             match Client::connect(options).await?.lock("invoice-7").try_acquire().await {
                 Ok(TryAcquire::Acquired(_)) if namespace != "default" => {
-                    story.say(&format!("billing has an access token for billing*, and acquires a lock in {namespace}"));
+                    story.say(&format!("a client with a token for namespaces billing* acquires a lock in {namespace}"));
                 }
                 Err(Error::Refused { message, .. }) if namespace == "default" => {
                     story.say(&format!("in other namespaces it is denied: {message}"));

@@ -118,7 +118,7 @@ impl Story {
         let pid = nodes.kill(leader).await?;
         let killed = self.clock.now();
         self.say(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
-        let lock = in_time("a read of the lock without the old leader", async { Ok(bob.get(LOCK).await?) }).await?;
+        let lock = in_time("a read of the lock after the leader died", async { Ok(bob.get(LOCK).await?) }).await?;
         let gap = self.clock.now().since(killed);
         expect_holder(&lock, "alice", guard.token())?;
         let survivors = self.options(vec![nodes.endpoint(other)?], "demo");
@@ -133,7 +133,8 @@ impl Story {
         .await?;
         let (term, token) = (status.term, guard.token());
         self.say(&format!(
-            "node {successor} is the new leader, term {term}; a read {} ms after the kill shows: held by alice, still token {token}",
+            "node {successor} is the new leader, term {term}; {} ms after the kill, a read shows that alice \
+             holds the lock (still token {token})",
             gap.as_millis()
         ));
         if !guard.is_held() {

@@ -141,7 +141,7 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
         Err(error) => return Err(reaching::unreached(&options, error).await),
     };
     if namespace.is_none() && settings::variable(NAMESPACE_VARIABLE).is_ok_and(|name| name.is_some()) {
-        note(&format!("leasehold: this applies to all namespaces: {NAMESPACE_VARIABLE} is ignored here"));
+        note(&format!("leasehold: this change applies to all namespaces: `limits set` ignores {NAMESPACE_VARIABLE}"));
     }
     let changed: Vec<(LimitInfo, u64)> =
         changed.into_iter().filter_map(|one| Some((one.limit?, one.value_before))).collect();
@@ -168,7 +168,7 @@ fn too_low(info: &LimitInfo, namespace: Option<&str>) -> Option<String> {
     let (name, whose) = (short_name(&info.name), printable(namespace.unwrap_or(&info.used_by)));
     let (used, value) = (value_text(used, info.unit()), value_text(info.value, info.unit()));
     Some(format!(
-        "leasehold: namespace {whose} uses {used} of {name}, which is now {value}. Existing holders are not \
+        "leasehold: namespace {whose} exceeds the new {name} (usage {used}, limit {value}). Existing holders are not \
          affected. New requests are rejected until usage is below the limit"
     ))
 }

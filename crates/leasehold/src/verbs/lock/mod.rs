@@ -39,8 +39,8 @@ pub(crate) struct LockArgs {
     pub(crate) names: Vec<String>,
     #[command(flatten)]
     take: TakeArgs,
-    /// Hold the lock at least this long, even if CMD exits sooner: for jobs scheduled on several hosts whose clocks
-    /// differ
+    /// Hold the lock at least this long, even if CMD exits sooner; keeps a job scheduled on several hosts from
+    /// running twice because of clock skew
     #[arg(long, value_parser = duration, value_name = "DUR")]
     at_least: Option<Duration>,
     #[command(flatten)]
