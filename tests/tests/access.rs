@@ -151,7 +151,7 @@ async fn a_cluster_that_needs_tokens_stays_closed_to_others_whatever_its_nodes_g
     ensure!(node.log_text().contains("the peer port now accepts only TLS"), "{}", node.log_tail());
     let named_in_status = || async {
         let advice = cluster_status(&operator).await.ok()?.advice;
-        advice.contains(&format!("accept plaintext ({leader})")).then_some(())
+        advice.contains(&format!("accept plaintext (IDs: {leader})")).then_some(())
     };
     eventually(PATIENCE, "the status names the open node", named_in_status).await?;
     ensure_closed(&cluster, &unnamed, &named, "beside an open node").await

@@ -60,8 +60,13 @@ pub(super) struct SteeredTime {
 
 impl SteeredTime {
     pub(super) fn follow(file: &Path) -> io::Result<Arc<Self>> {
-        let steering = Steering::read(file)?
-            .ok_or_else(|| io::Error::other(format!("{}: not RATE_PPM WALL_OFFSET_S within bounds", file.display())))?;
+        let steering = Steering::read(file)?.ok_or_else(|| {
+            io::Error::other(format!(
+                "{}: expected two integers, RATE_PPM (at most {RATE_PPM_MAX}) and WALL_OFFSET_S (at most \
+                 {WALL_OFFSET_S_MAX}), positive or negative",
+                file.display()
+            ))
+        })?;
         let real = SystemTime.monotonic();
         let time = Arc::new(Self { since: Mutex::new(Since { real, shown: real, steering }) });
         let (weak, file) = (Arc::downgrade(&time), file.to_owned());

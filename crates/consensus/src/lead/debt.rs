@@ -105,7 +105,7 @@ impl Recall {
                 let is_lost = !has_leader && has_all_answered && answers.iter().all(lacks_it);
                 if is_lost {
                     tracing::warn!(
-                        "no node has the entries that this node had acknowledged: the cluster continues without them"
+                        "entries that this node acknowledged are missing on every node: continuing without them"
                     );
                 }
                 if is_lost || is_kept(promise, has) {

@@ -267,7 +267,7 @@ impl Proposer {
         let operation = match self.founding.operation(cluster, unix, self.found_level()) {
             Ok(operation) => operation,
             Err(behind) => {
-                tracing::warn!("the cluster is not bootstrapped: {behind}");
+                tracing::warn!("bootstrap postponed: {behind}");
                 self.found_after = self.shared.clock.monotonic() + CLOCK_PAUSE;
                 return None;
             }

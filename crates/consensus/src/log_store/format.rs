@@ -62,7 +62,7 @@ impl Header {
         }
         let [version] = take(&mut bytes)?;
         if version != VERSION {
-            return Err(damaged(format!("format version {version} is unknown; this build reads {VERSION}")));
+            return Err(damaged(format!("unknown format version {version}; this build reads version {VERSION}")));
         }
         let number = u64::from_le_bytes(take(&mut bytes)?);
         let follows = u32::from_le_bytes(take(&mut bytes)?);
@@ -152,7 +152,7 @@ impl Record {
             3 => Self::Purge(StoredLogId::take(&mut body)?),
             4 => Self::Vote(StoredVote::take(&mut body)?),
             5 => Self::Commit(StoredLogId::take(&mut body)?),
-            other => return Err(damaged(format!("a record of unknown kind {other}"))),
+            other => return Err(damaged(format!("unknown record kind {other}"))),
         };
         if !body.is_empty() {
             return Err(damaged(format!("a record of kind {kind} has {} trailing bytes", body.len())));

@@ -111,11 +111,11 @@ impl StoredPayload {
             [0] => Kind::Blank,
             [1] => Kind::Batch,
             [2] => Kind::Membership,
-            [other] => return Err(damaged(format!("an entry of unknown kind {other}"))),
+            [other] => return Err(damaged(format!("unknown entry kind {other}"))),
         };
         let length = u32::from_le_bytes(take(bytes)?) as usize;
         if length > codec::VALUE_BYTES_MAX {
-            return Err(damaged(format!("an entry of {length} bytes; the maximum is {}", codec::VALUE_BYTES_MAX)));
+            return Err(damaged(format!("entry too large: {length} bytes (maximum: {})", codec::VALUE_BYTES_MAX)));
         }
         let (payload, rest) = bytes.split_at_checked(length).ok_or_else(|| damaged("truncated entry".to_owned()))?;
         *bytes = rest;

@@ -25,21 +25,22 @@ pub(super) fn read(dir: &Path, mut content: Content) -> io::Result<(Content, Vec
                 unused.push(path);
                 break;
             }
-            return Err(named(damaged("it was never initialized, but later files exist".to_owned())));
+            return Err(named(damaged("missing or stale header, but later log files exist".to_owned())));
         };
         match content.segments.back() {
             None => (content.state, before) = (header.state, header.state.last),
             Some(last)
                 if last.number + 1 == *number
                     && (header.follows, header.state) == (content.checksum, content.state) => {}
-            Some(_) => return Err(named(damaged("it does not follow the file before it".to_owned()))),
+            Some(_) => return Err(named(damaged("not contiguous with the previous log file".to_owned()))),
         }
         content.begin_file(*number, checksum);
         read_records(&mut content, &bytes).map_err(named)?;
     }
     if !content.is_whole(before) {
         let WalState { last, purged, .. } = content.state;
-        return Err(damaged(format!("{}: entries between {purged:?} and {last:?} are missing", dir.display())));
+        let (first, last) = (purged.map_or(0, |id| id.index().saturating_add(1)), last.map_or(0, StoredLogId::index));
+        return Err(damaged(format!("{}: some entries from {first} to {last} are missing", dir.display())));
     }
     Ok((content, unused))
 }
@@ -68,7 +69,8 @@ fn read_records(content: &mut Content, bytes: &[u8]) -> io::Result<()> {
             Record::Purge(_) | Record::Vote(_) | Record::Commit(_) => true,
         };
         if !fits {
-            return Err(damaged(format!("the record at byte {} does not follow {last:?}", content.offset)));
+            let (offset, last) = (content.offset, super::entry(last));
+            return Err(damaged(format!("the record at byte {offset} is out of sequence (preceded by {last})")));
         }
         content.add(record, length, checksum, 0, 0);
     }
@@ -85,7 +87,7 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
         }
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
         let number = number.filter(|number| *number < u64::MAX && path_of(dir, *number) == path);
-        numbers.push(number.ok_or_else(|| damaged(format!("{} is not a log file", path.display())))?);
+        numbers.push(number.ok_or_else(|| damaged(format!("{}: invalid log file name", path.display())))?);
     }
     numbers.sort_unstable();
     Ok(numbers)

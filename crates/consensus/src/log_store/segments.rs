@@ -324,7 +324,8 @@ impl Wal for Segments {
         for (id, payload) in entries {
             let last = self.content.state.last;
             if !follows(last, id.index()) || last > Some(id) {
-                return refused(format!("entry {id:?} does not follow {last:?}"));
+                let (index, last) = (id.index(), super::entry(last));
+                return refused(format!("cannot append entry {index} after {last}: its index or term is out of order"));
             }
             self.write(Record::Entry(id, payload))?;
         }
@@ -339,8 +340,9 @@ impl Wal for Segments {
             None if entries.first() == Some(from) => state.purged,
             None => {
                 return refused(format!(
-                    "there is no entry {from} to remove: the log has {:?} to {:?}",
-                    state.purged, state.last
+                    "cannot truncate the log at entry {from}: no such entry (purged: {}, last: {})",
+                    super::entry(state.purged),
+                    super::entry(state.last)
                 ));
             }
         };

@@ -118,10 +118,11 @@ impl Admission {
         let told = |state: State, why: String| pb::JoinProgress { state: state.into(), why, ..Default::default() };
         let own = self.identity.get().cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
         if own != candidate.cluster {
-            return told(State::Refused, format!("this is cluster {own}, not {}", candidate.cluster));
+            let why = format!("the leader belongs to cluster {own}, not {}", candidate.cluster);
+            return told(State::Refused, why);
         }
         if !is_id_of(candidate.id, candidate.member.incarnation) {
-            return told(State::Refused, format!("{} is not the ID of a new data directory", candidate.id));
+            return told(State::Refused, format!("invalid member ID {} for a joining node", candidate.id));
         }
         let Some(now) = self.changes.settled() else { return told(State::NotLeading, String::new()) };
         let (membership, id) = (now.membership(), candidate.id);
@@ -139,7 +140,7 @@ impl Admission {
         let level = self.shared.level_in_force();
         if candidate.member.level_max < level {
             let why = format!(
-                "the cluster is at format level {level}, but this node supports level {}: the node cannot join. \
+                "the cluster is at format level {level}, but this node only supports up to level {} and cannot join. \
                  Install the same build as on the other nodes",
                 candidate.member.level_max
             );
@@ -149,8 +150,8 @@ impl Admission {
             Some(known) if known.incarnation != candidate.member.incarnation => {
                 return told(
                     State::Refused,
-                    "another data directory has the same ID: move this node's data directory aside and restart the \
-                     node"
+                    "another data directory has the same member ID: move this node's data directory aside and restart \
+                     the node"
                         .to_owned(),
                 );
             }

@@ -25,7 +25,7 @@ pub enum SubmitError {
         why: String,
     },
     /// Too many commands already wait. The command has had and will have no effect.
-    #[error("too many commands are pending: this request would time out (limit: {pending}); nothing was done")]
+    #[error("too many commands are pending (limit: {pending}), so this request would time out; nothing was done")]
     Busy {
         /// Pending commands.
         pending: usize,
@@ -51,8 +51,8 @@ pub enum SubmitError {
     },
     /// The operation needs a higher format level than the cluster has. Nothing was done.
     #[error(
-        "this needs format level {needed}, the cluster is at {level}: run `leasehold cluster raise-level` once every \
-         node supports it; nothing was done"
+        "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
+         raise-level` once every node supports it; nothing was done"
     )]
     Level {
         /// The level that the operation needs.

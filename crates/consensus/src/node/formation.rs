@@ -155,7 +155,7 @@ impl Formation {
             if is_joined(own.node_id) {
                 // Not before: a change that is not committed may come to nothing, and then it joins once more.
                 self.identity.note_vote();
-                tracing::info!(node_id = self.options.node_id, "this node is a voter");
+                tracing::info!(node_id = self.options.node_id, "this node has joined as a voter");
             }
             return Step::Formed;
         }
@@ -196,7 +196,12 @@ impl Formation {
                 Step::Wait(format!("node {} is restoring the cluster; this node will join it", list(&founders)))
             }
             0 if is_joined(own.node_id) => {
-                Step::Join(format!("no listed peer belongs to a cluster; unreachable: {}", silent.join("; ")))
+                let why = "no reachable node in --peers belongs to a cluster";
+                Step::Join(if silent.is_empty() {
+                    why.to_owned()
+                } else {
+                    format!("{why}; unreachable: {}", silent.join("; "))
+                })
             }
             0 => self.found(answers, &silent).await,
             // A leader tells it that it is a member, or its peers that it was replaced (`membership::removal`). It must
@@ -221,7 +226,7 @@ impl Formation {
             ));
         }
         if self.options.peers.keys().next() != Some(&self.options.node_id) {
-            return Step::Wait("waiting for the listed node with the lowest ID to form the cluster".into());
+            return Step::Wait("waiting for the node with the lowest ID in --peers to form the cluster".into());
         }
         if self.options.peers.len() == 1 {
             if let Some(seeker) = self.transport.book.seeker() {
@@ -343,7 +348,7 @@ fn is_name(address: &str) -> bool {
 
 fn two_clusters(answers: &Answers) -> String {
     let belongs = |(id, answer): (&u64, &pb::IdentifyResponse)| {
-        answer.cluster_id.as_ref().map(|cluster| format!("node {id} to {cluster}"))
+        answer.cluster_id.as_ref().map(|cluster| format!("node {id} is in {cluster}"))
     };
     let all: Vec<String> = answers.iter().filter_map(belongs).collect();
     format!(

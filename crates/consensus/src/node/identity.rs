@@ -74,7 +74,7 @@ impl IdentityFile {
                 if occupied {
                     return Err(data(format!(
                         "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
-                         copied. Put the file back if you have it. {REPLACE}",
+                         copied. Restore the file if you have a copy. {REPLACE}",
                         path.display()
                     )));
                 }

@@ -57,7 +57,7 @@ impl Formation {
             match told.state() {
                 State::CatchingUp => {
                     let text = format!(
-                        "joining the cluster: {} % of the log received (entry {} of {})",
+                        "joining the cluster: {}% of the log received (entry {} of {})",
                         percent(told.matched, told.last),
                         told.matched,
                         told.last
@@ -98,8 +98,8 @@ pub(super) fn doubt(
         (false, true) if leader(answers).is_some() => None,
         (false, true) => Some(format!("{found}, which has no leader, and the others are new. {ASK_OTHERS}")),
         (false, false) => Some(format!(
-            "{found}, and the others may belong to a different cluster. Start the unreachable nodes, or remove those \
-             that no longer exist from --peers. {ASK_OTHERS}; unreachable: {}",
+            "{found}, and the others may belong to a different cluster (unreachable: {}). Start the unreachable \
+             nodes, or remove those that no longer exist from --peers. {ASK_OTHERS}",
             silent.join("; ")
         )),
     }

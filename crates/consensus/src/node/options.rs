@@ -122,7 +122,7 @@ impl NodeOptions {
             return refuse("node-id", "must be at least 1".into());
         }
         match self.peers.get(&self.node_id) {
-            None => return refuse("peers", format!("does not list this node, {}", self.node_id)),
+            None => return refuse("peers", format!("does not list this node (ID {})", self.node_id)),
             Some(own) if *own != self.peer_address => {
                 return refuse("peers", format!("lists this node at {own}, but peer-listen is {}", self.peer_address));
             }
@@ -134,7 +134,7 @@ impl NodeOptions {
         if let Some(anew) = &self.anew {
             let field = if anew.backup.is_some() { "restore" } else { "grace-period" };
             if !self.bootstrap {
-                return refuse(field, "requires bootstrap, on the node that restores the cluster".into());
+                return refuse(field, "requires --bootstrap on the node that restores the cluster".into());
             }
             let needed = anew.backup.as_ref().map_or(LEVEL_REFOUND, |backup| backup.level.max(LEVEL_REFOUND));
             if self.level_max < needed {
@@ -153,7 +153,7 @@ impl NodeOptions {
             return refuse("election-min", format!("{min:?} is below {:?} (two heartbeats)", heartbeat * 2));
         }
         if tuning.election_max <= tuning.election_min {
-            return refuse("election-max", format!("{:?} is not above election-min", tuning.election_max));
+            return refuse("election-max", format!("{:?} must be greater than election-min", tuning.election_max));
         }
         if tuning.snapshot_entries == 0 {
             return refuse("snapshot-entries", "must be at least 1".into());

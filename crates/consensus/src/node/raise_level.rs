@@ -18,7 +18,7 @@ pub struct RaisedLevel {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaiseLevelError {
     /// Some members did not answer. They might not be able to follow.
-    #[error("cannot raise the level: unable to check which level is supported by {}; nothing was done", named(.silent))]
+    #[error("cannot check the supported format level: no response from {}; nothing was done", named(.silent))]
     Silent {
         /// Their ids.
         silent: Vec<u64>,
@@ -32,7 +32,7 @@ pub enum RaiseLevelError {
         by: Vec<(u64, u32)>,
     },
     /// A level is never lowered.
-    #[error("the cluster is at level {level} and cannot go back to {asked}; nothing was done")]
+    #[error("the format level cannot be lowered from {level} to {asked}; nothing was done")]
     Lower {
         /// The level that was asked for.
         asked: u32,

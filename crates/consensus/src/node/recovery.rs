@@ -95,7 +95,7 @@ pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> 
         // it. So after a crash the tables can be ahead of the log. The log may also end in entries that a former leader
         // never committed.
         let last = recovered.log.last().map(|id| id.index);
-        tracing::warn!(applied = applied.index, last, "the log ends before the checkpoint");
+        tracing::warn!(applied = applied.index, last, "the checkpoint is ahead of the log");
         let resumed = match behind(&recovered, applied)? {
             Some((committed, head_start)) => {
                 recovered.head_start = head_start;

@@ -22,7 +22,7 @@ pub enum RemoveError {
     #[error("{0}")]
     Refused(String),
     /// No leader has answered in time. The node may have been removed.
-    #[error("timed out waiting for a leader; see `leasehold cluster status`")]
+    #[error("timed out waiting for a leader; run `leasehold cluster status` to see whether the node was removed")]
     NoLeader {
         /// When to try again.
         retry_after: Duration,

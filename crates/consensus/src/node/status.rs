@@ -120,15 +120,15 @@ fn open_nodes(members: &[NodeState]) -> Option<String> {
     let open: Vec<String> = members.iter().filter(is_open).map(|node| node.id.to_string()).collect();
     (!open.is_empty()).then(|| {
         let nodes = open.join(", ");
-        format!("tokens are required, but some nodes accept plaintext ({nodes}): start them with --plaintext deny")
+        format!("tokens are required, but some nodes accept plaintext (IDs: {nodes}): start them with --plaintext deny")
     })
 }
 
 fn number_of_nodes(members: &[NodeState]) -> Option<String> {
     let voters = members.iter().filter(|member| member.is_voter).count();
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
-        let (fewer, survives) = (voters - 1, voters / 2 - 1);
-        format!("{voters} nodes tolerate no more failures ({survives}) than {fewer}: use an odd number of nodes")
+        let fewer = voters - 1;
+        format!("{voters} nodes tolerate no more failures than {fewer}: use an odd number of nodes")
     })
 }
 
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(told, [Some(1), Some(0), Some(0)], "who lags has failed already");
         assert_eq!(advice(&of(&[true; 3]), false, None), None);
         let even = advice(&of(&[true; 4]), false, None).unwrap();
-        assert!(even.contains("4 nodes tolerate no more failures (1) than 3"), "{even}");
+        assert!(even.contains("4 nodes tolerate no more failures than 3"), "{even}");
     }
 
     #[test]
@@ -292,7 +292,7 @@ mod tests {
         let nodes = [node(1, true, "required"), node(2, true, "optional"), node(3, false, "")];
         assert_eq!(advice(&nodes, false, None), None);
         let told = advice(&nodes, true, None).unwrap();
-        assert!(told.contains("accept plaintext (2)") && told.contains("--plaintext deny"), "{told}");
+        assert!(told.contains("accept plaintext (IDs: 2)") && told.contains("--plaintext deny"), "{told}");
         assert_eq!(advice(&nodes[..1], true, None), None);
     }
 

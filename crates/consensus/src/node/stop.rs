@@ -52,8 +52,8 @@ impl Node {
         failpoint!("stop::checkpoint::before", pass);
         match tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.checkpointer.finish()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "no final checkpoint was written; the log has all the data"),
-            Err(_) => tracing::warn!("the final checkpoint timed out; the log has all the data"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to write the final checkpoint; the data is in the log"),
+            Err(_) => tracing::warn!("timed out writing the final checkpoint; the data is in the log"),
         }
         failpoint!("stop::log::before", pass);
         if !matches!(tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.log.close()).await, Ok(Ok(()))) {

@@ -28,7 +28,7 @@ pub struct TransferredLeader {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferLeaderError {
     /// No node has this number.
-    #[error("the cluster has no node {node}; it has {}", named(.members))]
+    #[error("the cluster has no node {node}; its members are {}", named(.members))]
     Unknown {
         /// The number that was asked for.
         node: u64,
@@ -162,7 +162,7 @@ impl Parts {
             Ok(answer) => Ok(answer.into_inner().leader),
             Err(status) if status.code() == Code::Unimplemented => Err(TransferLeaderError::Unsupported { leader }),
             Err(status) => {
-                tracing::warn!(leader, %status, "the leader did not respond to the leadership transfer request");
+                tracing::warn!(leader, %status, "the leadership transfer request to the leader failed");
                 Ok(None)
             }
         }
@@ -214,6 +214,6 @@ mod tests {
         assert_eq!(target(None, 1, &members[..2]), Err(TransferLeaderError::Silent { node: 2 }));
         assert_eq!(target(None, 1, &members[..1]), Err(TransferLeaderError::Single));
         let unknown = target(Some(9), 1, &members[..2]).unwrap_err();
-        assert!(unknown.to_string().ends_with("has no node 9; it has node 1, node 2"), "{unknown}");
+        assert!(unknown.to_string().ends_with("has no node 9; its members are node 1, node 2"), "{unknown}");
     }
 }

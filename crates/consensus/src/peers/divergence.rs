@@ -187,7 +187,7 @@ impl Detector {
             if let Some(index) = comparison.differs {
                 if before != Some(index) {
                     let (node_id, member) = (slot_of(self.own), slot_of(*member));
-                    tracing::error!(node_id, member, log_index = index, "state divergence between two nodes");
+                    tracing::error!(node_id, member, log_index = index, "this node's state has diverged from a peer's");
                 }
                 lowest = Some(lowest.map_or(index, |lowest| lowest.min(index)));
             }

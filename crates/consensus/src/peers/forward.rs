@@ -83,7 +83,7 @@ async fn run_stream(transport: Arc<Transport>, leader: u64, member: Member, mut 
     let mut outcomes = match client.forward(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
-            tracing::debug!(leader = slot_of(leader), %status, "no forward stream to the leader");
+            tracing::debug!(leader = slot_of(leader), %status, "cannot open a forwarding stream to the leader");
             transport.book.doubt(leader);
             // Nothing was sent yet.
             commands.close();
@@ -116,7 +116,7 @@ async fn run_stream(transport: Arc<Transport>, leader: u64, member: Member, mut 
                 }
                 Ok(None) => return,
                 Err(status) => {
-                    tracing::debug!(leader = slot_of(leader), %status, "the forward stream broke");
+                    tracing::debug!(leader = slot_of(leader), %status, "the forwarding stream to the leader failed");
                     return;
                 }
             },

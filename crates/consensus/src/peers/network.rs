@@ -149,7 +149,7 @@ impl PeerLink {
             _ => false,
         };
         if is_damaged {
-            tracing::error!(%error, "the local snapshot to be sent to peers is corrupt: writing a new one");
+            tracing::error!(%error, "cannot send the local snapshot because it is corrupt: writing a new one");
             self.shared.snapshot_wanted.notify_one();
         }
     }
@@ -349,7 +349,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         match tokio::time::timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(broken(format!("node {} did not take over leadership in time", slot_of(self.target)))),
+            Err(_) => Err(broken(format!("node {} did not acknowledge the transfer in time", slot_of(self.target)))),
         }
     }
 }

@@ -44,7 +44,7 @@ fn the_leadership_goes_where_it_is_sent() {
     assert_ne!(best.json()["leader"], next);
     let unknown = transfer(Some(9));
     assert_eq!(unknown.code, 65, "{unknown:?}");
-    assert!(unknown.stderr.contains("has no node 9; it has node 1, node 2, node 3"), "{unknown:?}");
+    assert!(unknown.stderr.contains("has no node 9; its members are node 1, node 2, node 3"), "{unknown:?}");
 
     let alone = Server::start();
     let nowhere = alone.run(["cluster", "transfer-leader"]);
