@@ -10,7 +10,7 @@ use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
 /// For a node whose own data are of no use.
 pub(crate) const REPLACE: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
-     reports no errors, the cluster still has all locks: move this data directory aside and restart this node, and it \
+     reports no errors, no locks have been lost: move this data directory aside and restart this node, and it \
      will rejoin. Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in \
      docs/runbook.md";
 

@@ -111,7 +111,7 @@ impl Begun {
 impl Drop for Begun {
     fn drop(&mut self) {
         if !self.ended {
-            self.write_failure("unknown", "the client disconnected before the response", false);
+            self.write_failure("unknown", "the client disconnected before the response was sent", false);
         }
     }
 }

@@ -48,8 +48,8 @@ pub enum CallError {
     WaitAdrift,
     /// The same for a call without a request id. Its client could not come back to its place in the queue.
     #[error(
-        "lost contact with the leader while waiting; the request is removed from the queue because it has no request \
-         id"
+        "lost contact with the leader while waiting; the request is being removed from the queue because it has no \
+         request id"
     )]
     WaitLost,
     /// A watch ended because this node has known no leader for too long. Other nodes may go on without this one.
@@ -61,7 +61,7 @@ pub enum CallError {
     #[error("the wait exceeded the maximum call duration; the request stays queued until its deadline")]
     WaitTooLong,
     /// The caller's deadline ended the call. Its wait is being cancelled.
-    #[error("the call's deadline expired while waiting; the request is removed from the queue")]
+    #[error("the call's deadline expired while waiting; the request is being removed from the queue")]
     CallerDeadline,
     /// The caller's deadline ended the call. Its wait goes on with its session.
     #[error(
@@ -102,9 +102,9 @@ pub enum CallError {
     },
     /// The client of a watch did not read fast enough.
     #[error(
-        "the watch fell behind: it received all events up to revision {}, but the oldest on this node is {}; connect \
-         to another node and resume after the last received revision, or read the current state and start a new \
-         watch", shown(.revision), shown(.oldest)
+        "the watch fell behind: it received all events up to revision {}, but this node only has events after \
+         revision {}; connect to another node and resume after the last received revision, or read the current state \
+         and start a new watch", shown(.revision), shown(.oldest)
     )]
     WatchTooSlow {
         /// All events up to this were sent, or did not concern the watch.
@@ -132,8 +132,8 @@ pub enum CallError {
     CallerConflict(String),
     /// Tokens cannot be required yet: whoever reaches the peer port of such a node can write into the log.
     #[error(
-        "the peer ports of all nodes must reject plaintext before tokens can be required: start these nodes with \
-         --plaintext deny: {nodes}; nothing was done"
+        "the peer ports of all nodes must reject plaintext before tokens can be required; restart these nodes with \
+         `--plaintext deny`: {nodes}; nothing was done"
     )]
     PeersInPlaintext {
         /// The nodes that still take it, or do not say.
@@ -141,7 +141,7 @@ pub enum CallError {
     },
     /// A lock was to be taken from its holder, by somebody who has not proved to be an operator.
     #[error(
-        "this call force-releases locks. It requires an admin token (`leasehold access grant NAME --role admin`) or, \
+        "force-releasing locks requires an admin token (`leasehold access grant NAME --role admin`) or, \
          if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \
          ...`; nothing was done"
     )]
@@ -150,7 +150,7 @@ pub enum CallError {
     #[error("this node is stopping")]
     Stopping,
     /// A bound of this node was reached. Nothing was done.
-    #[error("{limit} is at its limit of {max} on this node; nothing was done")]
+    #[error("this node has reached its {limit} limit of {max}; nothing was done")]
     LimitReached {
         /// The name of the limit.
         limit: &'static str,
@@ -158,7 +158,7 @@ pub enum CallError {
         max: usize,
     },
     /// A bound of another node was reached, and all nodes hold the same locks. Nothing was done.
-    #[error("{limit} is at its limit on node {node}, and every node must store every lock; nothing was done")]
+    #[error("node {node} has reached its {limit} limit, and every lock is replicated to all nodes; nothing was done")]
     NodeFull {
         /// The name of the limit.
         limit: &'static str,
@@ -167,7 +167,7 @@ pub enum CallError {
     },
     /// The connection has as many long calls as it may. Nothing was done.
     #[error(
-        "{max} {what} are open on this connection, which is the limit (the remaining capacity is reserved for renewals \
+        "this connection has reached its limit of {max} {what} (the remaining capacity is reserved for renewals \
          and releases); nothing was done. Use a `Connect` stream, which supports thousands of waits and watches, or \
          open another connection"
     )]

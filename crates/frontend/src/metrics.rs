@@ -143,7 +143,7 @@ pub(crate) fn install() {
             CONNECTIONS_REFUSED,
             "Client connections rejected because of the connection limit or the open file limit"
         );
-        describe_counter!(REDIS_REFUSED, "Redis commands and scripts rejected without effect, by kind");
+        describe_counter!(REDIS_REFUSED, "Redis commands and scripts that were rejected and had no effect, by kind");
         describe_counter!(
             REDIS_UNCHECKED,
             "Unsafe Redis operations that a policy setting allowed, by operation (what)"

@@ -88,7 +88,7 @@ impl Page {
         self.gauge("leasehold_applied_index", help, node.applied);
         let help = "Committed entries that this node has not applied yet";
         self.gauge("leasehold_apply_lag_entries", help, node.apply_lag);
-        let help = "Time until a log write is durable on disk";
+        let help = "Time taken to write and sync log entries to disk";
         self.histogram("leasehold_log_sync_seconds", help, [(String::new(), &node.log_syncs)]);
         let help = "Time from proposing a log entry to applying it, measured on the leader";
         self.histogram("leasehold_commit_seconds", help, [(String::new(), &node.commits)]);
@@ -116,7 +116,7 @@ impl Page {
         for (reason, count) in node.tally.leases_ended() {
             self.line(ended, &format!("{{reason=\"{reason}\"}}"), count);
         }
-        let help = "Time that a request waited for its lock, measured by log timestamps on the leader; excludes \
+        let help = "Time that requests waited for locks, measured from log timestamps on the leader; excludes \
              immediate grants";
         self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &waits(&node.tally))]);
     }

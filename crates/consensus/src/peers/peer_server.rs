@@ -85,8 +85,8 @@ impl PeerService {
         if to.node != own.node_id || to.incarnation != own.incarnation {
             self.note_seeker(own, from, to, metadata);
             return Err(Status::failed_precondition(format!(
-                "message for node {} with data directory {:016x}; this is node {} with data directory {:016x}: the \
-                 directory was wiped or swapped",
+                "the message is for node {} (data directory ID {:016x}), but this is node {} (data directory ID \
+                 {:016x}): the directory was wiped or swapped",
                 slot_of(to.node),
                 to.incarnation,
                 slot_of(own.node_id),
@@ -97,7 +97,7 @@ impl PeerService {
             && known != from.incarnation
         {
             return Err(Status::failed_precondition(format!(
-                "node {} is registered with data directory {known:016x}, but the message is from {:016x}",
+                "node {} is registered with data directory ID {known:016x}, but the sender has ID {:016x}",
                 slot_of(from.node),
                 from.incarnation
             )));
@@ -111,7 +111,7 @@ impl PeerService {
         };
         if joined != cluster {
             return Err(Status::failed_precondition(format!(
-                "message from cluster {cluster}; this node belongs to cluster {joined}"
+                "message from cluster {cluster}, but this node belongs to cluster {joined}"
             )));
         }
         self.note_address(metadata);
@@ -293,7 +293,7 @@ impl Peer for PeerService {
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {
-                    tracing::debug!(%status, "an append stream broke");
+                    tracing::debug!(%status, "append stream failed");
                     leader_loss.stream_broke();
                     None
                 }

@@ -136,7 +136,7 @@ impl Transport {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => {
                 self.forget(address, Purpose::Control);
-                Err(Status::deadline_exceeded("no response in time"))
+                Err(Status::deadline_exceeded("timed out waiting for a response"))
             }
         }
     }
@@ -202,7 +202,7 @@ pub(crate) fn cluster_of(metadata: &MetadataMap) -> Result<Option<ClusterId>, St
     let Some(value) = metadata.get(CLUSTER_HEADER) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
     let id = u128::from_str_radix(text, 16)
-        .map_err(|_| Status::invalid_argument(format!("{CLUSTER_HEADER} is not a cluster id")))?;
+        .map_err(|_| Status::invalid_argument(format!("{CLUSTER_HEADER} is not a valid cluster ID")))?;
     Ok(Some(ClusterId(id)))
 }
 

@@ -218,7 +218,7 @@ impl Drop for CancelGuard {
             // Closed: the node is stopping, and its clients ask another one.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
-                warn!(request = %job.request, limit = QUEUED_MAX, "too many pending cancellations, dropped one");
+                warn!(request = %job.request, limit = QUEUED_MAX, "cancellation queue is full: dropped a cancellation");
             }
         }
     }

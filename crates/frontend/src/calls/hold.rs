@@ -138,7 +138,8 @@ impl Calls {
             Outcome::Refused(Refusal::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Refused(Refusal::BodyMismatch) => {
                 let problem =
-                    "belongs to a hold with different locks, namespace, lock delay, actor or principal: use a new id";
+                    "already in use by a hold whose locks, namespace, lock delay, actor or principal differ: use a \
+                     new id";
                 Err(CallError::invalid("id", problem))
             }
             Outcome::Refused(refusal) => Err(refusal.into()),

@@ -109,7 +109,7 @@ impl MemoryLimit {
                 "another node is out of memory for new locks: rejecting them until existing locks are released"
             );
         } else if full != before {
-            info!(node = before, "memory is available for new locks again on another node");
+            info!(node = before, "another node has memory available for new locks again");
         }
     }
 

@@ -63,7 +63,7 @@ pub(super) fn token(last: &str) -> String {
 
 /// The error about a token that no page had.
 pub(super) fn foreign() -> CallError {
-    CallError::invalid("page_token", "not a token from a previous page")
+    CallError::invalid("page_token", "not a valid page token: use `next_page_token` from the previous page")
 }
 
 /// The last name of the page before. None: the first page is asked for.

@@ -65,7 +65,7 @@ fn read<'de, T: Default + Deserialize<'de>>(body: &'de [u8]) -> Result<T, DaprEr
         None if body.is_empty() => return Ok(T::default()),
         Some(b'{') => {}
         // The derived code would take an array for the fields in their order.
-        _ => return Err(DaprError::Malformed("is not a JSON object".into())),
+        _ => return Err(DaprError::Malformed("expected a JSON object".into())),
     }
     serde_json::from_slice(body).map_err(|error| DaprError::Malformed(error.to_string()))
 }

@@ -58,7 +58,7 @@ impl Failure {
     fn message(&self) -> String {
         match self {
             Self::Separator => {
-                format!("resource_id must not contain {SEPARATOR}, which separates the parts of a lock name")
+                format!("resource_id must not contain '{SEPARATOR}', which separates the parts of a lock name")
             }
             Self::NoAppId { from } => format!(
                 "this call has no app-id, which the store needs to isolate applications: provide one through the \

@@ -251,7 +251,7 @@ fn sent(
 ) -> Result<(String, Bytes), DaprError> {
     let Path(store) = store.map_err(|rejection| DaprError::Malformed(rejection.body_text()))?;
     let body = body.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => DaprError::Malformed(format!("exceeds the limit of {BODY_BYTES_MAX} bytes")),
+        StatusCode::PAYLOAD_TOO_LARGE => DaprError::Malformed(format!("larger than the {BODY_BYTES_MAX}-byte limit")),
         _ => DaprError::Malformed(rejection.body_text()),
     })?;
     Ok((store, body))

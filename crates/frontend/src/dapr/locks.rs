@@ -135,7 +135,7 @@ impl Locks {
         let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::Unlock)?;
         let (long, max) = (lock_owner.len(), validate::longest(Limit::OwnerBytesMax));
         if long > max as usize {
-            let problem = format!("is {long} bytes long, at most {max} are allowed");
+            let problem = format!("is {long} bytes long, but the limit is {max}");
             return Err(DaprError::Unlock(Failure::Field { field: "lock_owner", problem }));
         }
         let unlocked = self.calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, caller.who).await;

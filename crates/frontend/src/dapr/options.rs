@@ -187,7 +187,7 @@ pub(crate) fn check_part(text: &str) -> Result<(), String> {
         return Err("must not contain control characters".into());
     }
     if text.contains('|') {
-        return Err(format!("must not contain |: {SEPARATOR} separates the parts of a lock name"));
+        return Err(format!("must not contain '|', because '{SEPARATOR}' separates the parts of a lock name"));
     }
     Ok(())
 }
@@ -233,7 +233,7 @@ impl DaprOptions {
         for (i, listener) in self.listeners.iter().enumerate() {
             check_app_id(&format!("dapr.listeners[{i}]"), listener.app_id.as_ref())?;
             if listener.grpc.is_none() && listener.http.is_none() {
-                let problem = "needs grpc or http: set one or both to HOST:PORT";
+                let problem = "has no address: set `grpc`, `http` or both to HOST:PORT";
                 return Err(DaprOptionsError::new(format!("dapr.listeners[{i}]"), problem));
             }
         }
@@ -274,7 +274,7 @@ impl DaprOptions {
         match store.app_id_from {
             AppIdFrom::Fixed | AppIdFrom::Header => refuse("app-id", "required when app-id-from is \"fixed\"".into()),
             from => {
-                let problem = format!("set to \"{from}\", but no {from} has an app-id: no call could acquire a lock");
+                let problem = format!("set to \"{from}\", but no {from} has an app-id, so every call would fail");
                 refuse("app-id-from", problem)
             }
         }

@@ -407,7 +407,7 @@ impl Execution<'_> {
             let name = &self.names[*key];
             if holding.session {
                 let problem = format!(
-                    "'{name}' is held under a session: it cannot be extended by key, so renew the session \
+                    "'{name}' is held under a session and cannot be extended by key: renew the session \
                          through the API that opened it"
                 );
                 return Err(Failure::refused("session", problem));
@@ -416,7 +416,7 @@ impl Execution<'_> {
             if named < holding.lease_grants {
                 let problem = format!(
                     "'{name}' was acquired as one of {} locks, and locks that were acquired together must be extended \
-                     together: name all of them",
+                     together: extend all of their keys at once",
                     holding.lease_grants
                 );
                 return Err(Failure::refused("partial_extend", problem));

@@ -109,7 +109,8 @@ impl RedisOptions {
             password.validate()?;
             let same = |other: &&RedisPassword| other.user() == password.user() && other.password == password.password;
             if self.passwords.iter().take(i).find(same).is_some() {
-                return refuse("redis.passwords", format!("user {:?} has the same password twice", password.user()));
+                let problem = format!("the same password is listed twice for user {:?}", password.user());
+                return refuse("redis.passwords", problem);
             }
         }
         if let SetWithoutTtl::Cap(cap) = self.set_without_ttl

@@ -44,7 +44,7 @@ fn in_range(limit: Limit, value: u64) -> Result<(), CallError> {
     let LimitRange { lowest, below, highest, above } = limit.range();
     let problem = if lowest == highest && value != lowest {
         let why = if value < lowest { below } else { above };
-        format!("{value} is not allowed, only {lowest}: {why}")
+        format!("{value} is not allowed; only {lowest} is supported: {why}")
     } else if value < lowest {
         format!("{value} is below the minimum of {lowest}: {below}")
     } else if value > highest {

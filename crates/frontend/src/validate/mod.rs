@@ -90,11 +90,11 @@ pub(crate) fn session_id(field: &str, value: &str) -> Result<LeaseId, CallError>
     match value.parse::<LeaseId>() {
         Ok(id) if id.is_session() => Ok(id),
         Ok(_) => {
-            let problem = "must be 128 random bits: 32 hexadecimal digits, the first 16 not all zero";
+            let problem = "must be 32 random hexadecimal digits (128 bits), and the first 16 must not all be zero";
             Err(CallError::invalid(field, problem))
         }
         Err(_) => {
-            let problem = format!("must be 32 hexadecimal digits, but has {} characters", value.chars().count());
+            let problem = format!("must be 32 hexadecimal digits (0-9, a-f); got {} characters", value.chars().count());
             Err(CallError::invalid(field, problem))
         }
     }

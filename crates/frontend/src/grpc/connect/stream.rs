@@ -176,7 +176,7 @@ impl StreamTask {
     fn queue(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
         let count = request.operations.len();
         if count > MESSAGE_OPERATIONS_MAX {
-            let problem = format!("{count} in one message exceeds the limit of {MESSAGE_OPERATIONS_MAX}");
+            let problem = format!("{count} in one message, but the limit is {MESSAGE_OPERATIONS_MAX}");
             return Err(CallError::invalid("operations", problem));
         }
         let bytes = request.encoded_len();

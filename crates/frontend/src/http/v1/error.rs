@@ -19,7 +19,7 @@ pub(super) enum HttpError {
     Call(#[from] CallError),
     #[error("no such call. Available calls: {}", names())]
     UnknownCall,
-    #[error("use POST with a JSON object: curl -d '{{}}' sends an empty one. See /v1/openapi.json for the fields")]
+    #[error("use POST with a JSON object as the body, such as curl -d '{{}}'. See /v1/openapi.json for the fields")]
     NotPost,
     #[error(
         "query parameters are not supported: send fields as JSON in the body, and a token as `Authorization: Bearer \
@@ -28,7 +28,7 @@ pub(super) enum HttpError {
     InUrl,
     #[error("the body is not a JSON object: {0}")]
     NotJson(String),
-    #[error("the body is compressed: send it uncompressed")]
+    #[error("compressed request bodies are not supported: send the body uncompressed")]
     Encoded,
     #[error("the body exceeds the limit of {max} bytes")]
     TooLong { max: usize },

@@ -60,7 +60,7 @@ fn target(fields: &mut Fields) -> Result<Option<Target>, CallError> {
     let has_prefix = fields.peek("prefix").is_some();
     let (name, prefix) = (fields.text("name")?, fields.text("prefix")?);
     match (name.is_empty(), has_prefix) {
-        (false, true) => Err(fields.bad("prefix", "cannot be combined with name".to_owned())),
+        (false, true) => Err(fields.bad("prefix", "cannot be combined with `name`".to_owned())),
         (false, false) => Ok(Some(Target::Name(name))),
         (true, true) => Ok(Some(Target::Prefix(prefix))),
         (true, false) => Ok(None),

@@ -126,7 +126,7 @@ fn hold_request(mut fields: Fields) -> Result<v1::HoldRequest, CallError> {
 /// The locks in `lock` or `locks`. Each of the two may have one or several.
 fn locks(fields: &mut Fields) -> Result<Vec<v1::LockRequest>, CallError> {
     let (field, value) = match (fields.take("lock")?, fields.take("locks")?) {
-        (Some(_), Some(_)) => return Err(fields.bad("lock", "cannot be combined with locks".to_owned())),
+        (Some(_), Some(_)) => return Err(fields.bad("lock", "cannot be combined with `locks`".to_owned())),
         (Some(one), None) => ("lock", one),
         (None, Some(several)) => ("locks", several),
         (None, None) => return Ok(Vec::new()),
@@ -149,7 +149,7 @@ fn lock(place: String, value: Value) -> Result<v1::LockRequest, CallError> {
         }
         Value::Object(object) => Fields::new(format!("{place}."), object),
         other => {
-            let problem = format!("must be a name or an object with a name, not {}", kind(&other));
+            let problem = format!("must be a lock name or an object with a `name` field, not {}", kind(&other));
             return Err(CallError::invalid(place, problem));
         }
     };
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn errors_name_the_place_in_the_list() {
         for (json, told) in [
-            (r#"{"locks": ["a", true]}"#, "locks[1]: must be a name or an object with a name, not true"),
+            (r#"{"locks": ["a", true]}"#, "locks[1]: must be a lock name or an object with a `name` field, not true"),
             (r#"{"locks": [{"name": "a", "mod": "shared"}]}"#, "locks[0].mod: not a known field: did you mean mode?"),
             (r#"{"locks": [{"name": "a", "mode": "read"}]}"#, "locks[0].mode: must be one of"),
             (r#"{"lock": "a", "locks": ["b"]}"#, "lock: cannot be combined with"),
