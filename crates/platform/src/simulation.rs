@@ -11,7 +11,7 @@ thread_local! {
 
 /// The simulation of this thread. It ends when this is dropped.
 #[derive(Debug)]
-#[must_use = "it ends when this is dropped"]
+#[must_use = "the simulation ends when this guard is dropped"]
 pub struct Simulation(());
 
 impl Simulation {

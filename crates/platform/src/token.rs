@@ -63,7 +63,7 @@ impl AccessToken {
             }
             let token = Self::of_line(line).map_err(|flaw| format!("line {number} {flaw}"))?;
             if found.replace(token).is_some() {
-                return Err("has more than one token: keep only the one to use".to_owned());
+                return Err("contains more than one token: remove all but one".to_owned());
             }
         }
         found.ok_or_else(|| "is empty: it must contain a token from `leasehold access grant`".to_owned())
@@ -71,13 +71,12 @@ impl AccessToken {
 
     fn of_line(line: &str) -> Result<Self, String> {
         let Some(rest) = line.strip_prefix(PREFIX) else {
-            return Err(format!("is not a token: `leasehold access grant` prints one, which begins with {PREFIX}"));
+            return Err(format!("is not a token: expected one from `leasehold access grant` ({PREFIX}...)"));
         };
         match URL_SAFE_NO_PAD.decode(rest) {
             Ok(bytes) if bytes.len() == RANDOM_BYTES => Ok(Self(line.to_owned())),
             _ => Err(format!(
-                "is corrupt: it is incomplete or was modified (a token has {} characters, but this one has {}). Copy \
-                 it again",
+                "is corrupt or truncated (a token has {} characters, this one has {}): copy it again",
                 PREFIX.len() + CHARACTERS,
                 line.chars().count()
             )),

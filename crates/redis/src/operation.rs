@@ -179,7 +179,7 @@ fn set(value: &Bytes, mut options: &[Bytes]) -> Result<Set, Problem> {
             (name @ ("exat" | "pxat" | "keepttl"), _, _) => {
                 let name = name.to_ascii_uppercase();
                 return Err(Problem::Unsupported(format!(
-                    "syntax error: the SET option {name} is not supported, set the TTL with EX or PX"
+                    "syntax error: the SET option {name} is not supported; set the TTL with EX or PX"
                 )));
             }
             // IFNE, IFDEQ and IFDNE end here, too. Libraries use their scripts instead if they read exactly this error.

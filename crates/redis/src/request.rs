@@ -136,7 +136,7 @@ impl Decoder {
                     1..=Self::WORDS_MAX => (count, after),
                     _ => {
                         let max = Self::WORDS_MAX;
-                        return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} words")));
+                        return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} arguments")));
                     }
                 }
             }

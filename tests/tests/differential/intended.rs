@@ -37,7 +37,7 @@ const REFUSALS: [(&str, Difference); 9] = [
     ("SET cannot transfer it", ChangesOwner),
     ("its TTL can be set, but not removed", RemovesTtl),
     ("is released and then acquired again", Mixed),
-    ("can acquire, extend or release locks, but only one of the three", Mixed),
+    ("cannot mix acquiring, extending and releasing locks", Mixed),
     ("with a different owner or TTL than the preceding locks", Mixed),
     ("is extended by a different amount than the preceding locks", Mixed),
 ];

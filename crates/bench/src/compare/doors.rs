@@ -48,10 +48,10 @@ impl Door {
         let (name, operations) = match self.protocol {
             Protocol::DaprGrpc => ("dapr-grpc", "Dapr's TryLockAlpha1 and UnlockAlpha1; unary calls"),
             Protocol::DaprHttp => {
-                ("dapr-http", "Dapr's lock and unlock over HTTP/1.1; one call at a time on a connection")
+                ("dapr-http", "Dapr's lock and unlock over HTTP/1.1; one call in flight per connection")
             }
-            Protocol::Hold => ("hold", "Hold and EndHold as JSON over HTTP/1.1; one call at a time on a connection"),
-            Protocol::Redis => ("redis-door", "SET NX PX, compare-and-delete script by EVALSHA; pipelined"),
+            Protocol::Hold => ("hold", "Hold and EndHold as JSON over HTTP/1.1; one call in flight per connection"),
+            Protocol::Redis => ("redis-door", "SET NX PX, compare-and-delete script via EVALSHA; pipelined"),
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
         About { name, version, durability: "the same Leasehold nodes, through another API", operations }

@@ -58,7 +58,7 @@ impl Etcd {
             version: self.version.clone(),
             durability: "3 nodes, synced (fdatasync) on a quorum before responding",
             operations: match work {
-                Work::Contended => "Lock and Unlock of its lock service, each client with its own existing lease",
+                Work::Contended => "Lock and Unlock (etcd's lock service), one pre-created lease per client",
                 _ => "Txn that creates the key under an existing lease, DeleteRange; unary calls",
             },
         }

@@ -58,9 +58,9 @@ impl Leasehold {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             durability: "3 nodes, synced (fdatasync) on a quorum before responding",
             operations: if unary {
-                "Acquire with its own lease (contended: wait under a session), Release; unary calls"
+                "Acquire with a new lease (contended: queued in a session), Release; unary calls"
             } else {
-                "Acquire with its own lease (contended: wait under a session), Release; one stream per connection"
+                "Acquire with a new lease (contended: queued in a session), Release; one stream per connection"
             },
         }
     }

@@ -84,7 +84,7 @@ pub struct CompareArgs {
     /// Number of concurrent clients, each with one operation in flight
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = at_most(CALLERS_MAX))]
     callers: usize,
-    /// Connection counts to try; each system is measured with its fastest count
+    /// Connection counts to try; each system is measured with the count that performs best
     #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
     connections: Vec<usize>,
     /// Number of locks that the clients share (contended, try-busy)
@@ -96,7 +96,7 @@ pub struct CompareArgs {
     /// Warm-up time before each round, not measured
     #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
     warm_up: Duration,
-    /// Number of rounds; each runs all systems in turn
+    /// Number of rounds; each round measures every system in turn
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = at_most(ROUNDS_MAX))]
     rounds: usize,
     /// Which nodes of a replicated system to connect to
@@ -111,7 +111,7 @@ pub struct CompareArgs {
     /// Data directory for all systems (default: the system's temporary directory)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Plot throughput per round and latencies to this file
+    /// Write an SVG plot of latencies and per-round throughput to this file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     #[command(flatten)]
@@ -253,18 +253,20 @@ impl Peer {
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk
                 if work != Work::Uncontended =>
             {
-                Err(Failure::usage("--peers: other APIs and disk only support the uncontended workload"))
+                Err(Failure::usage(
+                    "--peers: dapr-grpc, dapr-http, hold, redis-door and disk require --workload uncontended",
+                ))
             }
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),
             Self::Grpc if work != Work::Uncontended || !unary => {
-                Err(Failure::usage("--peers: grpc has no locks; it only supports uncontended with --unary"))
+                Err(Failure::usage("--peers: grpc has no locks; it requires --workload uncontended and --unary"))
             }
             Self::Grpc => Ok(()),
             Self::LeaseholdTls => Ok(()),
             Self::Etcd => etcd::program().map(drop),
             Self::Redis => redis::program().map(drop),
             Self::Zookeeper if work == Work::Contended => Err(Failure::usage(
-                "--peers: zookeeper has no blocking lock to compare with; contended supports etcd and redis",
+                "--peers: zookeeper has no built-in blocking lock; use etcd or redis with --workload contended",
             )),
             Self::Zookeeper => zookeeper::program().map(drop),
         }

@@ -62,12 +62,12 @@ impl Redis {
         About {
             name: "redis",
             version: self.version.clone(),
-            durability: "1 server, one copy: synced (appendfsync always) before responding; no replication",
+            durability: "1 server, synced (appendfsync always) before responding; no replication",
             operations: match work {
                 Work::Contended => {
-                    "SET NX PX retried immediately (it has no queue), compare-and-delete script; pipelined"
+                    "SET NX PX retried immediately (no wait queue), compare-and-delete script; pipelined"
                 }
-                _ => "SET NX PX, compare-and-delete script by EVALSHA; pipelined",
+                _ => "SET NX PX, compare-and-delete script via EVALSHA; pipelined",
             },
         }
     }

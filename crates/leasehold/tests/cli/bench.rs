@@ -150,7 +150,7 @@ fn what_cannot_be_compared_is_refused() {
         ("--peers grpc", "--peers: grpc has no locks"),
         (
             "--peers redis-door --workload contended",
-            "--peers: other APIs and disk only support the uncontended workload",
+            "--peers: dapr-grpc, dapr-http, hold, redis-door and disk require --workload uncontended",
         ),
         ("--peers consul", "consul"),
         ("--rounds 0", "--rounds"),

@@ -168,7 +168,7 @@ fn refusal(protocol: Protocol) -> Vec<u8> {
     if protocol == Protocol::Redis {
         return format!("-ERR {ONLY_TLS}: connect with rediss:// and the cluster's CA certificate\r\n").into_bytes();
     }
-    let text = format!("{ONLY_TLS}: give the client the cluster's secret or CA certificate");
+    let text = format!("{ONLY_TLS}: configure the client with the cluster secret or CA certificate");
     // Empty settings, then GOAWAY with the reason INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
     let length = u8::try_from(8 + text.len()).unwrap_or(u8::MAX);
     let frames = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xc];

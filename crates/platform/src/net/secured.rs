@@ -160,7 +160,7 @@ impl ToNode {
 /// Ends a connection whose other side has shown the certificate of a node that is no longer trusted.
 pub(super) fn check(tls: &NodeTls, proof: Option<&mut Proof>) -> io::Result<()> {
     let is_trusted = proof.is_none_or(|proof| tls.accepts(proof));
-    let refusal = || io::Error::new(io::ErrorKind::PermissionDenied, "its certificate is no longer trusted");
+    let refusal = || io::Error::new(io::ErrorKind::PermissionDenied, "peer certificate is no longer trusted");
     is_trusted.then_some(()).ok_or_else(refusal)
 }
 
@@ -214,14 +214,14 @@ fn has_no_tls(error: &io::Error) -> bool {
 /// The error in words that say which side to change.
 fn explained(error: io::Error) -> io::Error {
     if has_no_tls(&error) {
-        let text = "the server does not use TLS: start that node with the secret file, or connect without TLS";
+        let text = "the server does not use TLS: start it with --secret-file, or connect without TLS";
         return io::Error::new(error.kind(), text);
     }
     match cause(&error) {
         Some(rustls::Error::General(why)) => io::Error::new(error.kind(), why.clone()),
         Some(rustls::Error::AlertReceived(alert)) => {
             let text = format!(
-                "the remote node rejected the local certificate ({alert:?}): give both sides the same secret file"
+                "the remote node rejected our certificate (TLS alert {alert:?}): give both sides the same secret file"
             );
             io::Error::new(error.kind(), text)
         }

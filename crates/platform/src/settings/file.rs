@@ -113,7 +113,7 @@ impl Secret {
             ));
         }
         let odd = u32::from(deceptive_in(text)?);
-        Some(format!("has the character U+{odd:04X} inside the secret, so clients must send that character too"))
+        Some(format!("contains U+{odd:04X}, which is treated as part of the secret: clients must send it too"))
     }
 
     /// Reads the secret in a file. An error gives the reason in words, without the path.
@@ -208,7 +208,7 @@ mod tests {
         let remark = |text: &str| Secret::from(text).remark().unwrap_or_default();
         assert!(remark("user\npassword").starts_with("has 2 lines"));
         assert!(remark("REDIS_PASSWORD=a").starts_with("begins with REDIS_PASSWORD="));
-        assert!(remark("a\u{a0}b").starts_with("has the character U+00A0"));
+        assert!(remark("a\u{a0}b").starts_with("contains U+00A0"));
         for plain in ["\ta b", "c2VjcmV0cGFzcw==", "a=b"] {
             assert_eq!(remark(plain), "", "{plain}");
         }

@@ -32,8 +32,8 @@ impl fmt::Display for Misplaced {
             Cause::Empty => f.write_str("is empty: specify a directory, such as /var/lib/leasehold"),
             Cause::Home => write!(
                 f,
-                "{path:?} begins with ~, which only a shell expands, and only at the start of a word: use the full \
-                 path, such as /home/me/leasehold"
+                "{path:?} begins with ~, which was not expanded (shells do so only at the start of a word): use the \
+                 full path, such as /home/me/leasehold"
             ),
             Cause::Variable => {
                 write!(f, "{path:?} contains a $, but variables are not expanded here: use the full path")

@@ -67,7 +67,7 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 pub(super) fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(pem)? {
-        roots.add(authority).map_err(|error| format!("has a certificate that cannot be used: {error}"))?;
+        roots.add(authority).map_err(|error| format!("contains an invalid CA certificate: {error}"))?;
     }
     Ok(roots)
 }

@@ -48,10 +48,10 @@ impl CertificateFiles {
             }
             Error::InvalidCertificate(Flaw::UnknownIssuer | Flaw::BadSignature) => format!(
                 "{path} was not issued by a CA in {authority}: get a certificate from one of those CAs, or add the \
-                 issuing CA to that file on all nodes. Intermediate certificates belong in {path}"
+                 issuing CA to that file on all nodes. Append any intermediate certificates to {path}"
             ),
             Error::InvalidCertificate(Flaw::InvalidPurpose | Flaw::InvalidPurposeContext { .. }) => {
-                format!("{path} is not valid for both servers and clients: get one with both extended key usages")
+                format!("{path} lacks an extended key usage: get a certificate with both serverAuth and clientAuth")
             }
             error => format!("{path}: {error}"),
         }

@@ -40,7 +40,7 @@ impl ClusterSecret {
     /// If the system gives no randomness.
     pub fn generate() -> Result<Self, String> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        Self::of_pkcs8(&pair.serialize_der()).ok_or_else(|| "the new key has an unknown format".to_owned())
+        Self::of_pkcs8(&pair.serialize_der()).ok_or_else(|| "the generated key has an unexpected format".to_owned())
     }
 
     /// Returns the line for the file.
@@ -69,12 +69,11 @@ impl ClusterSecret {
 
     fn of_line(line: &str) -> Result<Self, String> {
         let Some(text) = line.strip_prefix(PREFIX) else {
-            return Err(format!("is not a cluster secret: `leasehold secret` prints one, which begins with {PREFIX}"));
+            return Err(format!("is not a cluster secret: expected the output of `leasehold secret` ({PREFIX}...)"));
         };
         let damaged = || {
             format!(
-                "is corrupt: it is incomplete or was modified (a secret has {} characters, but this one has {}). Copy \
-                 it again",
+                "is corrupt or truncated (a secret has {} characters, this one has {}): copy it again",
                 PREFIX.len() + KEY_BYTES / 3 * 4,
                 line.len()
             )

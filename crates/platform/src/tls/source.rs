@@ -41,7 +41,7 @@ impl Source {
         match (self, content) {
             (Self::Files(files), Content::Files(content)) => Configs::of_files(files, content),
             (_, Content::Secrets(secrets)) => Configs::of_secrets(secrets, names.to_vec()),
-            (_, Content::Files(_)) => Err("a secret is not a certificate".to_owned()),
+            (_, Content::Files(_)) => Err("expected a cluster secret, found certificate files".to_owned()),
         }
     }
 }

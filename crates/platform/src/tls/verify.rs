@@ -46,7 +46,7 @@ impl Check {
         if (1..=NODES_MAX).any(is_named) {
             return Ok(());
         }
-        Err(Error::General("its certificate does not identify a node: it needs a DNS name such as node-3".to_owned()))
+        Err(Error::General("peer certificate does not identify a node: it needs a DNS name such as node-3".to_owned()))
     }
 
     /// Says which secrets differ, if that is why the certificate is refused.
@@ -57,8 +57,8 @@ impl Check {
         }
         let theirs = authority_in(certificate).map_or("another CA".to_owned(), |name| format!("secret {name}"));
         Error::General(format!(
-            "its certificate was issued by {theirs}, but this side trusts {}: give both sides the same secret file, or \
-             give the client the matching ca.pem",
+            "peer certificate was issued by {theirs}, but this side trusts {}: give both sides the same secret file, \
+             or give the client the matching ca.pem",
             self.trusts
         ))
     }

@@ -3,8 +3,8 @@
 use super::{Change, Keyspace, Slot};
 use crate::{Effect, Evaluated, Refused, Reply};
 
-const MIXED: &str = "gets a different operation than the preceding locks: a script or transaction can acquire, extend \
-     or release locks, but only one of the three";
+const MIXED: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
+     acquiring, extending and releasing locks";
 
 impl Keyspace<'_> {
     /// Ends the command with its reply.

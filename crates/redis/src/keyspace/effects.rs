@@ -183,7 +183,7 @@ impl Keyspace<'_> {
                 slot.refused("lock_delay", "is in its lock delay: it cannot be changed or deleted")
             }
             _ => {
-                let text = "is held in another mode (shared or permits): only the native API can change it";
+                let text = "is held in shared mode or as a semaphore: only the native API can change it";
                 slot.refused("other_mode", text)
             }
         }

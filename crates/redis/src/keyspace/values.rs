@@ -57,7 +57,7 @@ impl Keyspace<'_> {
 }
 
 fn wrong_type() -> Reply {
-    let why = "the lock is held in another mode (shared or permits) through the native API";
+    let why = "the lock is held in shared mode or as a semaphore through the native API";
     Reply::Error(format!("WRONGTYPE Operation against a key holding the wrong kind of value: {why}"))
 }
 

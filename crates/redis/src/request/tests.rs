@@ -60,7 +60,7 @@ fn garbage_is_named() {
     assert_eq!(error_of(b"SET 'k\r\n"), "ERR Protocol error: unbalanced quotes in request");
     assert_eq!(error_of(b"SET \"k\"x\r\n"), "ERR Protocol error: unbalanced quotes in request");
     assert!(error_of(b"*1\r\n$1\r\nabc\r\n").contains("no line break after the declared number of bytes"));
-    assert!(error_of(&b"a ".repeat(1025).into_iter().chain(*b"\n").collect::<Vec<_>>()).contains("too many words"));
+    assert!(error_of(&b"a ".repeat(1025).into_iter().chain(*b"\n").collect::<Vec<_>>()).contains("too many arguments"));
 }
 
 #[test]

@@ -170,7 +170,7 @@ impl Interpreter<'_> {
                 self.budget.steps = left;
                 Ok(())
             }
-            None => Err(self.refused("steps", format_args!("it takes more than {STEPS_MAX} steps"))),
+            None => Err(self.refused("steps", format_args!("it exceeds the limit of {STEPS_MAX} steps"))),
         }
     }
 
@@ -193,7 +193,7 @@ impl Interpreter<'_> {
     /// Runs a part of the script one level deeper on the stack.
     fn deeper<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
         if self.depth == DEPTH_MAX {
-            return Err(self.refused("depth", format_args!("it nests deeper than {DEPTH_MAX} levels")));
+            return Err(self.refused("depth", format_args!("it exceeds the maximum depth of {DEPTH_MAX} levels")));
         }
         self.depth += 1;
         let result = run(self);

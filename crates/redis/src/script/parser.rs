@@ -56,7 +56,7 @@ impl Parser {
     }
 
     fn expect(&mut self, fixed: &str) -> Result<(), ParseError> {
-        if self.takes(fixed) { Ok(()) } else { self.error(format!("{} where '{fixed}' was expected", self.shown())) }
+        if self.takes(fixed) { Ok(()) } else { self.error(format!("expected '{fixed}', found {}", self.shown())) }
     }
 
     fn expect_end(&self) -> Result<(), ParseError> {
@@ -74,7 +74,7 @@ impl Parser {
             Token::Name(name) => format!("'{}'", crate::text::shown(name.as_bytes())),
             Token::Text(text) => format!("the string '{}'", crate::text::shown(text)),
             Token::Number(number) => format!("the number {number}"),
-            Token::End => "the end".into(),
+            Token::End => "end of script".into(),
         }
     }
 
@@ -85,7 +85,7 @@ impl Parser {
                 _ => self.error("a name"),
             },
             Token::Fixed("...") => self.error("'...': variadic functions"),
-            _ => self.error(format!("{} where a name was expected", self.shown())),
+            _ => self.error(format!("expected a name, found {}", self.shown())),
         }
     }
 
@@ -137,7 +137,7 @@ impl Parser {
         match word {
             "local" | "if" | "while" | "for" | "do" | "return" | "break" => self.at += 1,
             "repeat" => return self.error("'repeat'"),
-            "function" => return self.error("'function': a function that is not local"),
+            "function" => return self.error("global function definition (use 'local function')"),
             _ => return self.assignment_or_call(),
         }
         match word {
@@ -219,7 +219,7 @@ impl Parser {
         let iteration = match self.token() {
             Token::Name(name) if name == "ipairs" && self.names.find(name).is_none() => Iteration::Ipairs,
             Token::Name(name) if name == "pairs" && self.names.find(name).is_none() => Iteration::Pairs,
-            _ => return self.error(format!("{} where 'ipairs' or 'pairs' was expected", self.shown())),
+            _ => return self.error(format!("expected 'ipairs' or 'pairs', found {}", self.shown())),
         };
         self.at += 1;
         self.expect("(")?;
@@ -243,7 +243,7 @@ impl Parser {
         if !self.is("=") && !self.is(",") {
             return match first.kind {
                 ExpressionKind::Call(..) => Ok(StatementKind::Call(first)),
-                _ => self.error(format!("{} after an expression that is not a statement", self.shown())),
+                _ => self.error(format!("expected an assignment or a function call, found {}", self.shown())),
             };
         }
         let mut targets = vec![self.target(first)?];
@@ -260,7 +260,7 @@ impl Parser {
             && self.names.find(name).is_none()
             && matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("=" | ","), _)))
         {
-            return self.error(format!("{}: a variable that is not local", self.shown()));
+            return self.error(format!("assignment to global variable {} (declare it with 'local')", self.shown()));
         }
         self.suffixed()
     }

@@ -204,7 +204,7 @@ impl Interpreter<'_> {
         if self.tables[table].insert(index, value.clone()) {
             return Ok(());
         }
-        Err(self.not_understood(line, "'table.insert' at a position outside the list"))
+        Err(self.not_understood(line, "'table.insert' with an out-of-bounds position"))
     }
 
     fn extreme(

@@ -116,7 +116,7 @@ impl Interpreter<'_> {
         }
         match table {
             Value::Table(table) => Ok(self.tables[*table].get(key)),
-            Value::Text(_) => Err(self.not_understood(line, "a field of a string")),
+            Value::Text(_) => Err(self.not_understood(line, "indexing a string")),
             other => Err(self.error(line, format_args!("attempt to index a {} value", other.type_name()))),
         }
     }
@@ -131,7 +131,7 @@ impl Interpreter<'_> {
         self.take_memory(2 * VALUE_BYTES)?;
         match key {
             Value::Table(_) | Value::Function(_) | Value::Builtin(_) => {
-                Err(self.not_understood(line, format_args!("a {} as the index of a table", key.type_name())))
+                Err(self.not_understood(line, format_args!("a {} used as a table key", key.type_name())))
             }
             _ if self.tables[*table].set(key, value) => Ok(()),
             Value::Nil => Err(self.error(line, "table index is nil")),

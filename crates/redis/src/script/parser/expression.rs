@@ -62,7 +62,7 @@ impl Parser {
     fn node(&self, line: u32, kind: ExpressionKind) -> Result<Expression, ParseError> {
         let below = kind.children().into_iter().map(|child| child.depth).max().unwrap_or_default();
         if below >= NESTING_MAX {
-            return self.error(format!("an expression of more than {NESTING_MAX} levels"));
+            return self.error(format!("an expression nested more than {NESTING_MAX} levels deep"));
         }
         Ok(Expression { line, depth: below + 1, kind })
     }
@@ -180,7 +180,7 @@ impl Parser {
             "ARGV" => ExpressionKind::Argv,
             "redis" | "string" | "table" | "math" => {
                 if !matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("."), _))) {
-                    return self.error(format!("'{name}' not followed by '.' and one of its functions"));
+                    return self.error(format!("expected '.' and a function name after '{name}'"));
                 }
                 self.at += 2;
                 let function = self.name()?;

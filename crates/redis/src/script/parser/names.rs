@@ -45,7 +45,7 @@ impl Names {
 
     /// Declares a variable of the innermost function. Returns its slot.
     pub(super) fn declare(&mut self, name: String) -> Result<usize, String> {
-        let Some(function) = self.functions.last_mut() else { return Err("a variable outside of functions".into()) };
+        let Some(function) = self.functions.last_mut() else { return Err("variable outside any function".into()) };
         let slot = function.variables.len();
         if slot == VARIABLES_MAX {
             return Err(format!("more than {VARIABLES_MAX} variables"));

@@ -141,21 +141,21 @@ fn mistakes_at_run_time_are_errors_that_redis_would_give() {
 fn what_is_not_understood_is_named_with_line_and_script() {
     for (body, line, word) in [
         ("return cjson.encode(KEYS)", 1, "'cjson'"),
-        ("local a = 1\nx = a", 2, "'x': a variable that is not local"),
-        ("\n\nfunction f() end", 3, "a function that is not local"),
+        ("local a = 1\nx = a", 2, "assignment to global variable 'x'"),
+        ("\n\nfunction f() end", 3, "global function definition"),
         ("return redis.sha1hex('x')", 1, "'redis.sha1hex'"),
         ("repeat local x until true", 1, "'repeat'"),
         ("local s = 'x'\nreturn s:len()", 2, "method calls"),
         ("local function f(...) end", 1, "'...'"),
-        ("for k in next, {} do end", 1, "'next' where 'ipairs' or 'pairs' was expected"),
+        ("for k in next, {} do end", 1, "expected 'ipairs' or 'pairs', found 'next'"),
         ("goto done", 1, "'goto'"),
         ("return 1 return 2", 1, "'return' after 'return'"),
-        ("KEYS[1]", 1, "the end after an expression that is not a statement"),
-        ("return 'x\ny'", 1, "a string that does not end on its line"),
+        ("KEYS[1]", 1, "expected an assignment or a function call, found end of script"),
+        ("return 'x\ny'", 1, "an unescaped line break in a string"),
         ("return 3x", 1, "the number '3x'"),
         ("return @", 1, "'@'"),
         ("#!lua name=x\nreturn 1", 1, "'!'"),
-        ("if true then", 1, "the end where 'end' was expected"),
+        ("if true then", 1, "expected 'end', found end of script"),
         ("(KEYS) = 2", 1, "an assignment to something other than a variable or field"),
     ] {
         let refused = refused(body, &[], &[]);
