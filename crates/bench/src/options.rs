@@ -47,7 +47,7 @@ pub enum BenchVerb {
     Expiry(ExpiryArgs),
     /// Run the same workload on Leasehold and other systems in turn, starting each cluster automatically
     Compare(CompareArgs),
-    /// Answers acquires and releases at once, for `compare --peers grpc`
+    /// Run a no-op server that responds to acquires and releases immediately, for `compare --peers grpc`
     #[command(hide = true)]
     Hollow(HollowArgs),
 }
@@ -60,8 +60,8 @@ pub struct LoadArgs {
     /// Which nodes to connect to
     #[arg(long, value_enum, default_value_t = Target::All)]
     pub(super) target: Target,
-    /// Start and benchmark a local three-node cluster instead of using --endpoints. With --secret-file it uses TLS,
-    /// with a newly generated secret
+    /// Start and benchmark a local three-node cluster instead of using --endpoints. Passing --secret-file turns on
+    /// TLS, but the cluster uses a temporary secret, not the one in the file
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight
@@ -85,11 +85,11 @@ pub struct LoadArgs {
     /// Warm-up time before the measurement
     #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
     pub(super) warm_up: Duration,
-    /// Lease or session TTL (default: 30s; sessions 10s, expiry 1s). In the contended workload, sessions always outlive
-    /// the run
+    /// Lease or session TTL (default: 30s, but 10s for the sessions workload and 1s for expiry). In the contended
+    /// workload, sessions always outlive the run
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(super) ttl: Option<Duration>,
-    /// Plot throughput over time and latencies to this file
+    /// Write an SVG plot of throughput over time and of latencies to this file
     #[arg(long, value_name = "FILE")]
     pub(super) svg: Option<PathBuf>,
     #[command(flatten)]

@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn a_cluster_that_has_not_opened_answers_nothing_from_the_first_moment() {
         let mut monitor = HealthMonitor::new();
-        monitor.look(Readiness::Closed("it opens in 41 min".into()), true);
+        monitor.look(Readiness::Closed("it starts granting locks in 41 min".into()), true);
         let refusal = monitor.health().check().unwrap_err().to_string();
-        assert!(refusal.contains("it opens in 41 min"), "{refusal}");
+        assert!(refusal.contains("it starts granting locks in 41 min"), "{refusal}");
     }
 }

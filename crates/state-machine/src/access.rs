@@ -41,7 +41,7 @@ impl fmt::Debug for TokenHash {
 
 /// The text is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the hash of a token is 64 hexadecimal digits")]
+#[error("a token hash must be 64 hexadecimal digits")]
 pub struct ParseTokenHashError;
 
 impl FromStr for TokenHash {
@@ -253,7 +253,9 @@ pub enum Denied {
         name: String,
     },
     /// The lock, lease or session belongs to another caller.
-    #[error("this belongs to another principal: only that principal or an admin of the namespace may do this")]
+    #[error(
+        "the lock, lease or session belongs to another principal: only that principal or a namespace admin may do this"
+    )]
     NotOwner,
     /// Only who has the secret of the cluster may do this.
     #[error("this requires the cluster secret: run it on a node, with --secret-file")]

@@ -86,7 +86,7 @@ impl fmt::Display for LeaseId {
 
 /// The text is not 16 or 32 hexadecimal digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a lease id is 16 or 32 hexadecimal digits, but this one has {length} characters")]
+#[error("invalid lease id ({length} characters): expected 16 or 32 hexadecimal digits")]
 pub struct ParseLeaseIdError {
     /// Length of the refused text, in bytes.
     pub length: usize,

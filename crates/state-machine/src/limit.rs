@@ -131,8 +131,8 @@ impl Limit {
                 range(TTL_MS_USUAL, below, 30 * DAY_MS, "a lock would outlive a crashed holder for too long")
             }
             Self::WaitMsMax => {
-                let below = "clients request waits of this length, and would be rejected";
-                range(30_000, below, 30_000, "the call would end before its wait; clients repeat the wait instead")
+                let below = "clients request waits of that length and would be rejected";
+                range(30_000, below, 30_000, "the call would time out first; clients repeat the wait instead")
             }
             Self::LeasesMax => {
                 range(1, "no lock could be acquired", LEASES_MAX as u64, "the cluster has no capacity for more")

@@ -405,7 +405,7 @@ pub enum Refusal {
     },
     /// The cluster took the place of a lost one, and has not opened yet. For an acquire, this attempt and earlier ones
     /// are over.
-    #[error("the cluster was restored, and grants nothing yet: it {}", opens(*left_ms))]
+    #[error("the cluster was restored, and {}", opens(*left_ms))]
     Quiet {
         /// Log time that is left, in ms. 0: only nodes that have not joined yet are missing.
         left_ms: u64,
@@ -420,10 +420,10 @@ pub enum Refusal {
 pub fn opens(left_ms: u64) -> String {
     const MINUTE: u64 = 60_000;
     match left_ms {
-        0 => "opens once all nodes in --peers have joined".to_owned(),
-        1..=120_000 => format!("opens in {} s", left_ms.div_ceil(1_000)),
-        120_001..=7_200_000 => format!("opens in {} min", left_ms.div_ceil(MINUTE)),
-        _ => format!("opens in {} h", left_ms.div_ceil(60 * MINUTE)),
+        0 => "starts granting locks once all nodes in --peers have joined".to_owned(),
+        1..=120_000 => format!("starts granting locks in {} s", left_ms.div_ceil(1_000)),
+        120_001..=7_200_000 => format!("starts granting locks in {} min", left_ms.div_ceil(MINUTE)),
+        _ => format!("starts granting locks in {} h", left_ms.div_ceil(60 * MINUTE)),
     }
 }
 

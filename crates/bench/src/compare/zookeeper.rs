@@ -89,7 +89,7 @@ impl Zookeeper {
             name: "zookeeper",
             version: self.version.clone(),
             durability: "3 nodes, synced (forceSync, the default) on a quorum before responding",
-            operations: "create of an ephemeral node under an existing session, delete; pipelined",
+            operations: "create and delete an ephemeral node in an existing session; pipelined",
         }
     }
 
@@ -174,7 +174,7 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     let answer = call(&mut stream, &framed).await?;
     // The answer has the protocol and the ttl. A ttl of 0 is a refusal.
     let granted = answer.get(4..8).map(|mut bytes| bytes.get_i32());
-    if granted.is_some_and(|ttl| ttl > 0) { Ok(stream) } else { Err("no session was granted".to_owned()) }
+    if granted.is_some_and(|ttl| ttl > 0) { Ok(stream) } else { Err("zookeeper rejected the session".to_owned()) }
 }
 
 /// Sends one request on an idle connection and returns the answer.

@@ -80,7 +80,7 @@ pub(crate) fn in_words(left_ms: u64, awaited: &[u64]) -> String {
     let nodes = list(awaited);
     match (left_ms, awaited) {
         (_, []) => opens(left_ms.max(1)),
-        (0, _) => format!("opens once these nodes in --peers have joined: {nodes}"),
+        (0, _) => format!("starts granting locks once these nodes in --peers have joined: {nodes}"),
         _ => format!("{}, if these nodes in --peers have joined by then: {nodes}", opens(left_ms)),
     }
 }
@@ -91,10 +91,13 @@ mod tests {
 
     #[test]
     fn it_is_told_what_is_missing() {
-        assert_eq!(in_words(41 * 60_000 - 5, &[]), "opens in 41 min");
-        assert_eq!(in_words(90_000, &[2, 3]), "opens in 90 s, if these nodes in --peers have joined by then: 2, 3");
-        assert_eq!(in_words(0, &[3]), "opens once these nodes in --peers have joined: 3");
-        assert_eq!(in_words(0, &[]), "opens in 1 s");
-        assert_eq!(in_words(86_572_800, &[]), "opens in 25 h");
+        assert_eq!(in_words(41 * 60_000 - 5, &[]), "starts granting locks in 41 min");
+        assert_eq!(
+            in_words(90_000, &[2, 3]),
+            "starts granting locks in 90 s, if these nodes in --peers have joined by then: 2, 3"
+        );
+        assert_eq!(in_words(0, &[3]), "starts granting locks once these nodes in --peers have joined: 3");
+        assert_eq!(in_words(0, &[]), "starts granting locks in 1 s");
+        assert_eq!(in_words(86_572_800, &[]), "starts granting locks in 25 h");
     }
 }

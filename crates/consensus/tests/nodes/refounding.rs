@@ -72,9 +72,9 @@ async fn nothing_is_granted_as_long_as_an_old_lease_can_last() {
     let mut cluster = Cluster::place(1).await;
     cluster.anew.insert(1, Anew { backup: None, quiet: None });
     cluster.restart(1).await;
-    cluster.hindered(1, "opens in 25 h").await;
+    cluster.hindered(1, "starts granting locks in 25 h").await;
     let trouble = cluster.running[&1].status().await.trouble.unwrap_or_default();
-    assert!(trouble.contains("opens in 25 h"), "{trouble}");
+    assert!(trouble.contains("starts granting locks in 25 h"), "{trouble}");
     let acquire = cluster.acquire("a");
     for refused in [acquire, open_session()] {
         let refused = cluster.submit(1, refused).await;
@@ -99,7 +99,7 @@ async fn a_node_that_is_restarted_with_a_shorter_quiet_time_opens_the_cluster() 
         cluster.restart(id).await;
     }
     cluster.hindered(1, "restart one node with --holders-stopped").await;
-    cluster.hindered(2, "opens in 25 h").await;
+    cluster.hindered(2, "starts granting locks in 25 h").await;
     cluster.stop(2).await;
     cluster.anew.insert(2, Anew { backup: None, quiet: Some(Duration::ZERO) });
     cluster.restart(2).await;

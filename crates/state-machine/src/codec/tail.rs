@@ -91,7 +91,7 @@ where
     T: Default + PartialEq + DeserializeOwned,
 {
     *field = value::take(input)?;
-    if is_default(field) { Err(DecodeError::Malformed("a field has its default value".into())) } else { Ok(()) }
+    if is_default(field) { Err(DecodeError::Malformed("default value was not omitted".into())) } else { Ok(()) }
 }
 
 /// Encodes the fixed fields, then the tail.

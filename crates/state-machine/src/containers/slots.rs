@@ -45,7 +45,7 @@ impl<T> Default for Slots<T> {
     }
 }
 
-const MISSING: &str = "a row lies in its slot";
+const MISSING: &str = "the slot of a live row is free";
 
 impl<T> Slots<T> {
     pub(crate) fn get(&self, SlotId(slot): SlotId) -> &T {

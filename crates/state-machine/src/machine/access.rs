@@ -47,7 +47,7 @@ impl StateMachine {
                 if tokens.first() != Some(token) {
                     self.check_new_token(token)?;
                     if tokens.len() > 1 {
-                        let problem = format!("{name} has two tokens: first revoke the older one with `--finish`");
+                        let problem = format!("{name} already has two tokens: revoke the older one with `--finish`");
                         return Err(invalid("name", problem));
                     }
                     self.tables.change_caller(number, |entry| entry.tokens.insert(0, *token));
@@ -162,6 +162,6 @@ impl StateMachine {
     fn check_new_token(&self, token: &TokenHash) -> Result<(), Refusal> {
         let Some(number) = self.tables.access().with_token(token) else { return Ok(()) };
         let owner = &self.tables.access().at(number).name;
-        Err(invalid("token", format!("is already a token of {owner}")))
+        Err(invalid("token", format!("is already in use by principal {owner}")))
     }
 }

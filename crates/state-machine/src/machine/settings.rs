@@ -101,7 +101,7 @@ fn check_changes(change: &ChangeLimits) -> Result<(), Refusal> {
             Some(value) if (lowest..=highest).contains(value) => continue,
             None if change.namespace.is_some() => continue,
             Some(value) => format!("{name} must be between {lowest} and {highest}, not {value}"),
-            None => format!("{name} needs a value for the whole cluster"),
+            None => format!("{name} cannot be unset cluster-wide: specify a value"),
         };
         return Err(validate::invalid(format!("changes[{at}].value"), problem));
     }

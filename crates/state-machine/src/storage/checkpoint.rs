@@ -104,7 +104,7 @@ impl Checkpoint {
     pub fn load(&self) -> Result<Option<StateMachine>, CheckpointError> {
         let _attempt = self.inner.store.attempt()?;
         if self.is_replacing() {
-            tracing::warn!(path = %self.inner.dir.display(), "the checkpoint was being replaced: ignoring it");
+            tracing::warn!(path = %self.inner.dir.display(), "ignoring a partly replaced checkpoint");
             return Ok(None);
         }
         if self.is_empty()? {

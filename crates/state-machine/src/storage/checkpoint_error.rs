@@ -39,7 +39,7 @@ pub enum CheckpointError {
     },
     /// A replacement was begun and not finished. Only [`Checkpoint::replace`](super::Checkpoint::replace) or
     /// [`Checkpoint::install`](super::Checkpoint::install) helps.
-    #[error("checkpoint {path} was being replaced: it accepts changed rows again once that has finished")]
+    #[error("checkpoint {path} is only partly replaced: it cannot be updated until the replacement is complete")]
     Replacing {
         /// Folder of the checkpoint.
         path: PathBuf,

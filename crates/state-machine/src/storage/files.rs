@@ -127,31 +127,31 @@ pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Ve
     file.take(bound).read_to_end(&mut content).map_err(io_error)?;
 
     if content.len() < magic.len() && magic.starts_with(&content) {
-        return Err(damaged(format!("it ends after {} bytes", content.len())));
+        return Err(damaged(format!("truncated after {} bytes", content.len())));
     }
     let Some(rest) = content.strip_prefix(&magic) else {
         return Err(RecordError::NotOurs { path: path.to_owned() });
     };
     let Some((&found, rest)) = rest.split_first() else {
-        return Err(damaged("it ends after its magic number".to_owned()));
+        return Err(damaged("truncated after the magic number".to_owned()));
     };
     if found != version {
         return Err(RecordError::Version { path: path.to_owned(), found, supported: version });
     }
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("it ends within its header".to_owned()));
+        return Err(damaged("truncated header".to_owned()));
     };
     let Some((crc, payload)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("it ends within its header".to_owned()));
+        return Err(damaged("truncated header".to_owned()));
     };
     let length = u32::from_le_bytes(*length) as usize;
     if length != payload.len() {
-        return Err(damaged(format!("it declares {length} bytes, but has {}", payload.len())));
+        return Err(damaged(format!("length mismatch: expected {length} bytes, got {}", payload.len())));
     }
     let computed = record_crc(&content[..RECORD_HEAD_BYTES - 4], payload);
     let recorded = u32::from_le_bytes(*crc);
     if computed != recorded {
-        return Err(damaged(format!("its CRC is {computed:08x}, not the recorded {recorded:08x}")));
+        return Err(damaged(format!("CRC mismatch: expected {recorded:08x}, got {computed:08x}")));
     }
     Ok(Some(payload.to_vec()))
 }

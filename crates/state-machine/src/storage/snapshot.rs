@@ -186,7 +186,7 @@ impl SnapshotFile {
         let found = position(snapshot.head.last);
         if found != expected {
             let problem =
-                format!("it ends at log index {} of term {}, which does not match its name", found.0, found.1);
+                format!("its last log entry (index {}, term {}) does not match its file name", found.0, found.1);
             return Err(SnapshotError::Damaged { path: path.to_owned(), problem });
         }
         Ok(snapshot)

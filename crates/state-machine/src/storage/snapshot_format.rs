@@ -169,7 +169,7 @@ impl Reader {
         };
         let magic = reader.take::<8>("its magic number")?;
         if magic != MAGIC {
-            return Err(reader.damaged("it does not have a snapshot's magic number".to_owned()));
+            return Err(reader.damaged("bad magic number".to_owned()));
         }
         let [found] = reader.take::<1>("its version")?;
         if found != VERSION {
@@ -177,7 +177,7 @@ impl Reader {
         }
         let length = u32::from_le_bytes(reader.take("its header")?) as usize;
         if length > HEAD_BYTES_MAX {
-            return Err(reader.damaged(format!("it declares a header of {length} bytes")));
+            return Err(reader.damaged(format!("header too large ({length} bytes)")));
         }
         let mut head = Vec::new();
         reader.fill(&mut head, length, "its header")?;
@@ -195,8 +195,8 @@ impl Reader {
         let (key_length, value_length) = (key_length as usize, u32::from_le_bytes(self.take("a row")?) as usize);
         if key_length > ROW_KEY_BYTES_MAX || value_length > ROW_VALUE_BYTES_MAX {
             return Err(self.damaged(format!(
-                "row {} declares {key_length} + {value_length} bytes, the maximum is {ROW_KEY_BYTES_MAX} + \
-                 {ROW_VALUE_BYTES_MAX}",
+                "row {} is too large: key and value are {key_length} + {value_length} bytes, the maximum is \
+                 {ROW_KEY_BYTES_MAX} + {ROW_VALUE_BYTES_MAX}",
                 self.rows
             )));
         }
@@ -225,18 +225,18 @@ impl Reader {
     }
 
     fn end(&mut self) -> Result<(), SnapshotError> {
-        let rows = u64::from_le_bytes(self.take("its end")?);
+        let rows = u64::from_le_bytes(self.take("its footer")?);
         let computed = self.crc.clone().finalize();
-        let recorded = u32::from_le_bytes(self.take("its end")?);
+        let recorded = u32::from_le_bytes(self.take("its footer")?);
         if computed != recorded {
-            return Err(self.damaged(format!("its CRC is {computed:08x}, not the recorded {recorded:08x}")));
+            return Err(self.damaged(format!("CRC mismatch: expected {recorded:08x}, got {computed:08x}")));
         }
         if rows != self.rows {
-            return Err(self.damaged(format!("it holds {} rows, not the recorded {rows}", self.rows)));
+            return Err(self.damaged(format!("row count mismatch: expected {rows}, got {}", self.rows)));
         }
         match self.file.read(&mut [0]) {
             Ok(0) => Ok(()),
-            Ok(_) => Err(self.damaged("it has trailing data".to_owned())),
+            Ok(_) => Err(self.damaged("unexpected trailing data".to_owned())),
             Err(source) => Err(SnapshotError::Io { path: self.path.clone(), source }),
         }
     }
@@ -266,7 +266,7 @@ impl Reader {
 
     fn failed(&self, source: io::Error, what: &str) -> SnapshotError {
         if source.kind() == io::ErrorKind::UnexpectedEof {
-            self.damaged(format!("it ends within {what}"))
+            self.damaged(format!("unexpected end of file while reading {what}"))
         } else {
             SnapshotError::Io { path: self.path.clone(), source }
         }

@@ -266,7 +266,7 @@ impl RowStore for Store {
         // What cannot be removed here, the next attempt or the next start removes.
         let remove_rest = || drop(compaction::finish(&self.dir));
         if let Err(error) = self.copy_to(&new) {
-            tracing::warn!(%error, length, "cannot compact the checkpoint: it keeps its size for now");
+            tracing::warn!(%error, length, "cannot compact the checkpoint: keeping the uncompacted file");
             remove_rest();
             return Ok(());
         }
@@ -354,8 +354,8 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_file(&self.mark) {
-            tracing::warn!(path = %self.mark.display(), %error, "cannot remove the marker; the checkpoint will be \
-                 rebuilt");
+            tracing::warn!(path = %self.mark.display(), %error, "cannot remove the marker file; the checkpoint will \
+                 be rebuilt");
         }
     }
 }

@@ -111,7 +111,7 @@ impl Access {
     pub(super) fn restore(&mut self, number: CallerNumber, entry: AccessEntry) -> Result<(), RestoreError> {
         if number == 0 || !self.can_have(&entry) {
             return Err(inconsistent(format!(
-                "caller {number}, {:?}, has another's name or tokens, or none",
+                "principal {number} ({:?}) has a duplicate name, or an invalid number or tokens",
                 entry.name
             )));
         }
@@ -124,7 +124,7 @@ impl Access {
     pub(crate) fn check(&self) -> Result<(), RestoreError> {
         match self.entries.last_key_value() {
             Some((last, _)) if *last > self.changes() => {
-                Err(inconsistent(format!("caller {last} has a number to come")))
+                Err(inconsistent(format!("principal {last} has an unallocated number")))
             }
             _ => Ok(()),
         }

@@ -107,7 +107,7 @@ impl LeaseEnds {
         for (lease, end) in &ends {
             let known = self.ages.contains_key(lease) || self.newest().is_some_and(|newest| newest >= end.number);
             if known || end.number / AGES_PER_CHUNK != chunk {
-                return Err(inconsistent(format!("end of lease {lease} has another's number")));
+                return Err(inconsistent(format!("end record of lease {lease} is duplicated or misnumbered")));
             }
             self.ages.add(*lease, Age(end.number));
             self.chunks.entry(chunk).or_default().ends.push_back((*lease, *end));

@@ -81,7 +81,7 @@ impl Losses {
     pub(super) fn restore(&mut self, age: Age, (lock, loss): (LockKey, Loss)) -> Result<(), RestoreError> {
         let known = self.by_lock.contains_key(&lock) || self.by_token.contains_key(&loss.token);
         if known || loss.number != age.0 {
-            return Err(inconsistent(format!("loss {} has the lock, token or number of another", age.0)));
+            return Err(inconsistent(format!("loss record {} is duplicated or misnumbered", age.0)));
         }
         let before = self.insert(lock, loss);
         debug_assert!(before.is_none());

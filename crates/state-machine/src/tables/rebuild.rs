@@ -42,10 +42,10 @@ impl Tables {
         let ids: Vec<LeaseId> = self.leases.keys().copied().collect();
         for id in ids {
             let given = id.is_session() || id.0 < u128::from(self.header.next_lease);
-            check(given, || format!("lease {id} was never given out"))?;
+            check(given, || format!("lease {id} was never issued"))?;
             let at = self.leases.find(&id).expect("the id comes from this table");
             let lease = self.leases.at(at);
-            check(id.is_session() == lease.session.is_some(), || format!("lease {id} and its id disagree"))?;
+            check(id.is_session() == lease.session.is_some(), || format!("lease {id} has the wrong type of id"))?;
             self.index_lease(at);
         }
         Ok(())
@@ -56,12 +56,12 @@ impl Tables {
             match request.state {
                 RequestState::Waiting { waiter, .. } => {
                     let named = self.waiters.get(&waiter).is_some_and(|waiter| waiter.claim.request == *id);
-                    check(named, || format!("request {id} waits without a waiter"))?;
+                    check(named, || format!("request {id} is waiting, but has no waiter"))?;
                 }
                 RequestState::Granted { first, locks, .. } => {
                     let end = first.0.checked_add(u64::from(locks));
                     let given = end.is_some_and(|end| end <= self.header.next_token);
-                    check(given, || format!("request {id} has tokens that were never given out"))?;
+                    check(given, || format!("request {id} has tokens that were never issued"))?;
                 }
                 RequestState::Held { until }
                 | RequestState::Refused { until, .. }
@@ -84,19 +84,19 @@ impl Tables {
         let mut extras = Extras::default();
         for (token, grant) in grants {
             let lease = self.leases.find(&grant.lease);
-            let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} hangs on no lease")))?;
+            let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} refers to a missing lease")))?;
             check(**self.namespace_of(self.leases.at(lease)) == *grant.lock.namespace(), || {
-                format!("grant {token} lies outside its lease's namespace")
+                format!("grant {token} is outside its lease's namespace")
             })?;
             let admitted = self.locks.get(&grant.lock).is_none_or(|lock| lock.load().admits(grant.mode));
-            check(admitted, || format!("grant {token} is beside another on {:?}", grant.lock))?;
-            let not_its_requests = || inconsistent(format!("grant {token} is not its request's"));
+            check(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
+            let not_its_requests = || inconsistent(format!("grant {token} does not match its request"));
             let request = self.requests.find(&grant.request).ok_or_else(not_its_requests)?;
             let Request { state, shared, .. } = &mut self.requests.row_mut(request).value;
             let mut own = grant.extras;
             if own.is_shared {
                 let is_left_out = own == own.with_fixed(&Extras::default()) && *shared != Extras::default();
-                check(is_left_out, || format!("grant {token} and its request disagree on what they share"))?;
+                check(is_left_out, || format!("grant {token} and its request disagree on their shared fields"))?;
                 own = own.with_fixed(shared);
             }
             if own != extras {
@@ -129,14 +129,14 @@ impl Tables {
     fn rebuild_waiters(&mut self) -> Result<(), RestoreError> {
         let ids: Vec<WaiterId> = self.waiters.keys().copied().collect();
         for id in ids {
-            check(id.0 < self.header.next_waiter, || format!("waiter {} was never numbered", id.0))?;
+            check(id.0 < self.header.next_waiter, || format!("waiter {} has an unallocated number", id.0))?;
             let mut waiter = self.waiters.remove(&id).expect("the id comes from this table");
             self.intern_claim(&mut waiter.claim);
             let waits = matches!(
                 self.requests.get(&waiter.claim.request),
                 Some(Request { state: RequestState::Waiting { waiter, .. }, .. }) if *waiter == id
             );
-            check(waits && !waiter.claim.wanted.is_empty(), || format!("waiter {} is not its request's", id.0))?;
+            check(waits && !waiter.claim.wanted.is_empty(), || format!("waiter {} does not match its request", id.0))?;
             self.check_claim(&waiter.claim).map_err(|what| inconsistent(format!("waiter {}: {what}", id.0)))?;
             self.index_waiter(id, &waiter);
             self.waiters.insert(id, waiter);
@@ -160,7 +160,7 @@ impl Tables {
                 if same && lock.is_some_and(|lock| lock.upgrade().is_none()) {
                     return Ok(());
                 }
-                Err(format!("token {token} is no shared grant for it to convert, or another one converts it"))
+                Err(format!("token {token} is not a shared grant of this lock, or is already being converted"))
             }
         }
     }
@@ -168,7 +168,7 @@ impl Tables {
     fn rebuild_delays(&mut self) -> Result<(), RestoreError> {
         for (lock, delay) in std::mem::take(&mut self.delays).into_sorted() {
             let new = !self.delays_by_number.contains_key(&delay.number) && delay.number < self.header.next_delay;
-            check(new, || format!("lock-delay of {lock:?} has another's number"))?;
+            check(new, || format!("lock delay of {lock:?} is duplicated or misnumbered"))?;
             let lock = self.intern_lock(lock);
             self.index_delay(lock.clone(), delay);
             self.delays.insert(lock, delay);
@@ -186,28 +186,32 @@ impl Tables {
     fn check_losses(&self) -> Result<(), RestoreError> {
         let next = self.header.next_loss;
         for (lock, loss) in self.losses.ages().filter_map(|age| self.losses.row(age)) {
-            check(loss.number < next, || format!("loss of {lock:?} has a number to come"))?;
+            check(loss.number < next, || format!("loss of {lock:?} has an unallocated number"))?;
             let ended = loss.token.0 < self.header.next_token && !self.grants.contains_key(&loss.token);
-            check(ended, || format!("loss of {lock:?} is of token {}, which never ended", loss.token))?;
+            check(ended, || format!("loss of {lock:?} refers to token {}, which never ended", loss.token))?;
         }
         for lease in self.releases.0.iter().flat_map(|(key, row)| row.numbers(*key)) {
             let lease = LeaseId(lease.into());
             let ended = lease.0 < u128::from(self.header.next_lease) && !self.leases.contains_key(&lease);
-            check(ended, || format!("lease {lease} was given back, and is not over"))?;
+            check(ended, || format!("lease {lease} is marked released, but has not ended"))?;
         }
         let released = self.released_tokens.0.iter();
         for (place, token) in released.flat_map(|(key, row)| row.numbers(key.row).map(|n| (*key, FencingToken(n)))) {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
-            check(ended && place.period <= self.period(), || format!("token {token} was released, and is not over"))?;
+            check(ended && place.period <= self.period(), || {
+                format!("token {token} is marked released, but has not ended")
+            })?;
         }
         let last = self.lease_ends.newest();
-        check(last.is_none_or(|last| last < next), || format!("end {last:?} of a lease has a number to come"))?;
+        check(last.is_none_or(|last| last < next), || {
+            format!("lease end record {} has an unallocated number", last.unwrap_or_default())
+        })?;
         Ok(())
     }
 
     fn check_owners(&self) -> Result<(), RestoreError> {
         let last = self.access.changes();
-        let unknown = |what: String, caller| format!("{what} is of caller {caller}, and one of them is unknown");
+        let unknown = |what: String, caller| format!("{what} or its principal {caller} is unknown");
         for (lease, owner) in self.owners.leases.unordered() {
             let known = self.leases.contains_key(lease) && owner.caller <= last;
             check(known, || unknown(format!("lease {lease}"), owner.caller))?;
@@ -222,7 +226,7 @@ impl Tables {
     /// Checks what no single row can show.
     fn check_complete(&self) -> Result<(), RestoreError> {
         for (id, lease) in self.leases.iter() {
-            check(id.is_session() || !lease.grants.is_empty(), || format!("lease {id} of its own holds nothing"))?;
+            check(id.is_session() || !lease.grants.is_empty(), || format!("non-session lease {id} has no grants"))?;
         }
         for (id, request) in self.requests.iter() {
             let empty = matches!(request.state, RequestState::Granted { live: 0, .. });

@@ -102,7 +102,7 @@ fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result
     if written.as_deref() == Some(value) {
         return Ok(());
     }
-    Err(inconsistent(format!("row {key:02x?} is not as it would be written")))
+    Err(inconsistent(format!("row {key:02x?} is not canonically encoded")))
 }
 
 impl Tables {

@@ -17,7 +17,7 @@ pub enum RestoreError {
     #[error("the header row is missing")]
     NoHeader,
     /// The hash in the header is not that of the rows.
-    #[error("state hash {computed:032x} of the rows is not the recorded {recorded:032x}")]
+    #[error("state hash mismatch: expected {recorded:032x}, got {computed:032x}")]
     Hash {
         /// Recomputed from the rows.
         computed: u128,
@@ -25,7 +25,7 @@ pub enum RestoreError {
         recorded: u128,
     },
     /// A row contradicts another one.
-    #[error("rows contradict each other: {0}")]
+    #[error("inconsistent state: {0}")]
     Inconsistent(String),
 }
 

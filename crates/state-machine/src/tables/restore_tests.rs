@@ -97,23 +97,23 @@ fn the_rows_as_they_are_make_a_machine() {
 
 #[test]
 fn numbers_that_were_never_given_out_are_refused() {
-    assert_refused("was never given out", |state, tables| tables.header.next_lease = state.lease.0 as u64);
-    assert_refused("never given out", |state, tables| tables.header.next_token = state.shared[1].0);
-    assert_refused("was never numbered", |state, tables| tables.header.next_waiter = state.waiters[2].0);
-    assert_refused("has another's number", |_, tables| tables.header.next_delay -= 1);
-    assert_refused("end Some", |_, tables| tables.header.next_loss -= 1);
+    assert_refused("was never issued", |state, tables| tables.header.next_lease = state.lease.0 as u64);
+    assert_refused("never issued", |state, tables| tables.header.next_token = state.shared[1].0);
+    assert_refused("has an unallocated number", |state, tables| tables.header.next_waiter = state.waiters[2].0);
+    assert_refused("is duplicated or misnumbered", |_, tables| tables.header.next_delay -= 1);
+    assert_refused("lease end record", |_, tables| tables.header.next_loss -= 1);
     assert_refused("loss of", |_, tables| tables.header.next_loss -= 2);
 }
 
 #[test]
 fn what_hangs_on_nothing_is_refused() {
-    assert_refused("and its id disagree", |state, tables| {
+    assert_refused("has the wrong type of id", |state, tables| {
         tables.leases.get_mut(&state.sessions[0]).unwrap().session = None
     });
-    assert_refused("of its own holds nothing", |state, tables| drop(tables.grants.remove(&state.held)));
+    assert_refused("has no grants", |state, tables| drop(tables.grants.remove(&state.held)));
     assert_refused("holds nothing", |state, tables| drop(tables.grants.remove(&state.shared[1])));
     // Its request had another token.
-    assert_refused("is not its request's", |state, tables| {
+    assert_refused("does not match its request", |state, tables| {
         let at = tables.requests.find(&id(4, 1)).unwrap();
         let RequestState::Granted { first, .. } = &mut tables.requests.row_mut(at).value.state else { panic!() };
         assert_eq!(*first, state.held);
@@ -123,10 +123,10 @@ fn what_hangs_on_nothing_is_refused() {
 
 #[test]
 fn waiters_that_hang_on_nothing_are_refused() {
-    assert_refused("is not its request's", |state, tables| {
+    assert_refused("does not match its request", |state, tables| {
         waiter(tables, state.waiters[0]).claim.wanted = Box::default();
     });
-    assert_refused("is not its request's", |_, tables| {
+    assert_refused("does not match its request", |_, tables| {
         let at = tables.requests.find(&id(8, 1)).unwrap();
         tables.requests.row_mut(at).value.state = RequestState::Held { until: LogTime(1) };
     });
@@ -135,7 +135,7 @@ fn waiters_that_hang_on_nothing_are_refused() {
         waiter(tables, state.waiters[1]).claim.lease = LeaseRequest::Session { session: state.lease };
     });
     assert_refused(not_open, |state, tables| waiter(tables, state.waiters[1]).claim.namespace = "other".into());
-    let no_upgrade = "is no shared grant for it to convert, or another one converts it";
+    let no_upgrade = "is not a shared grant of this lock, or is already being converted";
     // That of another lock; one that is held alone; one beside another.
     assert_refused(no_upgrade, |state, tables| {
         let lock = tables.lock_of(tables.grants.get(&state.held).unwrap()).clone();
@@ -171,19 +171,19 @@ fn callers_and_owners_that_contradict_each_other_are_refused() {
     let changes: [fn(&mut AccessEntry); 3] =
         [|entry| entry.name = "a".into(), |entry| entry.tokens[0] = TokenHash::of(b"a"), |entry| entry.tokens.clear()];
     for change in changes {
-        assert_refused("has another's name or tokens", |_, tables| {
+        assert_refused("has a duplicate name, or an invalid number or tokens", |_, tables| {
             two(tables);
             change(&mut tables.access.entries.get_mut(&2).unwrap().entry);
         });
     }
-    assert_refused("caller 2 has a number to come", |_, tables| {
+    assert_refused("principal 2 has an unallocated number", |_, tables| {
         two(tables);
         tables.access.rules = None;
     });
     for (lease, caller) in [(LeaseId(1), 0), (LeaseId(1 << 64), 1)] {
-        assert_refused("and one of them is unknown", |_, tables| tables.put_lease_owner(lease, caller));
+        assert_refused("or its principal", |_, tables| tables.put_lease_owner(lease, caller));
     }
-    assert_refused("and one of them is unknown", |_, tables| tables.put_waiter_owner(WaiterId(99), 0));
+    assert_refused("or its principal", |_, tables| tables.put_waiter_owner(WaiterId(99), 0));
 }
 
 /// To the ends of leases that share a row.
@@ -191,7 +191,7 @@ type Change = fn(&mut [(LeaseId, LeaseEnd)]);
 
 #[test]
 fn ends_of_what_goes_on_are_refused() {
-    let of_another = "has the lock, token or number of another";
+    let of_another = "loss record";
     let ages = |tables: &Tables| tables.losses.ages().collect::<Vec<Age>>();
     assert_refused(of_another, |_, tables| {
         let first = ages(tables)[0];
@@ -218,7 +218,7 @@ fn ends_of_what_goes_on_are_refused() {
     for lease in
         [|state: &State, _: &Tables| state.lease.0 as u64, |_: &State, tables: &Tables| tables.header.next_lease]
     {
-        assert_refused("was given back, and is not over", |state, tables| {
+        assert_refused("is marked released, but has not ended", |state, tables| {
             let lease = lease(state, tables);
             let row = lease / 1_024;
             tables.releases.0.get_mut(&row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
@@ -231,12 +231,12 @@ fn ends_of_what_goes_on_are_refused() {
         |ends| ends.last_mut().unwrap().1.number += 128,
     ];
     for change in changes {
-        assert_refused("has another's number", |_, tables| {
+        assert_refused("is duplicated or misnumbered", |_, tables| {
             let chunk = tables.lease_ends.chunks().next().unwrap();
             change(tables.lease_ends.chunk_mut(chunk).unwrap().ends.make_contiguous());
         });
     }
-    assert_refused("has another's number", |_, tables| {
+    assert_refused("is duplicated or misnumbered", |_, tables| {
         let number = tables.delays_by_number.keys().next().copied().unwrap();
         let last = tables.delays.keys().last().cloned().unwrap();
         let delay = tables.delays.get_mut(&last).unwrap();

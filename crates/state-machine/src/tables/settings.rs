@@ -69,7 +69,7 @@ impl Tables {
     /// Adds a row that is read back.
     pub(super) fn restore_own_limits(&mut self, namespace: Arc<str>, own: Own) -> Result<(), RestoreError> {
         if matches!(&own, Own::Some(own) if own.is_empty()) || self.own_limits.contains_key(&namespace) {
-            return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty, or there twice")));
+            return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
         self.own_limits.add(namespace, OwnLimits { own, stamp: Stamp::default() });
         Ok(())

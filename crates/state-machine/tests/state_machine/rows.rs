@@ -102,7 +102,7 @@ fn a_row_that_is_not_as_it_would_be_written_is_refused() {
     value.splice(1..2, [251, mark[0], mark[1]]);
     let key = key.clone();
     let error = StateMachine::from_rows(rows).unwrap_err().to_string();
-    assert!(error.contains(&format!("row {key:02x?} is not as it would be written")), "{error}");
+    assert!(error.contains(&format!("row {key:02x?} is not canonically encoded")), "{error}");
 }
 
 /// Nodes compare the hash, and it lies on disk. So it must not change with a build or a platform.
