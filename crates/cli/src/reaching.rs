@@ -68,8 +68,7 @@ pub fn trouble() -> BoxFuture<'static, Option<String>> {
 pub async fn remark_on_silence() -> Result<Exit, Failure> {
     tokio::time::sleep(SLOW).await;
     if let Some(trouble) = trouble().await {
-        let patience =
-            ASKED.get().map_or(String::new(), |asked| format!(" (timeout: {:?})", asked.call_timeout));
+        let patience = ASKED.get().map_or(String::new(), |asked| format!(" (timeout: {:?})", asked.call_timeout));
         note(&format!("leasehold: {trouble}. Still trying{patience}"));
         readers::note_wait();
     }

@@ -330,7 +330,7 @@ pub enum Refusal {
     },
     /// A capacity limit is reached. Releases and renewals still work. For an acquire, this attempt and earlier ones are
     /// over, and a later one is tried anew.
-    #[error("{limit} is at its limit of {max}")]
+    #[error("the {limit} limit of {max} has been reached")]
     LimitReached {
         /// Name of the limit, as in [`crate::Limits`].
         limit: String,
@@ -394,8 +394,8 @@ pub enum Refusal {
     },
     /// The command needs a higher format level than the cluster has, or would lower the level.
     #[error(
-        "this needs format level {needed}, the cluster is at {level}: run `leasehold cluster raise-level` once every \
-         node supports it"
+        "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
+         raise-level` once every node supports it"
     )]
     Level {
         /// The level that the command needs or asks for.
