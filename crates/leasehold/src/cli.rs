@@ -184,13 +184,13 @@ pub(crate) enum DebugVerb {
 /// How long to wait for a lock.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WaitArgs {
-    /// Do not wait: if the lock is held, report that and exit 75
+    /// Do not wait: fail with exit code 75 if the lock is held
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) try_once: bool,
     /// Wait at most this long, then exit 75; 0s is the same as --try
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(crate) wait: Option<Duration>,
-    /// Print no message if the lock is held; check the exit code instead
+    /// Do not print a message if the lock is held by another client; check the exit code instead
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
@@ -220,7 +220,7 @@ pub(crate) struct TakeArgs {
     /// Acquire N of the --limit permits of a semaphore
     #[arg(long, requires = "limit", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
-    /// Total number of permits; all clients must use the same number
+    /// Total number of permits in the semaphore; all of its clients must use the same value
     #[arg(long, requires = "permits", value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Lease TTL: the lock expires unless renewed within this time (default: 30s)

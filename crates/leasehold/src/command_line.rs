@@ -322,8 +322,8 @@ fn remark_on_lock(name: &str) -> Option<String> {
         _ => {
             let odd = settings::deceptive_in(name)?;
             return Some(format!(
-                "lock name {} contains the character U+{:04X}: it is a different lock from the similar-looking name \
-                 without that character",
+                "lock name {} contains the character U+{:04X}: the same name without that character refers to a \
+                 different lock",
                 settings::written_out(name),
                 u32::from(odd)
             ));
@@ -342,8 +342,8 @@ pub(crate) fn remark_on_name(setting: &str, typed: &str) -> Option<String> {
     } else {
         let odd = settings::deceptive_in(meant)?;
         Some(format!(
-            "{setting}: {meant:?} contains the character U+{:04X}: it differs from the similar-looking name without \
-             that character",
+            "{setting}: {meant:?} contains the character U+{:04X}: it does not match the same name without that \
+             character",
             u32::from(odd)
         ))
     }

@@ -274,7 +274,7 @@ fn values_are_taken_in_their_usual_spellings() {
         ("[tuning]\nheartbeat = 100", "use \"100ms\""),
         ("node-id = 'one'", "\"one\" is not a positive whole number"),
         ("node-id = [1]", "expected a positive whole number"),
-        ("bootstrap = 'maybe'", "\"maybe\" is not true or false"),
+        ("bootstrap = 'maybe'", "\"maybe\" is not a valid boolean: use true or false"),
         ("Node_Id = 1", "did you mean node-id?"),
         ("[tuning]\nheartbeat = 5s", "use heartbeat = \"5s\", with the quotes"),
         ("[tuning]\nheartbeat = true", "use a value such as"),
@@ -316,8 +316,8 @@ fn what_will_not_do_as_meant_is_remarked_on() {
         (format!("[[redis.passwords]]\npassword-file = '{}'", variable.display()), "begins with REDIS_PASSWORD="),
         ("[[redis.passwords]]\npassword = \"a\\tb\"".to_owned(), "use single quotes"),
         ("[[redis.passwords]]\npassword = 'a'\nuser = ' ann '".to_owned(), "redis.passwords[0].user: "),
-        ("[redis]\nset-without-ttl = 'cap'\nset-without-ttl-cap = '48h'".to_owned(), "using 1day"),
-        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "use \"appid\""),
+        ("[redis]\nset-without-ttl = 'cap'\nset-without-ttl-cap = '48h'".to_owned(), "clamped to 1day"),
+        ("[[dapr.stores]]\nname = 'a'\nkey-prefix = 'app-id'".to_owned(), "did you mean \"appid\"?"),
     ] {
         let remarks = loaded(format!("{LEAST}{table}").as_bytes()).unwrap().remarks;
         assert!(remarks.iter().any(|remark| remark.contains(told)), "{table}: {remarks:?}");

@@ -41,7 +41,7 @@ pub(crate) struct DevArgs {
     /// Password that lets operators force-release locks over HTTP (default: random)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     console_password: Option<Secret>,
-    /// Log format on stderr; set LEASEHOLD_LOG to filter (default: text)
+    /// Format of the logs written to stderr; LEASEHOLD_LOG sets the log level (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
     log_format: Option<LogFormat>,
 }

@@ -148,7 +148,7 @@ fn filter(text: &str) -> Result<EnvFilter, String> {
     if let Some(part) = parts.iter().find(|part| !part.contains('[') && has_wrong_sign(part)) {
         let right = part.replace([';', ' '], ",").replace("::", "\0").replace(':', "=").replace('\0', "::");
         return Err(format!(
-            "{part:?} would silence the log: separate directives with commas and use MODULE=LEVEL, such as {right}"
+            "{part:?} would disable logging: separate directives with commas and use MODULE=LEVEL, such as {right}"
         ));
     }
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();

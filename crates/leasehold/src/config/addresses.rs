@@ -73,7 +73,7 @@ pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigErr
     for item in text.split(',').filter(|item| !item.is_empty()) {
         let (id, address) =
             item.split_once('=').ok_or_else(|| bad(format!("{item:?} is not of the form ID=HOST:PORT")))?;
-        let number: u64 = id.parse().map_err(|_| bad(format!("{id:?} is not a node id")))?;
+        let number: u64 = id.parse().map_err(|_| bad(format!("{id:?} is not a valid node id")))?;
         if number == 0 {
             return Err(bad("node ids start at 1".into()));
         }

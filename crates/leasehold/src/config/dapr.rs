@@ -143,7 +143,7 @@ fn remark_on_prefix(prefix: &str) -> Option<String> {
     let letters = |text: &str| text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_lowercase();
     let word = ["appid", "name", "none"].into_iter().find(|word| letters(prefix) == *word)?;
     (!prefix.eq_ignore_ascii_case(word)).then(|| {
-        format!("{prefix:?} is a literal prefix shared by all applications: if that is not intended, use \"{word}\"")
+        format!("{prefix:?} is treated as a literal prefix, shared by all applications: did you mean \"{word}\"?")
     })
 }
 

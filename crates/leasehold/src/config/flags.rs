@@ -17,7 +17,7 @@ pub(crate) struct ServeArgs {
     /// Config file (TOML), with keys named after these flags, plus the tables "tuning", "dapr" and "redis"
     #[arg(long, env = "LEASEHOLD_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Unique id of this node, starting at 1. "hostname" derives it from the pod name: leasehold-0 is node 1
+    /// Unique id of this node, starting at 1. Use "hostname" to derive it from the hostname (leasehold-0 is node 1)
     #[arg(long, env = "LEASEHOLD_NODE_ID", value_name = "ID")]
     pub(super) node_id: Option<NodeId>,
     /// Data directory of this node; must not be shared with another node
@@ -90,10 +90,10 @@ pub(crate) struct ServeArgs {
     /// Exit when the parent process exits
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,
-    /// A file that says how the clock runs, for tests: see `Clock::steered`
+    /// File that controls the clock, for tests only: see `Clock::steered`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,
-    /// Log format on stderr; set LEASEHOLD_LOG to filter (default: text)
+    /// Format of the logs written to stderr; LEASEHOLD_LOG sets the log level (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
     pub(super) log_format: Option<LogFormat>,
     #[command(flatten)]

@@ -68,7 +68,7 @@ pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
     match text.to_lowercase().as_str() {
         "true" | "yes" | "on" | "1" | "t" | "y" => Ok(Some(true)),
         "false" | "no" | "off" | "0" | "f" | "n" => Ok(Some(false)),
-        _ => Err(Error::custom(format!("{text:?} is not true or false"))),
+        _ => Err(Error::custom(format!("{text:?} is not a valid boolean: use true or false"))),
     }
 }
 
@@ -100,7 +100,7 @@ pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     let whole =
         whole.or_else(|| part().filter(|mib| mib.fract() == 0.0 && (0.0..1e12).contains(mib)).map(|mib| mib as u64));
     whole.map(Some).ok_or_else(|| {
-        Error::custom(format!("{text:?} is not a valid size: use a whole number of MiB, such as 512, or \"2GiB\""))
+        Error::custom(format!("{text:?} is not a valid size: use a whole number of MiB, such as 512 or \"2GiB\""))
     })
 }
 
@@ -125,6 +125,6 @@ pub(super) fn peers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
         Value::Table(parts) => parts.iter().map(|(id, address)| Some(format!("{id}={}", text(address)?))).collect(),
         _ => None,
     };
-    let form = "peers must be a string: use peers = \"1=HOST:PORT,2=HOST:PORT\"";
+    let form = "invalid value for peers: use peers = \"1=HOST:PORT,2=HOST:PORT\"";
     parts.map(|parts| Some(parts.join(","))).ok_or_else(|| Error::custom(form))
 }

@@ -65,8 +65,9 @@ impl Members {
 }
 
 fn missing_folder() -> ConfigError {
-    let problem = "required: `leasehold serve --data-dir DIR` runs a single node with persistent data, and `leasehold \
-     dev` one with temporary data. A cluster member also needs node-id and peers, from flags, variables or --config";
+    let problem = "required: run `leasehold serve --data-dir DIR` for a single node with persistent data, or \
+     `leasehold dev` for a temporary one. A cluster member also needs node-id and peers, set with flags, environment \
+     variables or --config";
     ConfigError::new("data-dir", problem)
 }
 

@@ -77,7 +77,7 @@ impl FileRedis {
             let (least, most) = (Duration::from_millis(limits.ttl_ms_min), Duration::from_millis(limits.ttl_ms_max));
             if !(least..=most).contains(&cap) {
                 let given = humantime::format_duration(cap.clamp(least, most));
-                remarks.push(format!("redis.set-without-ttl-cap: outside the allowed TTL range, using {given}"));
+                remarks.push(format!("redis.set-without-ttl-cap: outside the allowed TTL range; clamped to {given}"));
             }
         }
         let del_without_owner_check = match self.del_without_owner_check {

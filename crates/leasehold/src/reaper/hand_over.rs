@@ -36,5 +36,5 @@ pub(super) fn offer(pipes: [OwnedFd; 2]) -> io::Result<String> {
 pub(super) fn take(name: &str) -> io::Result<[OwnedFd; 2]> {
     let offerer = UnixStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
     let received = passing::receive(&offerer, &mut [0; 16])?;
-    received.descriptors.try_into().map_err(|_| io::Error::other("no pipes were received"))
+    received.descriptors.try_into().map_err(|_| io::Error::other("did not receive the expected pipes"))
 }

@@ -343,7 +343,7 @@ fn tell_of_leftovers() {
     }
     if !names.is_empty() {
         note(&format!(
-            "leasehold: the command exited and left processes behind; stopping them before the lock is released: {}. \
+            "leasehold: the command exited and left processes behind: {}. Stopping them before releasing the lock. \
              To keep a process running, start it under its own lock or outside any lock",
             names.join(", ")
         ));
