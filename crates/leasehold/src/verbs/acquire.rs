@@ -12,7 +12,7 @@ use crate::cli::TakeArgs;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AcquireArgs {
-    /// Lock names; several locks are acquired all or nothing
+    /// Lock names; multiple locks are acquired atomically (all or none)
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]

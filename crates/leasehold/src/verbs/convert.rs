@@ -82,7 +82,7 @@ async fn told(client: &Client, name: &str, token: u64, error: Error) -> Failure 
         if not_held { client.check_token(name, Token(token)).await.ok().and_then(|answer| answer.loss) } else { None };
     let name = printable(name);
     match lost {
-        Some(loss) => Failure::new(exit, format!("{name} is no longer held: {}", loss_text(&loss))),
+        Some(loss) => Failure::new(exit, format!("{name} is no longer held with token {token}; {}", loss_text(&loss))),
         None if not_held => Failure::new(exit, format!("{name} with token {token}: {message}")),
         None => Failure { exit, message, in_doubt },
     }

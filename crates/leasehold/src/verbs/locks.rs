@@ -4,8 +4,6 @@ use leasehold_cli::output::{printable, span, span_ms};
 use leasehold_client::{GrantInfo, HeldInfo, Holder, LockMode, Loss, LossInfo, LossReason, Mode};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
-use super::because;
-
 /// A lock that was granted, as JSON.
 pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {
     let mode = match grant.mode {
@@ -31,9 +29,17 @@ pub(super) fn lock_mode_text(mode: LockMode) -> String {
 
 /// How a grant was lost, in a sentence.
 pub(super) fn loss_text(loss: &LossInfo) -> String {
-    let why = because((loss.reason() != LossReason::Unspecified).then_some(loss.reason()));
+    let ended = match loss.reason() {
+        LossReason::Unspecified => "ended",
+        LossReason::Released => "released",
+        LossReason::Expired => "expired",
+        LossReason::Cancelled => "cancelled",
+        LossReason::Forced => "force-released",
+        LossReason::LeaseClosed => "lease closed",
+        LossReason::Converted => "converted",
+    };
     let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", printable(&loss.note)) };
-    format!("previous holder: token {}, ended {} ago{why}{note}", loss.token, span_ms(loss.ago_ms))
+    format!("previous holder: token {}, {ended} {} ago{note}", loss.token, span_ms(loss.ago_ms))
 }
 
 /// Why this process no longer holds a lock, in the words that other verbs use.

@@ -48,7 +48,10 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
         let is_last = page_token.is_empty() || left == 0;
         if is_last && page.locks.is_empty() && args.prefix.contains(['*', '?']) {
             let prefix = args.prefix.split(['*', '?']).next().unwrap_or_default();
-            note(&format!("leasehold: ls takes a prefix, not a glob ({:?}): try `leasehold ls {prefix}`", args.prefix));
+            note(&format!(
+                "leasehold: no match for {:?}: ls takes a prefix, not a glob; try `leasehold ls {prefix}`",
+                args.prefix
+            ));
         }
         if !printer.print(&page.locks, is_last)? || is_last {
             return Ok(Exit::Ok);

@@ -15,7 +15,7 @@ pub(crate) struct ReleaseArgs {
     /// Lock name and its fencing token, as printed by acquire; repeat the pair for several locks
     #[arg(required = true, num_args = 2.., value_names = ["NAME", "TOKEN"])]
     locks: Vec<String>,
-    /// With several locks: release none if any of them is no longer held
+    /// Release nothing if any of the listed locks is no longer held
     #[arg(long)]
     all_or_nothing: bool,
     #[command(flatten)]
@@ -64,7 +64,8 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
         let (name, token) = (printable(&lock.name), lock.token);
         note(&match lock.still_held {
             true => format!(
-                "leasehold: {name} is still held with token {token}: not released because another lock was no longer held"
+                "leasehold: {name} is still held with token {token}: nothing was released because another listed \
+                 lock is no longer held"
             ),
             false => format!("leasehold: {name} is not held with token {token}{}", because(lock.reason)),
         });
@@ -93,7 +94,7 @@ fn pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
         [name, token] => match token.parse() {
             Ok(token) => Ok((name.clone(), Token(token))),
             Err(_) => Err(Failure::usage(format!(
-                "TOKEN: {token:?} is not a number: use the fencing token that acquire printed"
+                "TOKEN: {token:?} is not a number: use the fencing token printed by `acquire`"
             ))),
         },
         alone => {

@@ -17,7 +17,7 @@ pub(crate) struct RenewArgs {
     /// Lease id as printed by acquire, a session id, or a lock name and its fencing token
     #[arg(required = true, num_args = 1..=2, value_names = ["LEASE", "TOKEN"])]
     held: Vec<String>,
-    /// New TTL, counted from now (default: the current TTL)
+    /// New TTL, starting now (default: the current TTL)
     #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -65,7 +65,7 @@ pub(super) async fn run(args: RenewArgs) -> Result<Exit, Failure> {
 /// The lease of the grant with this token.
 async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, Failure> {
     let number: u64 = token.trim().parse().map_err(|_| {
-        Failure::usage(format!("TOKEN: {token:?} is not a number: use the fencing token that acquire printed"))
+        Failure::usage(format!("TOKEN: {token:?} is not a number: use the fencing token printed by `acquire`"))
     })?;
     let lock = client.get(name).await?;
     match lock.holders.iter().find(|holder| holder.token == number) {

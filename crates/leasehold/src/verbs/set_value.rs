@@ -14,7 +14,7 @@ use super::because;
 pub(crate) struct SetValueArgs {
     /// Lock name
     name: String,
-    /// Fencing token of the grant that carries the value
+    /// Fencing token of the grant whose value to set
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
     /// New value

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferLeaderArgs {
-    /// Id of the new leader (default: the most up-to-date follower)
+    /// Node id of the new leader (default: the most up-to-date follower)
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
     #[command(flatten)]

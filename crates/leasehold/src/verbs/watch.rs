@@ -24,7 +24,7 @@ pub(crate) struct WatchArgs {
     /// Watch one lock
     #[arg(long, conflicts_with = "session")]
     name: Option<String>,
-    /// Watch one session: its locks, its queued requests, and when it ends
+    /// Watch a single session, including its locks and queued requests
     #[arg(long, value_parser = session_id, value_name = "ID")]
     session: Option<SessionId>,
     /// Resume after this revision, as printed by an earlier watch (default: start now)
@@ -101,7 +101,7 @@ fn print_line(item: &WatchItem, progress: bool) -> bool {
             RevisionText(*from)
         )),
         WatchItem::Progress(revision) if progress => {
-            note(&format!("leasehold: no events up to revision {}", RevisionText(*revision)))
+            note(&format!("leasehold: no new events as of revision {}", RevisionText(*revision)))
         }
         WatchItem::Progress(_) => {}
     }

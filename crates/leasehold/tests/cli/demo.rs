@@ -33,11 +33,11 @@ fn it_shows_who_is_shut_out_by_a_secret() {
     assert_eq!(run.code, 0, "{run:?}");
     for step in [
         "caught up",
-        "all of this was encrypted",
+        "all traffic was encrypted",
         "without the secret is rejected",
         "the wrong secret is rejected",
         "acquires a lock in billing-eu",
-        "in other namespaces it is denied",
+        "denied access to other namespaces",
     ] {
         assert!(run.stdout.contains(step), "{step:?} is not in {run:?}");
     }

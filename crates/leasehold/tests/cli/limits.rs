@@ -125,7 +125,7 @@ fn slips_are_refused_with_exit_code_64_and_change_nothing() {
     let before = limits(&server, &["get", "-o", "json"]).json()["limits"].as_array().unwrap()[..14].to_vec();
     for (arguments, words) in [
         (&["set"][..], &["LIMIT=VALUE"][..]),
-        (&["set", "leases-max"], &["use a form such as leases-max=100000"]),
+        (&["set", "leases-max"], &["LIMIT=VALUE, such as leases-max=100000"]),
         (&["set", "lease-max=5"], &["did you mean leases-max?"]),
         (&["set", "ttl-max=2h", "leases-max=0"], &["leases-max: 0", "minimum of 1", "no lock could be acquired"]),
         (&["set", "ttl-max=5s"], &["ttl-max: 5s", "minimum of 30s", "this TTL by default"]),

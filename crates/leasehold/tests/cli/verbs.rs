@@ -181,7 +181,8 @@ fn what_is_ended_by_force_tells_why_and_honours_the_lock_delay() {
         (&json!(token), &json!("forced"), &json!("host is gone"))
     );
     let told = server.run(["get", "a"]);
-    assert!(told.stderr.contains("lock delay") && told.stderr.contains("forced (host is gone)"), "{told:?}");
+    assert!(told.stderr.contains("lock delay") && told.stderr.contains("force-released"), "{told:?}");
+    assert!(told.stderr.contains("ago (host is gone)"), "{told:?}");
     let delayed = server.run(["acquire", "a", "--try", "-o", "json"]);
     assert_eq!(delayed.code, 75, "{delayed:?}");
     assert!(delayed.json()["delay_left_ms"].as_u64().unwrap() > 50_000 && delayed.stderr.contains("lock delay"));

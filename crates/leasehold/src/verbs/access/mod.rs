@@ -24,14 +24,14 @@ use self::text::{Patterns, Role, choice};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GrantArgs {
-    /// Principal to issue the token to: a program or a person
+    /// Principal (user or service) to issue the token to
     #[arg(value_parser = text::name)]
     name: String,
     /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
     // Remarks on the namespace of other verbs do not belong here, so the id is another one.
     #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = text::patterns)]
     namespaces: Vec<Patterns>,
-    /// Role to grant in those namespaces
+    /// Role to grant in the selected namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = choice::<Role>())]
     role: Role,
     #[command(flatten)]

@@ -27,7 +27,7 @@ pub(crate) struct RequireArgs {
     /// Whether clients need an access token
     #[arg(ignore_case = true, value_parser = choice::<Switch>())]
     state: Switch,
-    /// Change nothing; count the anonymous calls that would have been rejected
+    /// Report how many anonymous calls would have been rejected, without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -148,14 +148,14 @@ impl Unnamed {
         }
         if leases > 0 {
             note(&format!(
-                "leasehold: {leases} leases and sessions were created anonymously. Once authentication is required, \
+                "leasehold: open leases and sessions created anonymously: {leases}. Once authentication is required, \
                  their holders can still renew and release them, but cannot acquire new locks"
             ));
         }
         if possible {
             let calls: u64 = self.by_node.values().flat_map(|unnamed| &unnamed.calls).map(|one| one.calls).sum();
             let found = match calls {
-                0 => "no anonymous calls were counted".to_owned(),
+                0 => "no anonymous calls were recorded".to_owned(),
                 1 => "1 anonymous call would have been rejected".to_owned(),
                 calls => format!("{calls} anonymous calls would have been rejected"),
             };

@@ -36,7 +36,7 @@ pub(crate) struct BundleArgs {
     /// Output file
     #[arg(long, value_name = "FILE", default_value = "leasehold-debug.tar.gz")]
     out: PathBuf,
-    /// A log file to add; can be repeated
+    /// Additional log file to include; can be repeated
     #[arg(long, value_name = "FILE")]
     log: Vec<PathBuf>,
     /// Config file of the node on this machine (default: the file that the running node uses, or

@@ -53,7 +53,7 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
     nodes.end().await;
     if let Err(failure) = &ended {
         note(&format!("leasehold: the demo failed: {}", failure.message));
-        note(&format!("leasehold: the node logs are kept in {}", nodes.keep_folder().display()));
+        note(&format!("leasehold: node logs saved in {}", nodes.keep_folder().display()));
         return Ok(failure.exit);
     }
     ended

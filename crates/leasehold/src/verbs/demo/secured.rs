@@ -35,7 +35,7 @@ impl Secured {
     /// Shows that others are refused.
     pub(super) async fn tell(&self, story: &Story, nodes: &Nodes) -> Result<(), Failure> {
         story.say(&format!(
-            "all of this was encrypted: each node derived its certificate from the secret in {}",
+            "all traffic was encrypted: each node derived its certificate from the secret in {}",
             self.path()
         ));
         let foreign = TemporarySecret::new()?.dialer();
@@ -69,10 +69,10 @@ impl Secured {
             let options = ClientOptions { namespace: namespace.to_owned(), ..options()?.with_token(token.text())? };
             match Client::connect(options).await?.lock("invoice-7").try_acquire().await {
                 Ok(TryAcquire::Acquired(_)) if namespace != "default" => {
-                    story.say(&format!("a client with a token for namespaces billing* acquires a lock in {namespace}"));
+                    story.say(&format!("a client with a token scoped to billing* acquires a lock in {namespace}"));
                 }
                 Err(Error::Refused { message, .. }) if namespace == "default" => {
-                    story.say(&format!("in other namespaces it is denied: {message}"));
+                    story.say(&format!("the same client is denied access to other namespaces: {message}"));
                 }
                 other => {
                     return Err(Failure::internal(format!(

@@ -103,7 +103,7 @@ impl Story {
             Ok(())
         })
         .await?;
-        self.say(&format!("bob is queued for it, through node {other}"));
+        self.say(&format!("bob is queued for the lock through node {other}"));
         Ok(waiting)
     }
 
@@ -182,7 +182,7 @@ impl Story {
         })
         .await?;
         self.say(&format!(
-            "it has caught up: all {} nodes have applied the log up to index {applied}",
+            "node {dead} has caught up: all {} nodes have applied the log up to index {applied}",
             nodes.ids().len()
         ));
         Ok(())

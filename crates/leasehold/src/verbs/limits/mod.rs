@@ -18,7 +18,7 @@ const NAMESPACE_VARIABLE: &str = "LEASEHOLD_NAMESPACE";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LimitsGetArgs {
-    /// Namespace; if omitted, show the limits common to all namespaces and the cluster-wide limits
+    /// Namespace to show (default: the cluster-wide limits and the limits common to all namespaces)
     #[arg(value_parser = text::namespace)]
     namespace: Option<String>,
     /// Same as NAMESPACE

@@ -34,7 +34,7 @@ pub(super) fn namespace(text: &str) -> Result<String, String> {
 /// Reads `LIMIT=VALUE`.
 pub(super) fn change(text: &str, known: &[LimitInfo]) -> Result<LimitChange, String> {
     let Some((name, value)) = text.split_once('=') else {
-        return Err(format!("{text:?} has no value: use a form such as leases-max=100000"));
+        return Err(format!("{text:?} has no value: expected LIMIT=VALUE, such as leases-max=100000"));
     };
     let (name, value) = (settings::trimmed(name), settings::clean_address(value));
     let info = known.iter().find(|info| words(&info.name) == words(name)).ok_or_else(|| unknown(name, known))?;
@@ -65,7 +65,7 @@ fn unknown(name: &str, known: &[LimitInfo]) -> String {
         Some(info) => format!("unknown limit {name:?}: did you mean {}?", short_name(&info.name)),
         None => {
             let names: Vec<String> = known.iter().map(|info| short_name(&info.name)).collect();
-            format!("unknown limit {name:?}; the limits are {}", names.join(", "))
+            format!("unknown limit {name:?}; valid limits are {}", names.join(", "))
         }
     }
 }
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn slips_are_refused_with_the_right_form() {
         for (text, words) in [
-            ("leases-max", "use a form such as leases-max=100000"),
+            ("leases-max", "LIMIT=VALUE, such as leases-max=100000"),
             ("leases-max=", "not a whole number"),
             ("leases-max=many", "use a value such as 100000"),
             ("leases-max=100.000", "use a value such as 100000"),
@@ -201,7 +201,7 @@ mod tests {
             ("lease-max=1", "did you mean leases-max?"),
             ("max-ttl=1h", "did you mean ttl-max?"),
             ("locks-per-leases-max=1", "did you mean locks-per-lease-max?"),
-            ("colour=blue", "the limits are leases-max, locks-per-lease-max, ttl-max, value-max"),
+            ("colour=blue", "valid limits are leases-max, locks-per-lease-max, ttl-max, value-max"),
         ] {
             let refusal = change(text, &known()).unwrap_err();
             assert!(refusal.contains(words), "{text}: {refusal}");

@@ -34,7 +34,7 @@ const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LockArgs {
-    /// Lock names; several locks are acquired all or nothing
+    /// Lock names; multiple locks are acquired atomically (all or none)
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub(super) async fn tell(subject: &Subject<'_>) -> Infallible {
         let why = reaching::trouble().await.map_or(String::new(), |trouble| format!(" ({trouble})"));
         let left = span(subject.guard.deadline_left());
         note(&format!(
-            "leasehold: cannot renew {}{why}: unless renewal succeeds, the command will be stopped within {left}",
+            "leasehold: cannot renew {}{why}: the command will be stopped within {left} unless renewal succeeds",
             subject.title
         ));
         while subject.guard.deadline_left() <= half {
