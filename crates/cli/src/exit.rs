@@ -96,7 +96,7 @@ impl From<Error> for Failure {
 /// The cycle of a deadlock, one step on each line.
 pub fn deadlock_text(deadlock: &Deadlock) -> String {
     let mut text =
-        "deadlock: waiting would complete a cycle, so one of these clients must release its lock first".to_owned();
+        "deadlock: waiting would create a cycle, so one of these clients must release its lock first".to_owned();
     for step in &deadlock.cycle {
         let (owner, name) = (printable(&step.owner), printable(&step.name));
         let actor = if step.actor.is_empty() { String::new() } else { format!(", actor {}", printable(&step.actor)) };

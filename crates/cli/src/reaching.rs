@@ -172,11 +172,11 @@ async fn absent(endpoints: &[String]) -> Option<Failure> {
         told.push(format!("cannot resolve {unknown}"));
     }
     let way_out = if from_variable(endpoints) {
-        " (from LEASEHOLD_ENDPOINTS): start that cluster, set --endpoints to use another, or unset the variable"
+        " (from LEASEHOLD_ENDPOINTS): check that the cluster is running, set --endpoints, or unset the variable"
     } else if endpoints == [ENDPOINT_DEFAULT] {
         ": start a node with `leasehold dev`, or set --endpoints to use your cluster"
     } else {
-        ": start that cluster, or set --endpoints to use another"
+        ": check that the cluster is running, or set --endpoints to use another"
     };
     Some(Failure::new(Exit::Unavailable, format!("unavailable: {}{way_out}", told.join(", and "))))
 }

@@ -92,7 +92,7 @@ impl ClientOptions {
         let refuse = |problem| Error::Options { field: "discover", problem: format!("{DISCOVER_VARIABLE}: {problem}") };
         if let Some(said) = settings::variable(DISCOVER_VARIABLE).map_err(|flaw| refuse(flaw.to_string()))? {
             let discovers = yes_or_no(&said.text);
-            if !discovers.ok_or_else(|| refuse(format!("{:?} must be true or false", said.text)))? {
+            if !discovers.ok_or_else(|| refuse(format!("must be true or false, not {:?}", said.text)))? {
                 options = options.without_discovery();
             }
         }

@@ -64,8 +64,8 @@ pub enum BackupError {
     Damaged,
     /// This build does not know its format.
     #[error(
-        "this backup has format version {found}, but this build only reads versions up to {FORMAT}: install the build \
-         that created it"
+        "this backup has format version {found}, but this build supports only versions up to {FORMAT}: restore it with \
+         the Leasehold release that created it"
     )]
     Newer {
         /// Its format.

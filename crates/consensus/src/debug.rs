@@ -197,7 +197,7 @@ fn replay(
         let entries = log.read(next, end, READ_BYTES).map_err(|error| failed(&error))?;
         if entries.is_empty() {
             return Err(DumpError::Data(format!(
-                "log entry {next} is missing, although the log extends to {}",
+                "log entry {next} is missing, although the log ends at entry {}",
                 end - 1
             )));
         }

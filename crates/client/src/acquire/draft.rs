@@ -106,7 +106,7 @@ impl Draft {
     pub(crate) async fn acquire(self) -> Result<Hold, Error> {
         match self.take(Wait::Forever).await? {
             Taken::Hold(hold) => Ok(hold),
-            _ => Err(Error::Server { message: "unexpected response to an acquire with no timeout".to_owned() }),
+            _ => Err(Error::Server { message: "unexpected response to a blocking acquire request".to_owned() }),
         }
     }
 

@@ -112,7 +112,7 @@ impl Election {
 }
 
 /// This process's leadership. It lasts until you resign, drop it or lose it.
-#[must_use = "dropping the leadership resigns it"]
+#[must_use = "dropping this value gives up leadership"]
 pub struct Leadership {
     guard: Guard,
     value: Vec<u8>,

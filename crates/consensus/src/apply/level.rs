@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 /// Something needs a format level that this node does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} needs format level {needed}, but this node supports level {level_max}: the node cannot replicate from the \
-     cluster. Start a build that supports level {needed} on this data directory (this build supports levels up to \
-     {built})"
+    "{what} needs format level {needed}, but this node supports level {level_max}, so it cannot replicate from the \
+     cluster: restart it on the same data directory with a Leasehold release that supports level {needed} (this build \
+     supports up to level {built})"
 )]
 pub(crate) struct AboveLevel {
     pub(crate) what: String,

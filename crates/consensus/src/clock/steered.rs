@@ -62,8 +62,8 @@ impl SteeredTime {
     pub(super) fn follow(file: &Path) -> io::Result<Arc<Self>> {
         let steering = Steering::read(file)?.ok_or_else(|| {
             io::Error::other(format!(
-                "{}: expected two integers, RATE_PPM (at most {RATE_PPM_MAX}) and WALL_OFFSET_S (at most \
-                 {WALL_OFFSET_S_MAX}), positive or negative",
+                "{}: expected two integers: RATE_PPM (-{RATE_PPM_MAX} to {RATE_PPM_MAX}) and WALL_OFFSET_S \
+                 (-{WALL_OFFSET_S_MAX} to {WALL_OFFSET_S_MAX})",
                 file.display()
             ))
         })?;

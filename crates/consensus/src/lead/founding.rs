@@ -29,9 +29,9 @@ pub(crate) enum ClockBehind {
     )]
     Build { days: u64 },
     #[error(
-        "this node's clock is wrong, or the backup was made with a wrong clock: this node is {seconds} s behind the \
-         backup's timestamp. Fencing tokens would decrease, so the restore cannot start until the clock is corrected: \
-         check `date` and NTP"
+        "this node's clock is {seconds} s behind the backup's timestamp: either this clock is wrong, or the backup's \
+         timestamp is. Fencing tokens would go backwards, so the restore cannot start until the clock is past that \
+         timestamp: check `date` and NTP"
     )]
     Backup { seconds: u64 },
 }

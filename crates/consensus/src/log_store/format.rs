@@ -62,7 +62,7 @@ impl Header {
         }
         let [version] = take(&mut bytes)?;
         if version != VERSION {
-            return Err(damaged(format!("unknown format version {version}; this build reads version {VERSION}")));
+            return Err(damaged(format!("unknown format version {version} (this build supports only {VERSION})")));
         }
         let number = u64::from_le_bytes(take(&mut bytes)?);
         let follows = u32::from_le_bytes(take(&mut bytes)?);

@@ -151,7 +151,7 @@ pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> io::Result<Option<(u64, Mark)>
     }
     if content[0] != VERSION {
         return Err(damaged(format!(
-            "unknown commit marker format version {}; this build reads version {VERSION}",
+            "the commit marker has format version {}, but this build supports only version {VERSION}",
             content[0]
         )));
     }

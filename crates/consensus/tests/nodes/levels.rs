@@ -85,7 +85,7 @@ async fn a_node_that_cannot_follow_stops_before_it_diverges() {
         other => panic!("{other:?}"),
     };
     assert!(text.contains("needs format level 2") && text.contains("supports level 1"), "{text}");
-    assert!(text.contains("Start a build that supports level 2"), "{text}");
+    assert!(text.contains("a Leasehold release that supports level 2"), "{text}");
     assert_eq!(unable.state().level(), LEVEL_FIRST, "its tables are those before the entry");
     assert!(holds(&unable, "held", token));
     let others = cluster.grant(1, "others go on").await;

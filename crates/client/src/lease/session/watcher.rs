@@ -49,7 +49,7 @@ async fn follow(inner: &Arc<Inner>, tracked: &Tracked) {
         if error == Error::Closed {
             return;
         }
-        tracing::debug!(session = %tracked.lease.lease, %error, "the watch on a session was rejected");
+        tracing::debug!(session = %tracked.lease.lease, %error, "request to watch a session was rejected");
         // Renewals tell of locks that were ended by force, but not of those that were released by their tokens.
         compare(inner, tracked).await;
         let mut over = pin!(sleep(jitter(pause)));
