@@ -120,7 +120,7 @@ pub(crate) async fn older_copy(site: &mut Site, runbook: &mut Runbook) -> Result
     let ended = || std::future::ready(site.machine(2).ended().ok().flatten());
     let ended = eventually(PATIENCE, "the node hears that the others go on without its last entries", ended).await?;
     let words = site.machine(2).last_words();
-    ensure!(ended.code() == Some(FAILED) && words.contains("contradicts"), "{ended}:\n{words}");
+    ensure!(ended.code() == Some(FAILED) && words.contains("Raft log conflicts"), "{ended}:\n{words}");
     site.run(2, START).await?;
     site.ready(2).await?;
     let dump = runbook.next("leasehold debug log")?;

@@ -140,8 +140,8 @@ impl Admission {
         let level = self.shared.level_in_force();
         if candidate.member.level_max < level {
             let why = format!(
-                "the cluster is at format level {level}, but this node only supports up to level {} and cannot join. \
-                 Install the same build as on the other nodes",
+                "the cluster is at format level {level}, but this node cannot join because it supports only levels up \
+                 to {}. Install the same build as on the other nodes",
                 candidate.member.level_max
             );
             return told(State::TooOld, why);
@@ -164,7 +164,7 @@ impl Admission {
                 if let Err(why) = self.check_place(candidate, membership).await {
                     return told(State::Refused, why);
                 }
-                tracing::info!(node = slot_of(id), member = id, "promoting a node to voter: it has caught up");
+                tracing::info!(node = slot_of(id), member = id, "a joining node has caught up: promoting it to voter");
                 self.changes.make(&now, exchange(membership, id)).await;
             }
             None => {

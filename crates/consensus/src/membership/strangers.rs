@@ -128,7 +128,7 @@ impl Lookout {
         }
         match self.strangers.named() {
             Some(named) => tracing::warn!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"),
-            None => tracing::info!("nodes of another cluster are no longer detected in --peers"),
+            None => tracing::info!("no reachable node in --peers belongs to another cluster anymore"),
         }
     }
 

@@ -32,7 +32,7 @@ pub enum SubmitError {
     },
     /// This node was cut off from the others for longer than the call may take. So it counted the call's deadline from
     /// a time that was long past. The command has had and will have no effect.
-    #[error("the call timed out because this node was partitioned from the cluster; nothing was done, try again")]
+    #[error("the call timed out because this node was partitioned from the cluster; nothing was done, so try again")]
     Behind,
     /// The command was sent, and no outcome came back in time. It may have taken effect, or may do so later. The same
     /// request may be sent again through any node.
@@ -110,7 +110,7 @@ pub enum StartError {
     #[error("{0}")]
     Diverged(String),
     /// openraft refused to start.
-    #[error("failed to start raft: {0}")]
+    #[error("failed to start Raft: {0}")]
     Raft(String),
 }
 

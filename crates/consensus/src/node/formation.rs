@@ -173,7 +173,7 @@ impl Formation {
                     }
                     // The name of a pod that has moved may lead to another one for a while.
                     self.transport.leave(address);
-                    silent.push(format!("node {id} at {address}: node {other} is running there"));
+                    silent.push(format!("node {id} at {address}: node {other} is running there instead"));
                 }
                 Ok(answer) => drop(answers.insert(*id, answer)),
                 Err(status) => silent.push(format!("node {id} at {address}: {}", status.message())),
@@ -253,7 +253,7 @@ impl Formation {
         let theirs = answers.values().find_map(|answer| answer.cluster_id.clone()).unwrap_or_default();
         if let Some(cluster) = own.cluster.map(|cluster| cluster.to_string()).filter(|cluster| *cluster != theirs) {
             return Step::Join(format!(
-                "this data directory belongs to cluster {cluster}, but the peers belong to another cluster, {theirs}: \
+                "this data directory belongs to cluster {cluster}, but the peers belong to another cluster ({theirs}): \
                  correct --peers, or move the directory aside to join them"
             ));
         }
@@ -283,7 +283,7 @@ impl Formation {
         }
         if own.node_id > SLOT_MAX {
             return Step::Join(format!(
-                "only nodes with an ID up to {SLOT_MAX} can join: give this node another --node-id"
+                "this node's ID is too high to join a cluster: set --node-id to {SLOT_MAX} or lower"
             ));
         }
         match self.identity.take_joined_id(self.options.clock.unix()) {
@@ -348,7 +348,7 @@ fn is_name(address: &str) -> bool {
 
 fn two_clusters(answers: &Answers) -> String {
     let belongs = |(id, answer): (&u64, &pb::IdentifyResponse)| {
-        answer.cluster_id.as_ref().map(|cluster| format!("node {id} is in {cluster}"))
+        answer.cluster_id.as_ref().map(|cluster| format!("node {id} is in cluster {cluster}"))
     };
     let all: Vec<String> = answers.iter().filter_map(belongs).collect();
     format!(

@@ -50,7 +50,7 @@ impl Parts {
             if !is_covered {
                 let _ = self.raft.trigger().snapshot().await;
             }
-            if self.raft.wait(Some(LOG_SNAPSHOT_MAX)).metrics(covered, "a snapshot for the log").await.is_ok() {
+            if self.raft.wait(Some(LOG_SNAPSHOT_MAX)).metrics(covered, "snapshot before log purge").await.is_ok() {
                 let _ = self.raft.trigger().purge_log(excess).await;
             }
         }

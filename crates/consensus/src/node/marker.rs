@@ -57,7 +57,7 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
         if let Some(why) = read(data_dir, mark)? {
             let path = path(data_dir, mark);
             return Err(refusal(format!(
-                "this node stopped earlier and recorded the reason in {}: {why}",
+                "this node cannot restart (reason recorded in {}): {why}",
                 path.display()
             )));
         }

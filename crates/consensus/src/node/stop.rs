@@ -45,15 +45,17 @@ impl Node {
         parts.life.cancel();
         let raft = tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.raft.shutdown()).await;
         if raft.is_err() {
-            tracing::warn!("raft did not stop in time");
+            tracing::warn!("timed out waiting for Raft to stop");
         }
         // A snapshot that waits for a peer keeps the checkpoint open.
         parts.shared.transfers.forget();
         failpoint!("stop::checkpoint::before", pass);
         match tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.checkpointer.finish()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "failed to write the final checkpoint; the data is in the log"),
-            Err(_) => tracing::warn!("timed out writing the final checkpoint; the data is in the log"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to write the final checkpoint; the log still has the data");
+            }
+            Err(_) => tracing::warn!("timed out writing the final checkpoint; the log still has the data"),
         }
         failpoint!("stop::log::before", pass);
         if !matches!(tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.log.close()).await, Ok(Ok(()))) {
@@ -64,7 +66,7 @@ impl Node {
         let mut tasks = std::mem::take(&mut *self.parts.tasks.lock());
         tasks.append(&mut parts.tasks.lock());
         if tokio::time::timeout(SHUTDOWN_STEP_MAX, join_all(tasks)).await.is_err() {
-            tracing::warn!("some tasks did not stop in time");
+            tracing::warn!("timed out waiting for background tasks to stop");
         }
     }
 }

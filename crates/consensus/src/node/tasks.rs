@@ -276,11 +276,10 @@ impl Parts {
         match spawn_blocking(move || marker::leave(&data_dir, mark, &text)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::error!(%error, "cannot mark the data directory as unusable: do not start a node on it again")
+                tracing::error!(%error, "failed to mark the data directory as unusable: do not reuse it")
             }
             Err(error) => {
-                tracing::error!(%error, "the data directory was not marked as unusable: do not start a node \
-                     on it again")
+                tracing::error!(%error, "failed to mark the data directory as unusable: do not reuse it")
             }
         }
     }

@@ -60,7 +60,7 @@ pub enum TransferLeaderError {
     },
     /// The build of the leader is too old.
     #[error(
-        "node {leader} is the leader, and its build cannot transfer leadership on request: stop it to trigger a \
+        "node {leader} is the leader, but its build cannot transfer leadership on request: stop it to trigger a \
          transfer"
     )]
     Unsupported {

@@ -88,7 +88,8 @@ impl Contradictions {
         tracing::warn!(
             leader = slot_of(leader),
             log_index = other.index,
-            "another node's log contradicts what this node has applied: was a data directory reverted to an old copy?"
+            "another node's Raft log conflicts with entries this node has already applied: was a data directory \
+             reverted to an old copy?"
         );
         *self.outcast.lock() = Some(leader);
         true
@@ -103,7 +104,8 @@ impl Contradictions {
         if !self.is_outcast(leader) {
             return Ok(());
         }
-        let refusal = format!("the log of node {} contradicts what this node has applied", slot_of(leader));
+        let refusal =
+            format!("node {}'s Raft log conflicts with entries this node has already applied", slot_of(leader));
         let own = *self.raft.node_id();
         let (address, voters) = {
             let metrics = self.raft.server_metrics();

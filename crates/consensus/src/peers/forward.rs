@@ -163,7 +163,7 @@ pub(crate) fn fate_from_pb(result: Option<Wire>) -> Fate {
         Some(Wire::Outcome(bytes)) => match codec::decode(&bytes) {
             Ok(outcome) => Fate::Outcome(outcome),
             Err(error) => {
-                tracing::error!(%error, "cannot decode the outcome from the leader");
+                tracing::error!(%error, "cannot decode the leader's response to a forwarded command");
                 Fate::Unknown
             }
         },

@@ -349,7 +349,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         match tokio::time::timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(broken(format!("node {} did not acknowledge the transfer in time", slot_of(self.target)))),
+            Err(_) => Err(broken(format!("leadership transfer request to node {} timed out", slot_of(self.target)))),
         }
     }
 }

@@ -83,7 +83,7 @@ fn reason(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, judgement: &Judgem
     }
     text.push_str(match judgement {
         Judgement::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so this node is stopping",
-        _ => ". No majority of the voters is known to agree, so every node that differs is stopping",
+        _ => ". No hash is confirmed by a majority of the voters, so every node with a mismatch is stopping",
     });
     text.push_str(
         ". This node will not restart with the diverged state. Report a bug and attach the output of `leasehold debug \
