@@ -25,8 +25,8 @@ pub(crate) fn of(error: &Error) -> &'static str {
     match error.kind() {
         ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE,
         ErrorKind::PermissionDenied => {
-            "The data is not corrupt: make the user that runs this node the owner of the data directory and all files \
-             in it (`chown -R`)"
+            "The data is not corrupt: change the owner of the data directory and its contents to the user that runs \
+             this node (`chown -R`)"
         }
         _ => {
             "This does not mean that the data is corrupt: keep the directory. Check the open file limit \

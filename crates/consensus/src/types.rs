@@ -48,7 +48,7 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError>
         return Err(DecodeError::Malformed("a membership without voters".to_owned()));
     }
     if let Some(voter) = membership.voter_ids().find(|voter| membership.get_node(voter).is_none()) {
-        return Err(DecodeError::Malformed(format!("voter {voter} is not among the members")));
+        return Err(DecodeError::Malformed(format!("voter {voter} is not in the member list")));
     }
     Ok(membership)
 }

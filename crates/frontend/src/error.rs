@@ -158,7 +158,7 @@ pub enum CallError {
         max: usize,
     },
     /// A bound of another node was reached, and all nodes hold the same locks. Nothing was done.
-    #[error("node {node} has reached its {limit} limit, and every lock is replicated to all nodes; nothing was done")]
+    #[error("node {node} has reached its {limit} limit (every node stores every lock); nothing was done")]
     NodeFull {
         /// The name of the limit.
         limit: &'static str,

@@ -62,7 +62,7 @@ impl Observer {
         if self.security.as_ref().is_some_and(|security| security.shut_out_plain_peers(required)) {
             if required {
                 warn!(
-                    "tokens are required, so the peer port now accepts only TLS: start this node with --plaintext \
+                    "tokens are required, so the peer port now accepts only TLS: restart this node with --plaintext \
                      deny once its clients no longer need plaintext"
                 );
             } else {
@@ -210,7 +210,7 @@ impl Frontend {
         let ended = tokio::select! {
             ended = serve => ended,
             () = cut_off => {
-                warn!(after = ?options.shutdown_max, "aborted calls that were still open");
+                warn!(after = ?options.shutdown_max, "shutdown timed out: aborting in-flight requests");
                 Ok(())
             }
         };

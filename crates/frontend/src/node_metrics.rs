@@ -53,7 +53,7 @@ pub(crate) fn callers() -> String {
         page.line(unnamed, &format!("{{door=\"{}\"}}", door.name()), count);
     }
     let denied = "leasehold_denied_total";
-    page.head(denied, "counter", "Calls rejected with permission denied, by API (door)");
+    page.head(denied, "counter", "Calls rejected for insufficient permissions, by API (door)");
     for (door, count) in crate::metrics::denied_calls() {
         page.line(denied, &format!("{{door=\"{}\"}}", door.name()), count);
     }
@@ -95,11 +95,11 @@ impl Page {
         let help = "Heartbeat round-trip time to a peer, measured on the leader";
         let peers = node.peers.iter().map(|(id, times)| (format!("peer=\"{id}\""), times));
         self.histogram("leasehold_peer_seconds", help, peers);
-        let help = "State hashes of other members that this node has compared with its own";
+        let help = "State hash comparisons between this node and other members";
         self.counter("leasehold_states_compared_total", help, node.comparisons.compared);
         let help = "State hash comparisons that found a mismatch; alert if not 0";
         self.counter("leasehold_states_differ_total", help, node.comparisons.differing);
-        let help = "Total time by which leases were extended because this node stalled as the leader, since startup";
+        let help = "Total time added to leases since startup because this node stalled while it was the leader";
         self.gauge("leasehold_log_time_dropped_seconds", help, node.log_time_dropped.as_secs_f64());
     }
 
@@ -110,7 +110,7 @@ impl Page {
         self.gauge("leasehold_leases", "Leases, including those of sessions", sizes.leases);
         self.gauge("leasehold_sessions", "Open sessions", sizes.sessions);
         self.gauge("leasehold_waiters", "Requests waiting for locks", sizes.waits);
-        self.gauge("leasehold_waits", "Older name for leasehold_waiters", sizes.waits);
+        self.gauge("leasehold_waits", "Legacy alias for leasehold_waiters", sizes.waits);
         let ended = "leasehold_leases_ended_total";
         self.head(ended, "counter", "Leases that ended while this node was the leader, by reason");
         for (reason, count) in node.tally.leases_ended() {

@@ -147,7 +147,7 @@ async fn enter_missing(node: &Node, passwords: &[Password]) -> Option<bool> {
         match node.submit_for(secret, operation, deadline_after(SUBMIT_MAX)).await.ok()?.outcome {
             Outcome::Refused(refusal) => {
                 warn!(name, %refusal, "cannot register a configured password as a principal: clients that use the \
-                     password have no principal name");
+                     password will have no principal name");
                 return Some(false);
             }
             _ => info!(name, "registered a configured password as a principal"),

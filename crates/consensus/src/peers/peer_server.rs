@@ -111,7 +111,7 @@ impl PeerService {
         };
         if joined != cluster {
             return Err(Status::failed_precondition(format!(
-                "message from cluster {cluster}, but this node belongs to cluster {joined}"
+                "the message is from cluster {cluster}, but this node belongs to cluster {joined}"
             )));
         }
         self.note_address(metadata);
@@ -183,7 +183,9 @@ impl PeerService {
             _ => Status::internal(error.to_string()),
         })?;
         if self.contradictions.note(leader, vote, file.head.last) {
-            return Err(Status::failed_precondition("the snapshot contradicts what this node has applied"));
+            return Err(Status::failed_precondition(
+                "the snapshot conflicts with entries this node has already applied",
+            ));
         }
         let snapshot = applier::as_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal)?;

@@ -137,8 +137,8 @@ impl Transfers {
                      more entries: it will need a new snapshot");
             }
             _ = kept_from.changed() => {
-                tracing::warn!(snapshot, "the log uses too much disk space to keep entries for a peer catching up from \
-                     a snapshot: the peer will need a new snapshot");
+                tracing::warn!(snapshot, "the Raft log is too large on disk to retain entries for a peer catching up \
+                     from a snapshot: the peer will need a new snapshot");
             }
             () = self.all_are_stuck() => {
                 tracing::warn!(snapshot, "a peer catching up from a snapshot has made no progress for {STUCK_MAX:?}: \

@@ -47,7 +47,7 @@ impl Rejections {
 
 /// Why a connection is rejected while the process has few file descriptors left.
 pub(crate) const FEW_DESCRIPTORS: &str =
-    "the remaining file descriptors are reserved for the log and for peers (raise LimitNOFILE or ulimit -n)";
+    "low on file descriptors; the rest are reserved for the Raft log and peers (raise LimitNOFILE or ulimit -n)";
 
 #[cfg(test)]
 mod tests {

@@ -137,8 +137,8 @@ impl Calls {
             // A later send counts, and this one was on its way for long.
             Outcome::Refused(Refusal::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Refused(Refusal::BodyMismatch) => {
-                let problem = "already in use by a hold whose locks, namespace, lock delay, actor or principal differ: use a \
-                     new id";
+                let problem = "already in use by a hold with a different lock set, namespace, lock delay, actor or \
+                     principal: use a new id";
                 Err(CallError::invalid("id", problem))
             }
             Outcome::Refused(refusal) => Err(refusal.into()),

@@ -84,7 +84,7 @@ impl MemoryLimit {
                             used,
                             max,
                             count,
-                            "out of memory for new locks: rejecting them until existing locks are released. See \
+                            "memory limit reached: rejecting new locks until existing ones are released. See \
                              tuning.memory-mib (used and max are in MiB)"
                         );
                     } else {
@@ -106,7 +106,7 @@ impl MemoryLimit {
         if full != 0 && full != before {
             warn!(
                 node = full,
-                "another node is out of memory for new locks: rejecting them until existing locks are released"
+                "another node has reached its memory limit: rejecting new locks until existing ones are released"
             );
         } else if full != before {
             info!(node = before, "another node has memory available for new locks again");

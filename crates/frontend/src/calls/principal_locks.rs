@@ -23,7 +23,7 @@ impl Calls {
         let after = after.transpose().map_err(|_| pages::foreign())?;
         let clock = self.barrier(time).await?;
         if !self.node.state().access_entries().any(|entry| entry.name == message.principal) {
-            return Err(CallError::NoCaller(format!("no principal is named {:?}", message.principal)));
+            return Err(CallError::NoCaller(format!("unknown principal {:?}", message.principal)));
         }
         let tokens = self.first_tokens_of(&message.principal, after, size + 1).await;
         let mut page = Page::new(size);

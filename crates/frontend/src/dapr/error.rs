@@ -60,10 +60,15 @@ impl Failure {
             Self::Separator => {
                 format!("resource_id must not contain '{SEPARATOR}', which separates the parts of a lock name")
             }
-            Self::NoAppId { from } => format!(
-                "this call has no app-id, which the store needs to isolate applications: provide one through the \
-                 {from}, or set a default app-id for the store"
-            ),
+            Self::NoAppId { from } => {
+                let remedy = match from {
+                    AppIdFrom::Header => "send the dapr-app-id header, or set a default in dapr.stores.app-id",
+                    AppIdFrom::Token => "set dapr.tokens.app-id for the token, or a default in dapr.stores.app-id",
+                    AppIdFrom::Listener => "set dapr.listeners.app-id for the port, or a default in dapr.stores.app-id",
+                    AppIdFrom::Fixed => "set dapr.stores.app-id",
+                };
+                format!("this call has no app-id, which the store needs to isolate applications: {remedy}")
+            }
             Self::BadAppId { from, problem } => format!("the app-id from the {from} {problem}"),
             Self::Field { field, problem } => format!("{field} {problem}"),
             Self::Call(CallError::Invalid { field, problem }) => format!("{} {problem}", daprs_name(field)),

@@ -32,8 +32,8 @@ async fn check(State(allowed): State<Arc<[String]>>, request: Request, next: Nex
         Ok(origin) if is_listed(origin, &allowed) => serve_listed(page, request, next).await,
         Ok(origin) if is_own(origin, host.unwrap_or_default()) => next.run(request).await,
         _ => {
-            let why = "refused: cross-origin request from a web page. To let the page use these locks, add its origin \
-                 to http-origins";
+            let why = "refused: cross-origin request from a web page. To allow it, add the page's origin to \
+                 http-origins";
             refusal(request.uri().path(), "FOREIGN_PAGE", why)
         }
     }

@@ -19,7 +19,7 @@ pub(super) enum HttpError {
     Call(#[from] CallError),
     #[error("no such call. Available calls: {}", names())]
     UnknownCall,
-    #[error("use POST with a JSON object as the body, such as curl -d '{{}}'. See /v1/openapi.json for the fields")]
+    #[error("use POST with a JSON object as the body (e.g. curl -d '{{}}'). See /v1/openapi.json for the fields")]
     NotPost,
     #[error(
         "query parameters are not supported: send fields as JSON in the body, and a token as `Authorization: Bearer \
