@@ -79,15 +79,15 @@ impl fmt::Display for Flaw {
                 let before = before_comment(text).map_or("", bare);
                 return write!(
                     f,
-                    "{text:?} contains a comment, which a shell strips but other tools do not: write {before}, or \
-                     \"'{text}'\" with both kinds of quotes for a literal #"
+                    "{text:?} contains a comment, which a shell strips but other tools do not: write {before} instead. \
+                     For a literal #, use both kinds of quotes: \"'{text}'\""
                 );
             }
             Problem::Unreplaced => {
                 return write!(
                     f,
                     "{text:?} contains a variable, which a shell expands but other tools do not: write its value \
-                     instead. For a literal $, use the flag"
+                     instead. For a literal $, use the command-line flag"
                 );
             }
             Problem::Hidden(control) if control.is_control() => {
@@ -369,11 +369,11 @@ mod tests {
             ("prod\nEXTRA=1", "write it on one line, without control characters"),
             ("pr\u{200d}od", "(U+200D): write prod"),
             ("'", "has an unmatched ' at one end"),
-            ("prod # of the shop", "write prod, or \"'prod # of the shop'\" with both kinds of quotes for a literal #"),
-            ("\"prod\" # of the shop", "with both kinds of quotes for a literal #"),
-            ("prod\t#1", "for a literal #"),
-            ("$STAGE", "use the flag"),
-            ("\"${STAGE}-jobs\"", "use the flag"),
+            ("prod # of the shop", "For a literal #, use both kinds of quotes: \"'prod # of the shop'\""),
+            ("\"prod\" # of the shop", "use both kinds of quotes: \"'\"prod\" # of the shop'\""),
+            ("prod\t#1", "For a literal #, use both kinds of quotes: \"'prod\t#1'\""),
+            ("$STAGE", "use the command-line flag"),
+            ("\"${STAGE}-jobs\"", "use the command-line flag"),
         ] {
             let refusal = clean(raw).unwrap_err().to_string();
             assert!(refusal.ends_with(right), "{raw:?}: {refusal}");

@@ -71,7 +71,7 @@ impl AccessToken {
 
     fn of_line(line: &str) -> Result<Self, String> {
         let Some(rest) = line.strip_prefix(PREFIX) else {
-            return Err(format!("is not a token: expected one from `leasehold access grant` ({PREFIX}...)"));
+            return Err(format!("is not a token ({PREFIX}...): create one with `leasehold access grant`"));
         };
         match URL_SAFE_NO_PAD.decode(rest) {
             Ok(bytes) if bytes.len() == RANDOM_BYTES => Ok(Self(line.to_owned())),

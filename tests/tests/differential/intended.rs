@@ -39,7 +39,7 @@ const REFUSALS: [(&str, Difference); 9] = [
     ("is released and then acquired again", Mixed),
     ("cannot mix acquiring, extending and releasing locks", Mixed),
     ("with a different owner or TTL than the preceding locks", Mixed),
-    ("is extended by a different amount than the preceding locks", Mixed),
+    ("is extended with a different TTL than the preceding locks", Mixed),
 ];
 
 impl Difference {

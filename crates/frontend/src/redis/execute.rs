@@ -416,7 +416,7 @@ impl Execution<'_> {
             if named < holding.lease_grants {
                 let problem = format!(
                     "'{name}' was acquired as one of {} locks, and locks that were acquired together must be extended \
-                     together: extend all of their keys at once",
+                     together: extend them all in one script or transaction",
                     holding.lease_grants
                 );
                 return Err(Failure::refused("partial_extend", problem));

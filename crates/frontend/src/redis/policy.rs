@@ -35,7 +35,7 @@ pub(super) fn ttl(
             return Err(Failure::refused(
                 SET_WITHOUT_TTL.0,
                 "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set a TTL (PX \
-                 or EX), or see the set-without-ttl setting",
+                 or EX), or change redis.set-without-ttl on the server",
             ));
         }
     };
@@ -55,8 +55,8 @@ pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Resul
         DelWithoutOwnerCheck::Refuse => Err(Failure::refused(
             what.0,
             format!(
-                "{verb} a lock without comparing its owner is not allowed: another client may hold the lock by now. \
-                 Use a script that compares the value first, or see the del-without-owner-check setting"
+                "{verb} a lock without comparing its owner is not allowed: another client may have acquired it. Use a \
+                 script that compares the value first, or change redis.del-without-owner-check on the server"
             ),
         )),
     }

@@ -44,7 +44,7 @@ fn lease(message: &v1::AcquireRequest) -> Result<LeaseRequest, CallError> {
         }
     };
     if message.ttl_ms != 0 {
-        let problem = "must be 0 with `session` or `replaces`: the grant is attached to an existing lease";
+        let problem = "must be 0 when `session` or `replaces` is set: the grant uses an existing lease";
         return Err(CallError::invalid("ttl_ms", problem));
     }
     Ok(lease)
@@ -60,8 +60,8 @@ fn mode(i: usize, lock: &v1::LockRequest) -> Result<Mode, CallError> {
     match v1::Mode::try_from(lock.mode) {
         Err(_) => bad("mode", format!("{} is not a valid mode", lock.mode)),
         Ok(v1::Mode::Permits) => Ok(Mode::Permits { permits: lock.permits, limit: lock.limit }),
-        Ok(_) if lock.permits != 0 => bad("permits", "valid only with MODE_PERMITS".into()),
-        Ok(_) if lock.limit != 0 => bad("limit", "valid only with MODE_PERMITS".into()),
+        Ok(_) if lock.permits != 0 => bad("permits", "requires MODE_PERMITS".into()),
+        Ok(_) if lock.limit != 0 => bad("limit", "requires MODE_PERMITS".into()),
         Ok(v1::Mode::Unspecified | v1::Mode::Exclusive) => Ok(Mode::Exclusive),
         Ok(v1::Mode::Shared) => Ok(Mode::Shared),
     }

@@ -36,8 +36,8 @@ pub enum ResolveError {
 impl fmt::Display for ResolveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Unknown => "cannot resolve the name: no such host",
-            Self::Unanswered => "cannot resolve the name: no response from any name server",
+            Self::Unknown => "cannot resolve the host name: no such host",
+            Self::Unanswered => "cannot resolve the host name: no response from any name server",
         })
     }
 }

@@ -146,7 +146,7 @@ impl NodeTls {
         let flaw = match found {
             Ok(None) => None,
             Ok(Some((configs, content))) => {
-                tracing::info!(trusted = content.names().join(" "), "this node's certificate has changed");
+                tracing::info!(trusted = content.names().join(" "), "reloaded this node's certificate");
                 (present.configs, present.content) = (Arc::new(configs), content);
                 self.0.round.fetch_add(1, Ordering::Release);
                 None

@@ -51,7 +51,7 @@ impl CertificateFiles {
                  issuing CA to that file on all nodes. Append any intermediate certificates to {path}"
             ),
             Error::InvalidCertificate(Flaw::InvalidPurpose | Flaw::InvalidPurposeContext { .. }) => {
-                format!("{path} lacks an extended key usage: get a certificate with both serverAuth and clientAuth")
+                format!("{path} lacks a required extended key usage: it needs both serverAuth and clientAuth")
             }
             error => format!("{path}: {error}"),
         }

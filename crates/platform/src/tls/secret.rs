@@ -122,7 +122,7 @@ pub fn parse_secrets(text: &str) -> Result<Vec<ClusterSecret>, String> {
             continue;
         }
         if line.starts_with("-----BEGIN") {
-            return Err("contains a certificate or key: pass those with --tls-ca, --tls-cert and --tls-key".to_owned());
+            return Err("contains a PEM certificate or key: use --tls-ca, --tls-cert or --tls-key instead".to_owned());
         }
         for part in parts(line).into_iter().map(settings::clean_address).filter(|part| !part.is_empty()) {
             secrets.push(ClusterSecret::of_line(part).map_err(|flaw| format!("line {number} {flaw}"))?);

@@ -47,7 +47,7 @@ fn add(effect: &mut Effect, key: usize, slot: &Slot<'_>) -> Result<(), Refused> 
         (Effect::Extend { ttl_ms: first_ms, .. }, Change::Extended { ttl_ms, .. })
             if for_ever(*ttl_ms) != *first_ms =>
         {
-            Err(slot.refused("different_values", "is extended by a different amount than the preceding locks"))
+            Err(slot.refused("different_values", "is extended with a different TTL than the preceding locks"))
         }
         (Effect::Extend { keys, unchecked: all, .. }, Change::Extended { unchecked, .. })
         | (Effect::Release { keys, unchecked: all }, Change::Released { unchecked }) => {

@@ -180,7 +180,7 @@ impl Keyspace<'_> {
         let slot = &self.slots[key];
         match slot.entry {
             Entry::Delayed { .. } => {
-                slot.refused("lock_delay", "is in its lock delay: it cannot be changed or deleted")
+                slot.refused("lock_delay", "cannot be changed or deleted until its lock delay ends")
             }
             _ => {
                 let text = "is held in shared mode or as a semaphore: only the native API can change it";
