@@ -49,7 +49,7 @@ pub(super) async fn addresses(options: &ClientOptions, target: Target) -> Result
     let nodes = status.nodes.iter().filter(|node| node.up && node.role() == role);
     let addresses: Vec<String> = nodes.map(|node| node.address.clone()).collect();
     if addresses.is_empty() {
-        return Err(Failure::new(Exit::Unavailable, "unavailable: no node matches --target"));
+        return Err(Failure::new(Exit::Unavailable, "unavailable: no reachable node has the role selected by --target"));
     }
     Ok(addresses)
 }
@@ -108,7 +108,7 @@ impl Link {
         let messages = futures_util::stream::poll_fn(move |context| requests.poll_recv(context));
         let opening =
             async { client(channel).connect(messages).await.map_err(|status| format!("{:?}", status.code())) };
-        let answers = within(bound, "the stream", opening).await?.into_inner();
+        let answers = within(bound, "the stream to open", opening).await?.into_inner();
         Ok(Self { outgoing, answers })
     }
 

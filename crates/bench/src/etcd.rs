@@ -234,7 +234,7 @@ impl EtcdClient {
             return Err(format!("cannot get a lease: {}", granted.error));
         }
         if granted.ttl_s != ttl_s {
-            return Err(format!("requested a lease of {ttl_s} s, but got {} s", granted.ttl_s));
+            return Err(format!("requested a lease TTL of {ttl_s}s, but etcd granted {}s", granted.ttl_s));
         }
         Ok(granted.id)
     }

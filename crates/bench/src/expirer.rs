@@ -79,7 +79,7 @@ impl Expirer {
         let now = context.now;
         let Some(promised) = self.promised.take() else { return };
         if now < promised {
-            context.record.error("granted before the previous lease was due to expire");
+            context.record.error("a lock was granted before the previous lease was due to expire");
         }
         context.record.took(Measure::Lag, now.since(promised), now);
         context.record.worked(1, now);

@@ -89,7 +89,7 @@ pub struct LoadArgs {
     /// workload, sessions always outlive the run
     #[arg(long, value_parser = duration, value_name = "DUR")]
     pub(super) ttl: Option<Duration>,
-    /// Write an SVG plot of throughput over time and of latencies to this file
+    /// Write an SVG plot of latencies and throughput over time to this file
     #[arg(long, value_name = "FILE")]
     pub(super) svg: Option<PathBuf>,
     #[command(flatten)]
@@ -217,7 +217,8 @@ pub(super) fn check_spread(callers: usize, connections: usize) -> Result<(), Fai
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--callers: {callers} on {connections} connections exceeds {CALLERS_PER_CONNECTION_MAX} per connection"
+        "--callers: {callers} clients on {connections} connections exceeds the limit of \
+         {CALLERS_PER_CONNECTION_MAX} per connection"
     )))
 }
 
@@ -256,7 +257,10 @@ mod tests {
             ("uncontended --seconds many", "\"many\" is not a number of seconds"),
             ("uncontended --warm-up 2h", "'--warm-up <DUR>': 7200s is above 3600s"),
             ("contended --locks 1001", "'--locks <N>': 1001 is not between 1 and 1000"),
-            ("uncontended --callers 9000 --connections 2", "--callers: 9000 on 2 connections exceeds 4096"),
+            (
+                "uncontended --callers 9000 --connections 2",
+                "--callers: 9000 clients on 2 connections exceeds the limit of 4096",
+            ),
             ("uncontended --held 2000001", "'--held <N>': 2000001 is above 2000000"),
             ("sessions --ttl 3s --every 3s", "--every: 3s must be greater than zero and less than --ttl (3s)"),
             ("expiry --ttl 1m", "--ttl: 60s exceeds 20s"),

@@ -61,6 +61,6 @@ pub(super) async fn within<T>(
 ) -> Result<T, String> {
     match tokio::time::timeout(bound, future).await {
         Ok(result) => result,
-        Err(_) => Err(format!("timed out after {bound:?}: {what}")),
+        Err(_) => Err(format!("timed out after {bound:?} waiting for {what}")),
     }
 }

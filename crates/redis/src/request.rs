@@ -161,7 +161,7 @@ impl Decoder {
             let end = after + length + 2;
             if end > Self::REQUEST_BYTES_MAX {
                 let max = Self::REQUEST_BYTES_MAX;
-                return Err(ProtocolError::new(format!("invalid bulk length: at most {max} bytes per request")));
+                return Err(ProtocolError::new(format!("invalid bulk length: request exceeds {max} bytes")));
             }
             if buffer.len() < end {
                 return unfinished;
@@ -211,7 +211,7 @@ impl Decoder {
         let end = buffer[from..].iter().position(|byte| *byte == b'\n').map(|offset| from + offset + 1);
         let max = if self.login_only { Self::LOGIN_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
         if end.unwrap_or(buffer.len()) > max {
-            return Err(ProtocolError::new(format!("too big inline request: at most {max} bytes")));
+            return Err(ProtocolError::new(format!("too big inline request: the limit is {max} bytes")));
         }
         Ok(end.map_or(Front::Unfinished(Seen::Inline(buffer.len())), Front::Whole))
     }

@@ -73,7 +73,7 @@ impl Script {
     pub fn parse(body: &[u8]) -> Result<Self, Refused> {
         let sha1 = sha1(body);
         if body.len() > Self::BYTES_MAX {
-            let message = format!("ERR script {sha1} is longer than {} bytes", Self::BYTES_MAX);
+            let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
             return Err(Refused { kind: "script_length", message });
         }
         match parser::parse(body) {

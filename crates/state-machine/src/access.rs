@@ -232,17 +232,17 @@ pub enum ChangeAccess {
 pub enum Denied {
     /// The caller has named no token, and everybody needs one.
     #[error(
-        "this cluster requires a token: ask its operator for one (`leasehold access grant`), and send it as \
-         `authorization: Bearer TOKEN`, or as the password"
+        "this cluster requires a token: ask its operator for one (`leasehold access grant`) and send it as \
+         `authorization: Bearer TOKEN` or as the Redis password"
     )]
     Unnamed,
     /// Nobody has this token, or it was revoked.
-    #[error("this token is unknown or was revoked: ask the operator of the cluster for a new one")]
+    #[error("this token is unknown or was revoked: ask the cluster operator for a new one")]
     Unknown,
     /// The caller is known, and has no such role there.
     #[error(
-        "{name} does not have the role {needed} in namespace {namespace}: ask the operator of the cluster for a token \
-         that has it"
+        "{name} does not have the role {needed} in namespace {namespace}: ask the cluster operator for a token \
+         with that role"
     )]
     Role {
         /// What is needed at least.
@@ -258,7 +258,7 @@ pub enum Denied {
     )]
     NotOwner,
     /// Only who has the secret of the cluster may do this.
-    #[error("this requires the cluster secret: run it on a node, with --secret-file")]
+    #[error("this operation requires the cluster secret: run the command on a node with --secret-file")]
     SecretNeeded,
 }
 

@@ -100,7 +100,7 @@ impl Dialect for Http {
         let head = String::from_utf8_lossy(&input[..head_end]).to_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
         let length = length.filter(|length| *length <= ANSWER_BYTES_MAX);
-        let length = length.ok_or_else(|| format!("response without a content length: {head}"))?;
+        let length = length.ok_or_else(|| format!("missing or invalid Content-Length in response: {head}"))?;
         let whole = head_end + 4 + length;
         if input.len() < whole {
             return Ok(None);

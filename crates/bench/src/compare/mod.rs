@@ -93,7 +93,7 @@ pub struct CompareArgs {
     /// Length of each round, in seconds
     #[arg(long, default_value = "5", value_name = "S", value_parser = seconds)]
     seconds: Duration,
-    /// Warm-up time before each round, not measured
+    /// Warm-up time before each round, excluded from the results
     #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
     warm_up: Duration,
     /// Number of rounds; each round measures every system in turn
@@ -108,7 +108,7 @@ pub struct CompareArgs {
     /// Lease TTL of each lock
     #[arg(long, default_value = "30s", value_parser = duration, value_name = "DUR")]
     ttl: Duration,
-    /// Data directory for all systems (default: the system's temporary directory)
+    /// Data directory for all systems (default: the OS temporary directory)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Write an SVG plot of latencies and per-round throughput to this file
@@ -259,14 +259,14 @@ impl Peer {
             }
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),
             Self::Grpc if work != Work::Uncontended || !unary => {
-                Err(Failure::usage("--peers: grpc has no locks; it requires --workload uncontended and --unary"))
+                Err(Failure::usage("--peers: grpc has no locks, so it requires --workload uncontended and --unary"))
             }
             Self::Grpc => Ok(()),
             Self::LeaseholdTls => Ok(()),
             Self::Etcd => etcd::program().map(drop),
             Self::Redis => redis::program().map(drop),
             Self::Zookeeper if work == Work::Contended => Err(Failure::usage(
-                "--peers: zookeeper has no built-in blocking lock; use etcd or redis with --workload contended",
+                "--peers: zookeeper has no built-in blocking lock; for --workload contended, use etcd or redis",
             )),
             Self::Zookeeper => zookeeper::program().map(drop),
         }

@@ -271,7 +271,7 @@ impl Dialect for Jute {
             (Request::Take, NODE_EXISTS) => Ok(Some(Reply::Held)),
             (Request::Give, 0) => Ok(Some(Reply::Given)),
             (Request::Give, NO_NODE) => Ok(Some(Reply::NotHeld)),
-            (request, error) => Err(format!("{request:?} failed with error {error}")),
+            (request, error) => Err(format!("{request:?} request failed with error code {error}")),
         }
     }
 }

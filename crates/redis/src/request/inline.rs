@@ -14,7 +14,7 @@ pub(super) fn split(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     while let Some(word) = rest.word()? {
         if words.len() == Decoder::WORDS_MAX {
             let max = Decoder::WORDS_MAX;
-            return Err(ProtocolError::new(format!("too many arguments in inline request: at most {max}")));
+            return Err(ProtocolError::new(format!("too many arguments in inline request (limit: {max})")));
         }
         words.push(Bytes::from(word));
     }

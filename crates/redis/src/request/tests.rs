@@ -49,7 +49,7 @@ fn lengths_beyond_their_bounds_are_refused_as_they_are_declared() {
     let mut bytes = b"*3\r\n$524288\r\n".to_vec();
     bytes.extend_from_slice(&word);
     bytes.extend_from_slice(b"\r\n$524288\r\n");
-    assert!(error_of(&bytes).contains("at most 1048576 bytes per request"));
+    assert!(error_of(&bytes).contains("request exceeds 1048576 bytes"));
     assert!(error_of(&[b'x'; Decoder::INLINE_BYTES_MAX + 1]).contains("too big inline request"));
 }
 

@@ -152,7 +152,7 @@ impl<'a> Lexer<'a> {
         let digits = self.rest.iter().take(3).take_while(|byte| byte.is_ascii_digit()).count();
         if digits > 0 {
             let code = self.take(digits).iter().fold(0_u32, |code, digit| code * 10 + u32::from(digit - b'0'));
-            return u8::try_from(code).or_else(|_| self.error("a decimal escape above \\255"));
+            return u8::try_from(code).or_else(|_| self.error("a decimal escape larger than \\255"));
         }
         let Some(byte) = self.rest.first().copied() else {
             return self.error("an unterminated string");

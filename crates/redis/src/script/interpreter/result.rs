@@ -37,7 +37,7 @@ impl Interpreter<'_> {
             }
         }
         if depth == REPLY_DEPTH_MAX {
-            return Err(self.refused("depth", format_args!("its reply is nested over {REPLY_DEPTH_MAX} levels deep")));
+            return Err(self.refused("depth", format_args!("its reply exceeds {REPLY_DEPTH_MAX} levels of nesting")));
         }
         let mut items = Vec::new();
         for index in 1.. {
