@@ -44,7 +44,7 @@ export function Dialog({ title, children, command, label, toldTo, run, onEnd }: 
     } catch (error) {
       const isRefused = error instanceof Refusal;
       if (isRefused && [401, 403].includes(error.status)) setAsked(true);
-      setError(isRefused ? error.message : "No response: it may have taken effect. Retrying is safe.");
+      setError(isRefused ? error.message : "No response: the request may have taken effect. Retrying is safe.");
     }
     setBusy(false);
   };

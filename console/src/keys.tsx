@@ -14,7 +14,7 @@ const KEYS = [
   ["↓ ↑  or  j k", "Move through the list"],
   ["Enter", "Open"],
   ["Esc", "Close"],
-  ["t", "Force-release the open lock"],
+  ["t", "Force-release the lock you are viewing"],
   ["1 2 3 4", "Switch tabs"],
   ["?", "Show this help"],
 ];

@@ -176,7 +176,7 @@ function Empty({ isAnswered, isWaits, find, error }: { isAnswered: boolean; isWa
   const which = find ? " with this prefix" : "";
   return (
     <p class="empty">
-      {isWaits ? `No contended locks${which}.` : `No locks${which} are held or requested.`}
+      {isWaits ? `No contended locks${which}.` : `No locks${which} have holders or waiters.`}
       {isWaits && <a href={href({ view: "locks" })}>Show all locks</a>}
       {find && (
         <>

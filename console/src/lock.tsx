@@ -119,7 +119,7 @@ function Take({ lock, holder, onDone, onEnd }: { lock: Lock; holder: Holder; onD
       onEnd={onEnd}
     >
       <ul>
-        <li>{who} loses the lock immediately. Its process learns of this at its next request and may keep writing until then.</li>
+        <li>{who} loses the lock immediately. The client is not notified until its next request and may keep writing until then.</li>
         <li>
           {next ? (
             <>

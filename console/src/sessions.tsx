@@ -111,7 +111,7 @@ export function SessionsView() {
         </tbody>
       </table>
       {!data && <NoAnswer error={error} />}
-      {data && !rows.length && <p class="empty">No open sessions. HTTP and Redis clients hold locks without one.</p>}
+      {data && !rows.length && <p class="empty">No open sessions. HTTP and Redis clients hold locks without a session.</p>}
       <Pages pages={pages} next={data?.next_page_token} onTurn={setPages} />
       <Command verb="session ls" />
       {asked && (
@@ -130,7 +130,7 @@ export function SessionsView() {
             <li>
               This releases {counted(asked.grant_count, "lock")} and cancels {counted(asked.wait_count, "queued request")} immediately.
             </li>
-            <li>Its process learns of this at its next request and may keep writing until then.</li>
+            <li>The client is not notified until its next request and may keep writing until then.</li>
           </ul>
         </Dialog>
       )}

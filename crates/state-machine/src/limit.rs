@@ -117,7 +117,7 @@ impl Limit {
     pub fn range(self) -> LimitRange {
         let range = |lowest, below, highest, above| LimitRange { lowest, below, highest, above };
         match self {
-            Self::NameBytesMax => range(64, "many lock names would not fit", 512, SLOW),
+            Self::NameBytesMax => range(64, "typical lock names would be rejected", 512, SLOW),
             Self::OwnerBytesMax => {
                 range(128, "clients that send user, host and process as the owner would be rejected", 256, SLOW)
             }
@@ -128,14 +128,14 @@ impl Limit {
             }
             Self::TtlMsMax => {
                 let below = "clients use this TTL by default";
-                range(TTL_MS_USUAL, below, 30 * DAY_MS, "a lock would outlive a crashed holder for too long")
+                range(TTL_MS_USUAL, below, 30 * DAY_MS, "a crashed holder would keep its locks for too long")
             }
             Self::WaitMsMax => {
-                let below = "clients request waits of that length and would be rejected";
+                let below = "clients request this wait time and would be rejected";
                 range(30_000, below, 30_000, "the call would time out first; clients repeat the wait instead")
             }
             Self::LeasesMax => {
-                range(1, "no lock could be acquired", LEASES_MAX as u64, "the cluster has no capacity for more")
+                range(1, "no lock could be acquired", LEASES_MAX as u64, "a cluster cannot hold more leases")
             }
             Self::LocksPerLeaseMax => range(1, "no lock could be acquired", SIDE_EFFECTS_PER_ENTRY_MAX as u64, SLOW),
             Self::LocksPerAcquireMax => range(1, "no lock could be acquired", 64, SLOW),
@@ -145,7 +145,7 @@ impl Limit {
                 range(0, "", 60 * 60 * 1000, "a lock would be unavailable for too long after a crash")
             }
             Self::ValueBytesMax => range(0, "", 4096, SLOW),
-            Self::ReasonBytesMax => range(64, "no reason could be given for a force-release", 512, SLOW),
+            Self::ReasonBytesMax => range(64, "typical force-release reasons would be rejected", 512, SLOW),
         }
     }
 

@@ -313,7 +313,7 @@ pub enum Refusal {
     #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     /// `not_after` has passed, so the call of this command is over.
-    #[error("the command arrived too late: its call expired at log time {not_after}, and it is now {now}")]
+    #[error("the command arrived too late: its deadline was {not_after}, and the log time is now {now}")]
     TooLate {
         /// The bound in the command.
         not_after: LogTime,
@@ -357,7 +357,7 @@ pub enum Refusal {
         mark: u64,
     },
     /// A later attempt of this request id was applied before.
-    #[error("attempt {attempt} is superseded by attempt {by}")]
+    #[error("attempt {attempt} was superseded by attempt {by}")]
     Superseded {
         /// The refused attempt.
         attempt: u32,

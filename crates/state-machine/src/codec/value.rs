@@ -17,7 +17,7 @@ pub enum DecodeError {
     #[error("empty input")]
     Empty,
     /// Another version wrote this.
-    #[error("format version {found} is unknown; this build reads version {VERSION}")]
+    #[error("unknown format version {found}: this build supports only version {VERSION}")]
     Version {
         /// The first byte.
         found: u8,
@@ -32,7 +32,7 @@ pub enum DecodeError {
     #[error("{0} trailing bytes after the value")]
     Trailing(usize),
     /// Larger than any valid value.
-    #[error("{found} bytes exceed the limit of {max}")]
+    #[error("size of {found} bytes exceeds the limit of {max}")]
     TooLarge {
         /// Size of the input, or of what it announces.
         found: usize,

@@ -103,7 +103,7 @@ impl StateMachine {
             let problem = if known.tokens.contains(&token) && known.role == role && known.namespaces == namespaces {
                 return Ok(());
             } else if known.tokens.is_empty() {
-                format!("{name} is a revoked password: choose another name")
+                format!("{name} is the name of a revoked password: choose another name")
             } else {
                 format!("principal {name} already exists: revoke it first, or rotate its token")
             };
@@ -147,7 +147,7 @@ impl StateMachine {
 
     pub(crate) fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
         let found = self.tables.access().with_name(name);
-        found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: `leasehold access ls` lists them")))
+        found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: see `leasehold access ls`")))
     }
 
     /// A caller that is not revoked, and its tokens.

@@ -73,7 +73,7 @@ impl Checkpoint {
                 return Err(CheckpointError::Version { path: dir.to_owned(), found: *found, supported: VERSION });
             }
             _ => {
-                let source = RestoreError::Inconsistent("there are rows, but no format version".to_owned());
+                let source = RestoreError::Inconsistent("the format version is missing".to_owned());
                 return Err(CheckpointError::Restore { path: dir.to_owned(), source });
             }
         }
@@ -104,7 +104,7 @@ impl Checkpoint {
     pub fn load(&self) -> Result<Option<StateMachine>, CheckpointError> {
         let _attempt = self.inner.store.attempt()?;
         if self.is_replacing() {
-            tracing::warn!(path = %self.inner.dir.display(), "ignoring a partly replaced checkpoint");
+            tracing::warn!(path = %self.inner.dir.display(), "ignoring a partially replaced checkpoint");
             return Ok(None);
         }
         if self.is_empty()? {

@@ -39,7 +39,7 @@ pub enum CheckpointError {
     },
     /// A replacement was begun and not finished. Only [`Checkpoint::replace`](super::Checkpoint::replace) or
     /// [`Checkpoint::install`](super::Checkpoint::install) helps.
-    #[error("checkpoint {path} is only partly replaced: it cannot be updated until the replacement is complete")]
+    #[error("checkpoint {path} cannot be updated: its replacement is incomplete")]
     Replacing {
         /// Folder of the checkpoint.
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum CheckpointError {
         source: RestoreError,
     },
     /// Another format version wrote the folder.
-    #[error("checkpoint {path} has format version {found}; this build reads {supported}")]
+    #[error("checkpoint {path} has format version {found}, but this build supports only version {supported}")]
     Version {
         /// Folder of the checkpoint.
         path: PathBuf,

@@ -31,7 +31,10 @@ pub enum RecordError {
         path: PathBuf,
     },
     /// Another format version wrote it.
-    #[error("file {path} has format version {found}; this build reads {supported}. Start the build that wrote it")]
+    #[error(
+        "file {path} has format version {found}, but this build supports only version {supported}: run the \
+         Leasehold release that wrote it"
+    )]
     Version {
         /// The file.
         path: PathBuf,

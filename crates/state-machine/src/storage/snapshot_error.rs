@@ -26,7 +26,10 @@ pub enum SnapshotError {
         problem: String,
     },
     /// Another format version wrote it.
-    #[error("snapshot {path} has format version {found}; this build reads {supported}. Start the build that wrote it")]
+    #[error(
+        "snapshot {path} has format version {found}, but this build supports only version {supported}: run the \
+         Leasehold release that wrote it"
+    )]
     Version {
         /// The file.
         path: PathBuf,
@@ -37,7 +40,7 @@ pub enum SnapshotError {
     },
     /// It belongs to another cluster.
     #[error(
-        "snapshot {path} belongs to cluster {}, not to {expected}. Start the node on its own data directory",
+        "snapshot {path} belongs to cluster {}, not to {expected}. Start the node with its own data directory",
         found.map_or_else(|| "none".to_owned(), |found| found.to_string())
     )]
     Cluster {

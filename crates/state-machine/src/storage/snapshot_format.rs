@@ -195,8 +195,8 @@ impl Reader {
         let (key_length, value_length) = (key_length as usize, u32::from_le_bytes(self.take("a row")?) as usize);
         if key_length > ROW_KEY_BYTES_MAX || value_length > ROW_VALUE_BYTES_MAX {
             return Err(self.damaged(format!(
-                "row {} is too large: key and value are {key_length} + {value_length} bytes, the maximum is \
-                 {ROW_KEY_BYTES_MAX} + {ROW_VALUE_BYTES_MAX}",
+                "row {} is too large: key {key_length} bytes (maximum {ROW_KEY_BYTES_MAX}), value \
+                 {value_length} bytes (maximum {ROW_VALUE_BYTES_MAX})",
                 self.rows
             )));
         }

@@ -146,7 +146,7 @@ impl Store {
                 Ok(()) => return Ok(()),
             }
         }
-        Err(io::Error::other("sled has not released its directory"))
+        Err(io::Error::other("timed out waiting for sled to release its file lock"))
     }
 
     /// Works on the tree, unless sled has panicked or the disk has failed before.
@@ -293,7 +293,7 @@ impl Drop for Store {
         if !self.broken.load(Ordering::Acquire)
             && let Err(error) = self.settle()
         {
-            tracing::warn!(%error, "the checkpoint is missing the latest changes; they are in the log");
+            tracing::warn!(%error, "cannot flush the checkpoint: recent changes remain in the Raft log");
         }
         let opened = self.opened.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(Err(error)) = opened.map(|opened| self.close(opened)) {

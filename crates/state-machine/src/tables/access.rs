@@ -111,7 +111,7 @@ impl Access {
     pub(super) fn restore(&mut self, number: CallerNumber, entry: AccessEntry) -> Result<(), RestoreError> {
         if number == 0 || !self.can_have(&entry) {
             return Err(inconsistent(format!(
-                "principal {number} ({:?}) has a duplicate name, or an invalid number or tokens",
+                "principal {number} ({:?}) has a duplicate name, an invalid number or invalid tokens",
                 entry.name
             )));
         }

@@ -171,7 +171,7 @@ fn callers_and_owners_that_contradict_each_other_are_refused() {
     let changes: [fn(&mut AccessEntry); 3] =
         [|entry| entry.name = "a".into(), |entry| entry.tokens[0] = TokenHash::of(b"a"), |entry| entry.tokens.clear()];
     for change in changes {
-        assert_refused("has a duplicate name, or an invalid number or tokens", |_, tables| {
+        assert_refused("has a duplicate name, an invalid number or invalid tokens", |_, tables| {
             two(tables);
             change(&mut tables.access.entries.get_mut(&2).unwrap().entry);
         });

@@ -109,7 +109,7 @@ function Empty({ isAnswered, isWaits, find, error }) {
   return h(NoAnswer, { error: error });
  const which = find ? " with this prefix" : "";
  return (h("p", { class: "empty" },
-  isWaits ? `No contended locks${which}.` : `No locks${which} are held or requested.`,
+  isWaits ? `No contended locks${which}.` : `No locks${which} have holders or waiters.`,
   isWaits && h("a", { href: href({ view: "locks" }) }, "Show all locks"),
   find && (h(Fragment, null,
    " ",

@@ -78,7 +78,7 @@ function Take({ lock, holder, onDone, onEnd }) {
   h("ul", null,
    h("li", null,
     who,
-    " loses the lock immediately. Its process learns of this at its next request and may keep writing until then."),
+    " loses the lock immediately. The client is not notified until its next request and may keep writing until then."),
    h("li", null, next ? (h(Fragment, null,
     h(Text, { of: next.owner }),
     " is next in the queue.")) : ("The queue is empty, so the lock will be free.")))));

@@ -78,7 +78,7 @@ export function SessionsView() {
      h("td", null))),
    h("tbody", null, rows.map(({ item, isGone }) => (h(SessionRow, { key: key(item), session: item, at: at, isGone: isGone, onClose: () => close(item) }))))),
   !data && h(NoAnswer, { error: error }),
-  data && !rows.length && h("p", { class: "empty" }, "No open sessions. HTTP and Redis clients hold locks without one."),
+  data && !rows.length && h("p", { class: "empty" }, "No open sessions. HTTP and Redis clients hold locks without a session."),
   h(Pages, { pages: pages, next: data?.next_page_token, onTurn: setPages }),
   h(Command, { verb: "session ls" }),
   asked && (h(Dialog, { title: h(Fragment, null,
@@ -92,5 +92,5 @@ export function SessionsView() {
      " and cancels ",
      counted(asked.wait_count, "queued request"),
      " immediately."),
-    h("li", null, "Its process learns of this at its next request and may keep writing until then."))))));
+    h("li", null, "The client is not notified until its next request and may keep writing until then."))))));
 }

@@ -118,7 +118,7 @@ fn a_snapshot_of_an_unknown_version_stops_the_search() {
     std::fs::write(&newer.path, bytes).unwrap();
     let error = SnapshotFile::newest(dir.path()).unwrap_err();
     assert!(matches!(error, SnapshotError::Version { found: 4, .. }), "{error}");
-    assert!(error.to_string().contains("Start the build that wrote it"), "{error}");
+    assert!(error.to_string().contains("run the Leasehold release that wrote it"), "{error}");
 }
 
 #[test]
