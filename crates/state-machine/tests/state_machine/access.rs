@@ -283,11 +283,11 @@ fn a_malformed_or_superfluous_entry_is_refused_by_cause() {
     for (wrong, said) in [
         (grant_of("", Role::Use, "a"), "name must not be empty"),
         (grant_of("\n", Role::Use, "a"), "name must not contain control"),
-        (grant_of(&"n".repeat(129), Role::Use, "a"), "name has 129 bytes"),
+        (grant_of(&"n".repeat(129), Role::Use, "a"), "name must be at most 128 bytes long, not 129"),
         (grant_of("ann", Role::Use, ""), "namespaces[0] must not be empty"),
         (grant_of("ann", Role::Use, "a*b"), "namespaces[0] may contain * only at the end"),
-        (patterns(vec![]), "namespaces names 0, 1 to 64"),
-        (patterns(many), "namespaces names 65, 1 to 64"),
+        (patterns(vec![]), "namespaces must list 1 to 64 patterns, not 0"),
+        (patterns(many), "namespaces must list 1 to 64 patterns, not 65"),
         (ChangeAccess::Revoke { name: "nan".into() }, "name unknown principal"),
     ] {
         let told = invalid(&mut log, wrong);
