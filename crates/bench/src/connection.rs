@@ -49,7 +49,10 @@ pub(super) async fn addresses(options: &ClientOptions, target: Target) -> Result
     let nodes = status.nodes.iter().filter(|node| node.up && node.role() == role);
     let addresses: Vec<String> = nodes.map(|node| node.address.clone()).collect();
     if addresses.is_empty() {
-        return Err(Failure::new(Exit::Unavailable, "unavailable: no reachable node has the role selected by --target"));
+        return Err(Failure::new(
+            Exit::Unavailable,
+            "unavailable: no reachable node has the role selected by --target",
+        ));
     }
     Ok(addresses)
 }

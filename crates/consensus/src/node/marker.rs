@@ -56,10 +56,7 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
     {
         if let Some(why) = read(data_dir, mark)? {
             let path = path(data_dir, mark);
-            return Err(refusal(format!(
-                "this node cannot restart (reason recorded in {}): {why}",
-                path.display()
-            )));
+            return Err(refusal(format!("this node cannot restart (reason recorded in {}): {why}", path.display())));
         }
     }
     Ok(())
