@@ -26,7 +26,7 @@ pub(crate) struct SessionOpenArgs {
     /// Free-form text shown with the session, such as a host, a process or a note
     #[arg(long, value_name = "TEXT", default_value = "")]
     metadata: String,
-    /// Session id: 32 unguessable hexadecimal digits (default: random); opening the same id twice is safe
+    /// Session id: 32 hex digits; must be hard to guess (default: random). Retrying with the same id is safe
     #[arg(long, value_parser = session_id, value_name = "ID")]
     id: Option<SessionId>,
     #[command(flatten)]

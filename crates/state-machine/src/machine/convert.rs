@@ -23,7 +23,10 @@ impl StateMachine {
         match (grant.mode, mode) {
             (Mode::Shared, Mode::Exclusive) | (Mode::Exclusive, Mode::Shared) => {}
             (Mode::Permits { .. }, _) => {
-                return Err(invalid("locks[0].mode", "a grant of permits cannot be converted"));
+                return Err(invalid(
+                    "locks[0].mode",
+                    "semaphore permits cannot be converted, only shared and exclusive locks",
+                ));
             }
             _ => return Err(invalid("locks[0].mode", "the lock is already held in this mode")),
         }
