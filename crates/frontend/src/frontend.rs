@@ -260,7 +260,7 @@ mod tests {
         let ended = Arc::clone(&waits);
         let note = move |in_touch: bool| {
             if !in_touch {
-                ended.end_without_leader();
+                ended.tell_all(&WaitEnd::NoLeader);
             }
         };
         runtime::spawn(follow_leader(followed, note, bound, stop));
