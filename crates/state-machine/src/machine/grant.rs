@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::state::StateMachine;
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
-use crate::tables::details::Extras;
 use crate::tables::ledger::{BodyHash, Stamp};
 use crate::tables::owners::CallerNumber;
 use crate::tables::rows::{Claim, Grant, HolderContact, Lease, Places, Request, RequestState, Wanted};
@@ -83,8 +82,7 @@ impl StateMachine {
         let locks = u32::try_from(claim.wanted.len()).expect("the locks of an acquire are bounded by a u32");
         let converted = claim.converts().is_some();
         let state = RequestState::Granted { first, locks, converted, live: locks, asked_again: false };
-        let shared = if claim.extras.is_shared { claim.extras.clone() } else { Extras::default() };
-        self.tables.put_request(claim.request, Request { shared, ..Request::new(attempt, body, state) })
+        self.tables.put_granted_request(claim.request, Request::new(attempt, body, state), &claim.extras)
     }
 
     /// Emits the event of a grant.

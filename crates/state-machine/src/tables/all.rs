@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::access::Access;
 use super::bit_rows::BitRows;
 use super::deadlines::Deadlines;
+use super::details::Extras;
 use super::keys::{LockKey, Place, WaiterId};
 use super::lease_ends::LeaseEnds;
 use super::ledger::Ledger;
@@ -19,7 +20,7 @@ use super::rows::{Delay, Grant, Header, Instance, Lease, Origin, Waiter};
 use crate::containers::slots::SlotId;
 use crate::containers::table::Table;
 use crate::containers::texts::Texts;
-use crate::{FencingToken, LeaseId, LogTime};
+use crate::{FencingToken, LeaseId, LogTime, RequestId};
 
 /// A namespace with leases or waiters.
 #[derive(Debug, Default)]
@@ -49,6 +50,8 @@ pub(crate) struct Tables {
     pub(super) grants: Table<FencingToken, Grant>,
     pub(super) waiters: Table<WaiterId, Waiter>,
     pub(super) requests: Requests,
+    /// Part of the rows of requests. Few have it, and a field would cost every lock 8 bytes of memory.
+    pub(super) shared_details: BTreeMap<RequestId, Extras>,
     pub(super) instances: Table<u64, Instance>,
     /// The instance of the client whose command runs: see [`Requests::set_current_client`].
     pub(super) current_instance: SlotId,

@@ -2,6 +2,7 @@
 
 use super::all::Tables;
 use super::deadlines::Item;
+use super::details::Extras;
 use super::keys::RowKey;
 use super::rows::{Instance, Request, RequestState};
 use crate::codec::tail;
@@ -21,17 +22,31 @@ impl Tables {
         self.requests.add(id, request)
     }
 
+    /// The same for a request that gets grants with these details.
+    pub(crate) fn put_granted_request(&mut self, id: RequestId, request: Request, details: &Extras) -> SlotId {
+        let at = self.put_request(id, request);
+        if details.is_shared {
+            self.shared_details.insert(id, details.clone());
+        }
+        at
+    }
+
     /// The same for a request that is known already.
     pub(crate) fn change_request(&mut self, at: SlotId, mut request: Request) {
         let Row { key: id, value: old } = self.requests.row_mut(at);
-        request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), || tail::encode(old));
+        let before = || old.encoded(self.shared_details.get(id));
+        request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), before);
+        if !self.shared_details.is_empty() && !request.state.is_live() {
+            self.shared_details.remove(id);
+        }
         self.deadlines.replace(old.forget_after(), request.forget_after(), Item::Request(*id));
         *old = request;
     }
 
     pub(crate) fn remove_request(&mut self, at: SlotId) {
         let Row { key: id, value: request } = self.requests.take(at);
-        self.ledger.note_removed(request.stamp, || RowKey::Request(id), || tail::encode(&request));
+        let shared = if self.shared_details.is_empty() { None } else { self.shared_details.remove(&id) };
+        self.ledger.note_removed(request.stamp, || RowKey::Request(id), || request.encoded(shared.as_ref()));
         if let Some(until) = request.forget_after() {
             self.deadlines.remove(until, Item::Request(id));
         }

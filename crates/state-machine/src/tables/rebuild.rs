@@ -92,20 +92,19 @@ impl Tables {
             check(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
             let not_its_requests = || inconsistent(format!("grant {token} does not match its request"));
             let request = self.requests.find(&grant.request).ok_or_else(not_its_requests)?;
-            let Request { state, shared, .. } = &mut self.requests.row_mut(request).value;
-            let mut own = grant.extras;
-            if own.is_shared {
-                let is_left_out = own == own.with_fixed(&Extras::default()) && *shared != Extras::default();
-                check(is_left_out, || format!("grant {token} and its request disagree on their shared fields"))?;
-                own = own.with_fixed(shared);
+            if grant.extras.is_shared {
+                let is_left_out = grant.extras == grant.extras.with_fixed(&Extras::default());
+                let shared = self.shared_details.get_mut(&grant.request).filter(|_| is_left_out);
+                let shared = shared.ok_or_else(not_its_requests)?;
+                let own = grant.extras.with_fixed(shared);
+                if own != *shared {
+                    *shared = own;
+                }
+                extras = shared.clone();
+            } else if grant.extras != extras {
+                extras = grant.extras;
             }
-            if own != extras {
-                extras = own;
-            }
-            if extras.is_shared {
-                *shared = extras.clone();
-            }
-            match state {
+            match &mut self.requests.row_mut(request).value.state {
                 RequestState::Granted { first, locks, live, .. }
                     if (first.0..first.0 + u64::from(*locks)).contains(&token.0) =>
                 {

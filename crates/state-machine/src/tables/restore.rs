@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::all::Tables;
 use super::bit_rows::BitRow;
+use super::details::Extras;
 use super::keys::{HEADER_KEY, RowKey};
 use super::ledger::{Stamp, row_hash};
 use super::own_limits::Own;
@@ -12,7 +13,7 @@ use super::owners::Owner;
 use super::rebuild::RestoredGrant;
 use super::restore_error::{RestoreError, inconsistent};
 use super::rows::Header;
-use super::stored::StoredGrant;
+use super::stored::{StoredGrant, StoredRequest};
 use crate::codec::tail::{self, Tail, tail};
 use crate::codec::{self, DecodeError};
 use crate::{ClusterId, EntryId, LogTime};
@@ -162,7 +163,11 @@ impl Tables {
                 return Ok(());
             }
             RowKey::Waiter(id) => drop(self.waiters.insert(id, decode(key, value)?)),
-            RowKey::Request(id) => drop(self.requests.add(id, decode(key, value)?)),
+            RowKey::Request(id) => {
+                let StoredRequest { request, shared } = decode(key, value)?;
+                self.requests.add(id, request.into_owned());
+                self.shared_details.extend((shared != Extras::default()).then_some((id, shared)));
+            }
             RowKey::Instance(client) => drop(self.instances.insert(client, decode(key, value)?)),
             RowKey::Loss(age) => self.losses.restore(age, decode(key, value)?)?,
             RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed(key, value)?)?,

@@ -17,8 +17,8 @@ use crate::codec::tail::tail;
 use crate::containers::slots::SlotId;
 use crate::containers::tokens::Tokens;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LEVEL_SHARED_DETAILS, LeaseId,
-    LeaseRequest, Limits, LogTime, LossReason, Mode, Refusal, Replaced, RequestId,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_FIRST, LEVEL_RENEWALS, LeaseId, LeaseRequest, Limits,
+    LogTime, LossReason, Mode, Refusal, Replaced, RequestId,
 };
 
 /// Stands for the session of an actor that uses holds, because each of these has a lease of its own. No lease has this
@@ -207,12 +207,8 @@ pub(crate) struct Request {
     /// Hash of the acquire's body. None: only its cancel was seen.
     pub(crate) body: Option<BodyHash>,
     pub(crate) state: RequestState,
-    /// What its grants share: see [`super::details::Details::is_shared`].
-    pub(crate) shared: Extras,
     pub(crate) stamp: Stamp,
 }
-
-tail!(Request { 1 => shared since LEVEL_SHARED_DETAILS, });
 
 /// Added to the stored attempt if the request was [asked again](Request::asked_again). A row without it has the same
 /// bytes as below [`crate::LEVEL_REPEATS`].
@@ -289,7 +285,7 @@ pub(crate) enum RememberedRefusal {
 
 impl Request {
     pub(crate) fn new(attempt: Attempt, body: Option<BodyHash>, state: RequestState) -> Self {
-        Self { attempt, body, state, shared: Extras::default(), stamp: Stamp::default() }
+        Self { attempt, body, state, stamp: Stamp::default() }
     }
 
     /// Whether another send of the request was applied: while it waits, of the same attempt, and since its grant, of

@@ -29,7 +29,7 @@ impl Tables {
                 grant.map(|grant| grant.encoded(&self.locks, &self.leases, &self.requests))
             }
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
-            RowKey::Request(request) => self.requests.get(request).map(tail::encode),
+            RowKey::Request(id) => self.requests.get(id).map(|request| request.encoded(self.shared_details.get(id))),
             RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
             RowKey::Loss(age) => self.losses.row(*age).map(tail::encode),
             RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),

@@ -1,4 +1,4 @@
-//! Leases and grants as they are stored.
+//! Leases, grants and requests as they are stored.
 //!
 //! A stored lease contains its namespace, and a stored grant its lock, its lease and its request. In memory these names
 //! exist once, and leases and grants know only the slots. So a held lock takes at most 400 bytes (`tests/memory.rs`). A
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::all::{Leases, Namespaces};
 use super::details::{Details, Extras};
 use super::keys::LockKey;
-use super::rows::{Grant, HolderContact, Lease, Session};
+use super::rows::{Grant, HolderContact, Lease, Request, Session};
 use super::{locks::Locks, requests::Requests};
 use crate::codec::tail::{self, tail};
-use crate::{LeaseId, LogTime, Mode, RequestId};
+use crate::{LEVEL_SHARED_DETAILS, LeaseId, LogTime, Mode, RequestId};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredLease<'a> {
@@ -70,5 +70,21 @@ impl Grant {
                 self.extras.clone()
             },
         })
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredRequest<'a> {
+    pub(super) request: Cow<'a, Request>,
+    /// See [`Details::is_shared`].
+    #[serde(skip)]
+    pub(super) shared: Extras,
+}
+
+tail!(StoredRequest<'_> { 1 => shared since LEVEL_SHARED_DETAILS, });
+
+impl Request {
+    pub(super) fn encoded(&self, shared: Option<&Extras>) -> Vec<u8> {
+        tail::encode(&StoredRequest { request: Cow::Borrowed(self), shared: shared.cloned().unwrap_or_default() })
     }
 }
