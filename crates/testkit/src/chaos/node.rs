@@ -207,8 +207,11 @@ pub fn copy_folder(from: &Path, to: &Path) -> Result<()> {
         let path = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy_folder(&entry.path(), &path)?;
-        } else {
-            fs::copy(entry.path(), path)?;
+        } else if let Err(error) = fs::copy(entry.path(), path)
+            // A running node renames and removes files meanwhile.
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(error.into());
         }
     }
     Ok(())
