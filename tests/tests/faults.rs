@@ -131,7 +131,7 @@ async fn everything_killed_and_restarted() -> Result<()> {
             grant.name,
             acquired.elapsed()
         );
-        ensure!(holders[0].left_ms > 0 && holders[0].left_ms < 6_000, "{}: {} ms left", grant.name, holders[0].left_ms);
+        ensure!((1..=6_000).contains(&holders[0].left_ms), "{}: {} ms left", grant.name, holders[0].left_ms);
     }
     run.finish(&[C1, C2, C4, C6, C7, C9, C11]).await
 }

@@ -295,7 +295,11 @@ mod tests {
         let error = CallError::Submit(SubmitError::Level { needed: 2, level: 1 });
         let status = status(&error);
         assert_eq!(status.get_details_error_info().unwrap().reason, "LEVEL_TOO_LOW");
-        assert!(status.message().contains("level 2") && status.message().contains("at 1"), "{}", status.message());
+        assert!(
+            status.message().contains("level 2") && status.message().contains("at level 1"),
+            "{}",
+            status.message()
+        );
         assert!(!error.is_retryable());
     }
 }

@@ -110,16 +110,15 @@ pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Refusal>
 
 /// Checks the fields of an acquire, whether it is new or repeated.
 pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Refusal> {
+    if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
+        ttl(ttl_ms, limits)?;
+    }
     locks(&acquire.locks, limits)?;
     match acquire.lease {
-        LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } => {
-            ttl(ttl_ms, limits)?;
-            text("owner", &acquire.owner, limits.owner_bytes_max as usize)?;
-        }
+        LeaseRequest::Convert { .. } => convert(acquire)?,
         // An empty owner means that of the session.
         LeaseRequest::Session { .. } if acquire.owner.is_empty() => {}
-        LeaseRequest::Session { .. } => text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
-        LeaseRequest::Convert { .. } => convert(acquire)?,
+        _ => text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
     }
     length("metadata", acquire.metadata.len(), limits.metadata_bytes_max as usize)?;
     if let Some(actor) = &acquire.actor {

@@ -350,7 +350,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                 }
                 // The disk is not at fault, and nothing waits for a snapshot. On an error openraft would end the node.
                 Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::are_gone(source) => {
-                    tracing::warn!(%error, "failed to write a snapshot: out of file descriptors; will retry");
+                    tracing::warn!(%error, "snapshot delayed: this node is waiting for a free file descriptor");
                     tokio::time::sleep(descriptors::PAUSE).await;
                 }
                 written => break written.map_err(io::Error::other)?,

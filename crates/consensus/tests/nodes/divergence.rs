@@ -146,7 +146,7 @@ async fn two_nodes_that_differ_both_stop_when_the_third_cannot_decide() {
     let stopped = if heard { vec![first, second] } else { vec![first] };
     for id in stopped {
         let why = diverged(&mut cluster, id).await;
-        assert!(why.contains("No majority"), "{why}");
+        assert!(why.contains("No hash is confirmed"), "{why}");
         refuses_to_start(&mut cluster, id).await;
     }
     if !heard {

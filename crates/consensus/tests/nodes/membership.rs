@@ -170,9 +170,13 @@ async fn a_node_that_moves_is_found_by_the_others() {
     drop(cluster.take_folder(2));
     cluster.restart(2).await;
     cluster.ready(2).await;
-    let status = cluster.running[&1].status().await;
-    let told: Vec<&String> = status.nodes.iter().map(|node| &node.peer_address).collect();
-    assert_eq!(told, cluster.peers.values().collect::<Vec<_>>());
+    // Node 1 searches for the new member in the background, and first tries the old address in its settings.
+    let is_found = async || {
+        let status = cluster.running[&1].status().await;
+        status.nodes.iter().map(|node| &node.peer_address).eq(cluster.peers.values())
+    };
+    let found = async { while !is_found().await {} };
+    tokio::time::timeout(SOON, found).await.expect("the status has the new addresses");
 }
 
 async fn remove(cluster: &Cluster, through: u64, node: u64) -> Result<(), RemoveError> {

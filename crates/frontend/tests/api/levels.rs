@@ -24,7 +24,7 @@ async fn what_the_level_lacks_is_refused_by_name_until_it_is_raised() {
     let before = server.node.state().applied();
     let too_low = (Code::FailedPrecondition, "LEVEL_TOO_LOW".to_owned());
     let refused = server.locks().open_session(open_session(1)).await.unwrap_err();
-    assert!(refused.message().contains("level 2") && refused.message().contains("at 1"), "{refused:?}");
+    assert!(refused.message().contains("level 2") && refused.message().contains("at level 1"), "{refused:?}");
     assert_eq!(verdict::<()>(Err(refused)), too_low);
     assert_eq!(verdict(server.locks().acquire(under(1, "a", v1::Mode::Shared, None)).await), too_low);
     let delayed = v1::AcquireRequest { lock_delay_ms: 5, ..acquire("a", None) };

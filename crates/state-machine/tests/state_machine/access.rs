@@ -242,7 +242,7 @@ fn a_token_is_changed_without_a_gap() {
         assert_eq!(renewed_by(&mut log, &caller(by), held), alive(60_000));
     }
     assert!(invalid(&mut log, rotate("newer")).contains("--finish"));
-    assert!(invalid(&mut log, rotate("ben")).contains("of ben"));
+    assert!(invalid(&mut log, rotate("ben")).contains("principal ben"));
     for repeated in [finish(), finish()] {
         change(&mut log, repeated);
     }

@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(unsettled.decide(1, &voters(), &said(64, &[])), Decision::Wait);
         // The other one may have stopped meanwhile: that settles nothing.
         let Decision::Stop(why) = unsettled.decide(1, &voters(), &said(64, &[])) else { panic!("{unsettled:?}") };
-        assert!(why.contains("No majority"), "{why}");
+        assert!(why.contains("No hash is confirmed"), "{why}");
     }
 
     #[test]

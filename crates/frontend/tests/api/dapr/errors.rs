@@ -89,7 +89,7 @@ async fn row_0_is_a_body_that_is_no_request() {
     let server = Server::start_with(options()).await;
     let long = format!(r#"{{"resourceId":"{}"}}"#, "x".repeat(70_000));
     let wrong_type = r#"{"resourceId":"r","lockOwner":"o","expiryInSeconds":"soon"}"#;
-    for (body, told) in [("{", "EOF"), ("[]", "object"), (wrong_type, "32-bit"), (&long, "65536 bytes")] {
+    for (body, told) in [("{", "EOF"), ("[]", "object"), (wrong_type, "32-bit"), (&long, "65536-byte")] {
         for call in ["lock", "unlock"] {
             if call == "unlock" && body == wrong_type {
                 continue;
