@@ -62,6 +62,10 @@ impl Contradictions {
 
     /// Whether a leader sends entries that contradict this node's. From then on it is refused.
     pub(crate) fn sees(&self, leader: NodeId, message: &pb::AppendRequest) -> bool {
+        // Its heartbeats name no entries, and their stream may be open already. They would keep it in office.
+        if self.is_outcast(leader) {
+            return true;
+        }
         let applied = *self.shared.applied.borrow();
         // Nearly all messages go on where the tables end, or later.
         message.prev.as_ref().is_none_or(|prev| prev.index <= applied) && {

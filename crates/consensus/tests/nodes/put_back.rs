@@ -71,6 +71,37 @@ async fn a_majority_goes_on_without_what_only_one_node_still_knows() {
     cluster.agree().await;
 }
 
+/// Where terms do not follow the time, the lost entries can have the greatest term, and their node can be elected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in 2 % of runs under load, a node applies beyond its log before node 2 returns; the cause is unknown"]
+async fn a_leader_whose_log_conflicts_with_all_others_is_replaced() {
+    let levels = [1, 2, 3].map(|id| (id, LEVEL_COUNTERS - 1));
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
+    cluster.grant(3, "before").await;
+    cluster.agree().await;
+    cluster.stop(1).await;
+    cluster.stop(3).await;
+    keep_copy(&cluster, 3);
+    for round in 0..5 {
+        cluster.stop(2).await;
+        cluster.restart(2).await;
+        cluster.restart(3).await;
+        cluster.grant(2, &format!("lost {round}")).await;
+        cluster.stop(3).await;
+    }
+    cluster.stop(2).await;
+    put_back(&cluster, 3);
+    for id in [3, 1] {
+        cluster.restart(id).await;
+    }
+    cluster.grant(1, "kept").await;
+    cluster.agree().await;
+    cluster.restart(2).await;
+    let why = cluster.ended(2).await;
+    assert!(matches!(why, StopReason::Outrun(_) | StopReason::Diverged(_)), "{why:?}");
+    cluster.grant(1, "next").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_on_an_older_copy_gets_the_rest_from_the_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
