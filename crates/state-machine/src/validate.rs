@@ -34,7 +34,7 @@ fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Refusal> 
 }
 
 /// The length of the list in `field`, which is also the word for its items.
-fn count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
+pub fn count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
     match count {
         0 => Err(invalid(field, format!("must name at least one {}", field.trim_end_matches('s')))),
         _ if count > max => Err(invalid(field, format!("must name at most {max} {field}, not {count}"))),

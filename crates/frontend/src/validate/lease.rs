@@ -1,7 +1,7 @@
 //! Checks what leases and sessions need.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{FencingToken, Limits, OpenSession, RenewLease};
+use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, RenewLease};
 
 use super::{lease_id, rules, session_id, ttl};
 use crate::CallError;
@@ -21,6 +21,8 @@ pub(crate) fn open_session(
 
 /// The leases of a renewal, in their order.
 pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, CallError> {
+    // Before any work is done for each item.
+    rules::count("leases", leases.len(), RENEWALS_MAX)?;
     let one = |(i, renewal): (usize, &v1::RenewLease)| {
         Ok(RenewLease {
             lease: lease_id(&format!("leases[{i}].lease"), &renewal.lease)?,

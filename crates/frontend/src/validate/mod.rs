@@ -13,7 +13,7 @@ use std::fmt::Display;
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    Attempt, FencingToken, HeldLock, LeaseId, Limit, RequestId, Revision, TTL_MS_USUAL, validate as rules,
+    Attempt, FencingToken, HeldLock, LeaseId, Limit, RELEASES_MAX, RequestId, Revision, TTL_MS_USUAL, validate as rules,
 };
 
 pub(crate) use self::acquire::acquire;
@@ -131,6 +131,8 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
             return Err(CallError::invalid(field, "cannot be combined with `locks`"));
         }
     }
+    // Before any work is done for each item.
+    rules::count("locks", message.locks.len(), RELEASES_MAX)?;
     let one = |(i, lock): (usize, &v1::HeldLock)| {
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
         Ok(HeldLock { name: lock.name.clone(), token: token(&format!("locks[{i}].token"), lock.token)? })
