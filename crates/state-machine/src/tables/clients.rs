@@ -36,7 +36,7 @@ impl Tables {
         let Row { key: id, value: old } = self.requests.row_mut(at);
         let before = || old.encoded(self.shared_details.get(id));
         request.stamp = self.ledger.note_change(old.stamp, || RowKey::Request(*id), before);
-        if !self.shared_details.is_empty() && !request.state.is_live() {
+        if !request.state.is_live() {
             self.shared_details.remove(id);
         }
         self.deadlines.replace(old.forget_after(), request.forget_after(), Item::Request(*id));
@@ -45,7 +45,7 @@ impl Tables {
 
     pub(crate) fn remove_request(&mut self, at: SlotId) {
         let Row { key: id, value: request } = self.requests.take(at);
-        let shared = if self.shared_details.is_empty() { None } else { self.shared_details.remove(&id) };
+        let shared = self.shared_details.remove(&id);
         self.ledger.note_removed(request.stamp, || RowKey::Request(id), || request.encoded(shared.as_ref()));
         if let Some(until) = request.forget_after() {
             self.deadlines.remove(until, Item::Request(id));
