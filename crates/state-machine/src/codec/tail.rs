@@ -23,7 +23,7 @@ pub(crate) trait Tail {
 
 /// Lists the added fields of a type, with their tags and format levels. Each field also needs `#[serde(skip)]`.
 ///
-/// `tail!(Lease { 1 => label since LEVEL_LABELS, });`
+/// `tail!(Acquire { 1 => label since LEVEL_LABELS, });`
 ///
 /// The second form uses the tail of a part, if the value matches the pattern.
 macro_rules! tail {
