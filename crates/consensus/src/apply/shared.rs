@@ -20,6 +20,7 @@ use crate::peers::memory::Memory;
 use crate::peers::promises::Promises;
 use crate::peers::transfers::Transfers;
 use crate::times::LeaderTimes;
+use crate::types::{LeaderId, LogId};
 
 /// State that the applier writes and other tasks read.
 pub(crate) struct Shared {
@@ -61,6 +62,8 @@ pub(crate) struct Shared {
     level_in_force: AtomicU32,
     /// The latest log time that another node has told this one.
     heard_now: AtomicU64,
+    /// The latest leader that sent this node a commit, and the index of that commit.
+    heard_commit: Mutex<Option<(LeaderId, u64)>>,
     /// This node leads, and no quorum has answered it lately.
     alone: AtomicBool,
     /// When a leader that was not alone was last heard, in ms of monotonic time. 0 for never.
@@ -99,6 +102,7 @@ impl Shared {
             now: AtomicU64::new(0),
             level_in_force: AtomicU32::new(0),
             heard_now: AtomicU64::new(0),
+            heard_commit: Mutex::default(),
             alone: AtomicBool::new(false),
             leader_contact_ms: AtomicU64::new(0),
             led_term: AtomicU64::new(0),
@@ -150,6 +154,16 @@ impl Shared {
     /// Notes that the leader has applied an entry of this time.
     pub(crate) fn hear_of_time(&self, now: LogTime) {
         self.heard_now.fetch_max(now.0, Ordering::AcqRel);
+    }
+
+    pub(crate) fn note_commit(&self, leader: LeaderId, commit: Option<LogId>) {
+        let mut heard = self.heard_commit.lock();
+        *heard = commit.map(|commit| (leader, commit.index)).max(*heard);
+    }
+
+    /// How far this leader says that the log is committed, whether or not this node has those entries.
+    pub(crate) fn heard_commit(&self, leader: LeaderId) -> u64 {
+        self.heard_commit.lock().filter(|(by, _)| *by == leader).map_or(0, |(_, index)| index)
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {

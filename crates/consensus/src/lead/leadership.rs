@@ -163,7 +163,9 @@ impl Leadership {
 
     /// The last entry that is known to be committed.
     pub(crate) fn committed(&self) -> u64 {
-        self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index)
+        let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
+        let passed_on = self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index);
+        passed_on.max(self.shared.heard_commit(leader))
     }
 
     /// Entries that are known to be committed and not applied here.

@@ -6,6 +6,7 @@
 
 pub(crate) mod address_book;
 mod append_exchange;
+mod commit_bound;
 pub(crate) mod commit_notices;
 pub(crate) mod contradiction;
 pub(crate) mod convert;

@@ -31,6 +31,7 @@ use crate::membership::slot::slot_of;
 use crate::membership::{opening, retirement};
 use crate::node::identity::{Identity, IdentityFile};
 use crate::node::status::VERSION;
+use crate::peers::commit_bound::CommitBound;
 use crate::peers::contradiction::Contradictions;
 use crate::peers::convert::{self, Malformed};
 use crate::peers::divergence;
@@ -300,6 +301,12 @@ impl Peer for PeerService {
                     None
                 }
             })
+        });
+        let (shared, log, mut bound) = (Arc::clone(&self.shared), self.log.clone(), CommitBound::default());
+        let requests = requests.map(move |mut message| {
+            shared.note_commit(message.vote.leader_id, message.leader_commit);
+            bound.limit(&mut message, log.vote_and_last());
+            message
         });
         let answers = if are_heartbeats {
             heartbeats::answer(self.raft.clone(), requests).left_stream()

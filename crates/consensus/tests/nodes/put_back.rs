@@ -73,8 +73,6 @@ async fn a_majority_goes_on_without_what_only_one_node_still_knows() {
 
 /// Where terms do not follow the time, the lost entries can have the greatest term, and their node can be elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "in 2 % of runs under load, a node applies beyond its log before node 2 returns; the cause is unknown: \
-            cargo test -p leasehold-consensus --test nodes a_leader_whose_log -- --ignored"]
 async fn a_leader_whose_log_conflicts_with_all_others_is_replaced() {
     let levels = [1, 2, 3].map(|id| (id, LEVEL_COUNTERS - 1));
     let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
