@@ -160,18 +160,23 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
     let margins = Margins { term: Duration::from_millis(args.term_ms), kill: Duration::from_millis(args.kill_ms) };
     let until = control::moment(args.until);
     let mut reaper = Reaper { command, exited: false, until, margins, phase: Phase::Running, clock, reports };
+    // A dying parent closes its pipes first. Under load, `getppid` can still name it after all descendants are killed.
+    let mut orders_ended = false;
     while reaper.take_in_children() {
         reaper.look_at_the_clock();
         tokio::select! {
             order = orders.next(), if !reaper.is_killing() => match order {
                 Some(order) => reaper.obey(order),
-                None => reaper.kill(),
+                None => {
+                    orders_ended = true;
+                    reaper.kill();
+                }
             },
             _ = changes.recv() => if getppid() != parent { reaper.kill() },
             () = sleep(reaper.nap()) => {}
         }
     }
-    if getppid() != parent {
+    if orders_ended || getppid() != parent {
         give_back().await;
     }
     Ok(Exit::Ok)
