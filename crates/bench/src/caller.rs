@@ -83,7 +83,9 @@ impl RequestIds {
     pub(super) fn mark(&mut self, acquire: AcquireRequest) -> Operation {
         self.attempt += 1;
         let request_id = Some(RequestId { client: self.client, counter: self.counter });
-        Operation::Acquire(AcquireRequest { request_id, attempt: self.attempt, ..acquire })
+        // As the clients do. Otherwise nodes would remember every request for a minute.
+        let lowest_unanswered = self.counter;
+        Operation::Acquire(AcquireRequest { request_id, attempt: self.attempt, lowest_unanswered, ..acquire })
     }
 }
 

@@ -48,8 +48,7 @@ impl Instance {
         self.counters.lock().unanswered.remove(&counter);
     }
 
-    /// Returns the lowest counter without an answer. If there is none, it returns 0, which stands for the request
-    /// itself.
+    /// Returns the lowest counter without an answer. If there is none, it returns 0, which has no effect.
     pub(crate) fn lowest_unanswered(&self) -> u64 {
         self.counters.lock().unanswered.first().copied().unwrap_or(0)
     }
