@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_failpoints::failpoint;
 
-use super::files::{sync_dir, sync_parent, with_suffix};
+use super::files::{if_found, sync_dir, sync_parent, with_suffix};
 use super::removal;
 use super::temporary::remove_if_there;
 
@@ -53,10 +53,7 @@ pub(super) fn finish(dir: &Path) -> io::Result<()> {
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     removal::remove(&dir.join(DB_FILE))?;
     remove_if_there(&mark_path(dir))?;
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    if_found(std::fs::remove_dir_all(dir)).map(drop)
 }
 
 pub(super) fn mark_path(dir: &Path) -> PathBuf {

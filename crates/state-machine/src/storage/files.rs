@@ -89,6 +89,14 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     failpoint!("folder::sync::after")
 }
 
+/// Turns a "not found" error into None.
+pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// Appends to the last component of `path`, extension included, so that two files never share a temporary name.
 pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(path.as_os_str());
@@ -120,11 +128,7 @@ pub fn write_record(path: &Path, magic: [u8; 8], version: u8, payload: &[u8]) ->
 pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Vec<u8>>, RecordError> {
     let io_error = |source| RecordError::Io { path: path.to_owned(), source };
     let damaged = |problem: String| RecordError::Damaged { path: path.to_owned(), problem };
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error(error)),
-    };
+    let Some(file) = if_found(File::open(path)).map_err(io_error)? else { return Ok(None) };
     let mut content = Vec::new();
     let bound = (RECORD_HEAD_BYTES + RECORD_BYTES_MAX + 1) as u64;
     file.take(bound).read_to_end(&mut content).map_err(io_error)?;

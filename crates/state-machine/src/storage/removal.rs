@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use super::files::if_found;
 use super::temporary::remove_if_there;
 
 /// How much of a file is given back at a time.
@@ -27,10 +28,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 
 /// Removes the file if it is there.
 pub fn remove(path: &Path) -> io::Result<()> {
-    let file = match File::options().write(true).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        opened => opened?,
-    };
+    let Some(file) = if_found(File::options().write(true).open(path))? else { return Ok(()) };
     // First, so that no process ever finds a part of it.
     remove_if_there(path)?;
     // From here on it is gone, whatever else fails.

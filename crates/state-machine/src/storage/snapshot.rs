@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use leasehold_failpoints::failpoint;
 
+use super::files::if_found;
 use super::snapshot_format::{FileRows, Head, Reader, Writer};
 use super::temporary::TemporaryFile;
 use super::{Checkpoint, SnapshotError, SnapshotHead, removal};
@@ -83,10 +84,7 @@ impl SnapshotFile {
     /// format version is an error. Files that an interrupted write has left are removed.
     pub fn newest(dir: &Path) -> Result<Option<Self>, SnapshotError> {
         let mut files = list(dir)?;
-        match TemporaryFile::remove_left_over(dir, FILE_PREFIX) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error(dir)(error)),
-            _ => {}
-        }
+        if_found(TemporaryFile::remove_left_over(dir, FILE_PREFIX)).map_err(io_error(dir))?;
         files.sort_unstable();
         let mut damaged = None;
         for (position, path) in files.into_iter().rev() {
@@ -242,11 +240,7 @@ fn parse_file_name(name: &str) -> Option<Position> {
 }
 
 fn list(dir: &Path) -> Result<Vec<(Position, PathBuf)>, SnapshotError> {
-    let entries = match std::fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(io_error(dir)(error)),
-    };
+    let Some(entries) = if_found(std::fs::read_dir(dir)).map_err(io_error(dir))? else { return Ok(Vec::new()) };
     let mut files = Vec::new();
     for entry in entries {
         let path = entry.map_err(io_error(dir))?.path();

@@ -14,7 +14,7 @@ use leasehold_failpoints::failpoint;
 
 use super::bounded_batch::BoundedBatch;
 use super::compaction::{self, DB_FILE, mark_path};
-use super::files::sync_parent;
+use super::files::{if_found, sync_parent};
 use super::gathered::Gathered;
 use super::temporary::remove_if_there;
 use super::{CheckpointError, RowBatch, RowScan, RowStore, room};
@@ -93,10 +93,7 @@ impl Store {
         let mark = mark_path(dir);
         failpoint!("checkpoint::discard::before")?;
         File::create(&mark)?;
-        match std::fs::remove_dir_all(dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        if_found(std::fs::remove_dir_all(dir))?;
         sync_parent(dir)?;
         failpoint!("checkpoint::discard::after")?;
         std::fs::remove_file(&mark)?;

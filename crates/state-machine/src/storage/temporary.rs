@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use leasehold_failpoints::failpoint;
 
-use super::files::sync_parent;
+use super::files::{if_found, sync_parent};
 
 /// End of the name of a file that is not whole yet.
 const SUFFIX: &str = ".tmp";
@@ -76,11 +76,7 @@ impl TemporaryFile {
             if !(name.starts_with(prefix) && name.ends_with(SUFFIX)) {
                 continue;
             }
-            let file = match File::open(&path) {
-                Ok(file) => file,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
-            };
+            let Some(file) = if_found(File::open(&path))? else { continue };
             match file.try_lock() {
                 Ok(()) => {
                     failpoint!("snapshot::left_over::before")?;
@@ -106,8 +102,5 @@ impl Drop for TemporaryFile {
 }
 
 pub(super) fn remove_if_there(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    if_found(std::fs::remove_file(path)).map(drop)
 }
