@@ -19,9 +19,9 @@ use leasehold_failpoints::failpoint;
 use super::bounded_batch::BoundedBatch;
 use super::gate::Gate;
 use super::pages::{IntoPages, Page};
-use super::snapshot_format::Head;
+use super::snapshot_format::{Head, check_row};
 use super::store::{Store, io_error};
-use super::{CheckpointError, ROW_KEY_BYTES_MAX, ROW_VALUE_BYTES_MAX, RowScan, RowStore};
+use super::{CheckpointError, RowScan, RowStore};
 use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHead, StateMachine, codec, decode_head};
 
 /// The most rows of one batch.
@@ -124,6 +124,10 @@ impl Checkpoint {
     /// whenever [`Self::load`] has none.
     pub fn head(&self) -> Result<Option<StateHead>, CheckpointError> {
         let _attempt = self.inner.store.attempt()?;
+        self.read_head()
+    }
+
+    fn read_head(&self) -> Result<Option<StateHead>, CheckpointError> {
         if self.is_replacing() {
             return Ok(None);
         }
@@ -342,14 +346,10 @@ pub struct Hold {
 impl Hold {
     /// The head of a snapshot of this checkpoint. None: there is nothing to make one from.
     pub(super) fn head(&self) -> Result<Option<Head>, CheckpointError> {
-        if self.checkpoint.is_replacing() {
+        let Some(StateHead { cluster, applied, membership, .. }) = self.checkpoint.read_head()? else {
             return Ok(None);
-        }
-        let inner = &self.checkpoint.inner;
-        let Some(row) = inner.store.get(&row_key(HEADER_KEY))? else { return Ok(None) };
-        let head = Head::decode(&row)
-            .map_err(|source| self.checkpoint.unusable(RestoreError::Row { key: HEADER_KEY.to_vec(), source }))?;
-        Ok(head.last.is_some().then_some(head))
+        };
+        Ok(applied.is_some().then_some(Head { cluster, last: applied, membership }))
     }
 
     pub(super) fn rows(&self) -> Result<Rows<'_>, CheckpointError> {
@@ -400,9 +400,4 @@ fn row_key(key: &[u8]) -> Vec<u8> {
     row.push(ROW);
     row.extend_from_slice(key);
     row
-}
-
-fn check_row(key: &[u8], value: &[u8]) {
-    assert!(key.len() <= ROW_KEY_BYTES_MAX, "a row key of {} bytes exceeds {ROW_KEY_BYTES_MAX}", key.len());
-    assert!(value.len() <= ROW_VALUE_BYTES_MAX, "a row of {} bytes exceeds {ROW_VALUE_BYTES_MAX}", value.len());
 }

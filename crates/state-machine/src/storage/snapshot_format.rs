@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{SnapshotError, room};
-use crate::{ClusterId, EntryId, StateHead, StateMachine, codec, decode_head};
+use crate::{ClusterId, EntryId, StateMachine, codec};
 
 /// What stands at the head of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,15 +63,15 @@ impl Head {
         }
     }
 
-    /// From the header row of the tables.
-    pub(super) fn decode(header_row: &[u8]) -> Result<Self, codec::DecodeError> {
-        let StateHead { cluster, applied, membership, .. } = decode_head(header_row)?;
-        Ok(Self { cluster, last: applied, membership })
-    }
-
     pub(super) fn with_rows(self, rows: u64) -> SnapshotHead {
         SnapshotHead { cluster: self.cluster, last: self.last, membership: self.membership, rows }
     }
+}
+
+/// Panics if the row is too large for a snapshot.
+pub(super) fn check_row(key: &[u8], value: &[u8]) {
+    assert!(key.len() <= ROW_KEY_BYTES_MAX, "a row key of {} bytes exceeds {ROW_KEY_BYTES_MAX}", key.len());
+    assert!(value.len() <= ROW_VALUE_BYTES_MAX, "a row of {} bytes exceeds {ROW_VALUE_BYTES_MAX}", value.len());
 }
 
 /// Writes the layout, front to back.
@@ -102,8 +102,7 @@ impl Writer {
 
     /// Writes the next row. Keys ascend.
     pub(super) fn row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        assert!(key.len() <= ROW_KEY_BYTES_MAX, "a row key of {} bytes exceeds {ROW_KEY_BYTES_MAX}", key.len());
-        assert!(value.len() <= ROW_VALUE_BYTES_MAX, "a row of {} bytes exceeds {ROW_VALUE_BYTES_MAX}", value.len());
+        check_row(key, value);
         assert!(self.rows == 0 || *key > *self.last_key, "rows come in key order");
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
