@@ -8,7 +8,7 @@ use std::sync::Arc;
 use leasehold_failpoints::failpoint;
 
 use super::files::if_found;
-use super::snapshot_format::{FileRows, Head, Reader, Writer};
+use super::snapshot_format::{FileRow, Head, Reader, Writer};
 use super::temporary::TemporaryFile;
 use super::{Checkpoint, SnapshotError, SnapshotHead, removal};
 use crate::{ClusterId, EntryId, HEADER_KEY, RowsCheck, StateHead, StateMachine, decode_head};
@@ -174,9 +174,9 @@ impl SnapshotFile {
     }
 
     /// Head and rows. The file is known to be whole once the rows have ended without an error.
-    pub(super) fn rows(&self) -> Result<(Head, FileRows), SnapshotError> {
+    pub(super) fn rows(&self) -> Result<(Head, impl Iterator<Item = FileRow> + use<>), SnapshotError> {
         let (reader, head) = Reader::open(&self.path)?;
-        Ok((head, FileRows::new(reader)))
+        Ok((head, reader.into_rows()))
     }
 
     fn open_at(expected: Position, path: &Path) -> Result<Self, SnapshotError> {

@@ -143,6 +143,9 @@ impl Writer {
     }
 }
 
+/// The key and value of a row, or the error that reading it returned.
+pub(super) type FileRow = Result<(Vec<u8>, Vec<u8>), SnapshotError>;
+
 /// Reads the layout, front to back, and checks it. Only after the last row is it known to be whole.
 pub(super) struct Reader {
     path: PathBuf,
@@ -209,6 +212,19 @@ impl Reader {
         Ok(true)
     }
 
+    /// Iterator over the remaining rows. It ends after its first error.
+    pub(super) fn into_rows(self) -> impl Iterator<Item = FileRow> {
+        let mut reader = Some(self);
+        std::iter::from_fn(move || {
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let read = reader.as_mut()?.row(&mut key, &mut value);
+            if !matches!(read, Ok(true)) {
+                reader = None;
+            }
+            read.map(|found| found.then_some((key, value))).transpose()
+        })
+    }
+
     /// Rows read so far.
     pub(super) fn rows(&self) -> u64 {
         self.rows
@@ -253,10 +269,8 @@ impl Reader {
         buffer.clear();
         buffer.reserve(length.min(BUFFER_BYTES));
         let read = self.file.by_ref().take(length as u64).read_to_end(buffer);
-        match read {
-            Ok(read) if read == length => {}
-            Ok(_) => return Err(self.failed(io::ErrorKind::UnexpectedEof.into(), what)),
-            Err(error) => return Err(self.failed(error, what)),
+        if read.map_err(|error| self.failed(error, what))? != length {
+            return Err(self.failed(io::ErrorKind::UnexpectedEof.into(), what));
         }
         self.crc.update(buffer);
         self.bytes += length as u64;
@@ -269,32 +283,5 @@ impl Reader {
         } else {
             SnapshotError::Io { path: self.path.clone(), source }
         }
-    }
-}
-
-/// Iterator over the rows of a file, ending after its first error.
-pub(super) struct FileRows {
-    reader: Option<Reader>,
-}
-
-impl FileRows {
-    pub(super) fn new(reader: Reader) -> Self {
-        Self { reader: Some(reader) }
-    }
-}
-
-impl Iterator for FileRows {
-    type Item = Result<(Vec<u8>, Vec<u8>), SnapshotError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let reader = self.reader.as_mut()?;
-        let (mut key, mut value) = (Vec::new(), Vec::new());
-        let next = match reader.row(&mut key, &mut value) {
-            Ok(true) => return Some(Ok((key, value))),
-            Ok(false) => None,
-            Err(error) => Some(Err(error)),
-        };
-        self.reader = None;
-        next
     }
 }
