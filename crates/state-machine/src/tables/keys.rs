@@ -157,22 +157,14 @@ impl RowKey {
             Self::Lease(lease) => tagged(2, &lease.0.to_be_bytes()),
             Self::Grant(token) => tagged(3, &token.0.to_be_bytes()),
             Self::Waiter(waiter) => tagged(4, &waiter.0.to_be_bytes()),
-            Self::Request(request) => {
-                let mut bytes = tagged(5, &request.client.to_be_bytes());
-                bytes.extend_from_slice(&request.counter.to_be_bytes());
-                bytes
-            }
+            Self::Request(request) => tagged_pair(5, request.client, request.counter),
             Self::Instance(client) => tagged(6, &client.to_be_bytes()),
             Self::Loss(age) => tagged(7, &age.0.to_be_bytes()),
             Self::LeaseEnds(chunk) => tagged(8, &chunk.to_be_bytes()),
             Self::Delay(lock) => tagged(9, lock.text().as_bytes()),
             Self::Released(row) => tagged(10, &row.to_be_bytes()),
             Self::SomeLimits(namespace) => tagged(11, namespace.as_bytes()),
-            Self::ReleasedTokens(Place { period, row }) => {
-                let mut bytes = tagged(12, &period.to_be_bytes());
-                bytes.extend_from_slice(&row.to_be_bytes());
-                bytes
-            }
+            Self::ReleasedTokens(place) => tagged_pair(12, place.period, place.row),
             Self::Origin => tagged(13, &[]),
             Self::Caller(number) => tagged(14, &number.to_be_bytes()),
             Self::AccessRules => tagged(15, &[]),
@@ -187,33 +179,21 @@ impl RowKey {
         Some(match tag {
             1 => Self::Limits(std::str::from_utf8(key).ok()?.into()),
             2 => Self::Lease(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
-            3 => Self::Grant(FencingToken(u64::from_be_bytes(key.try_into().ok()?))),
-            4 => Self::Waiter(WaiterId(u64::from_be_bytes(key.try_into().ok()?))),
-            5 => {
-                let (client, counter) = key.split_at_checked(8)?;
-                Self::Request(RequestId {
-                    client: u64::from_be_bytes(client.try_into().ok()?),
-                    counter: u64::from_be_bytes(counter.try_into().ok()?),
-                })
-            }
-            6 => Self::Instance(u64::from_be_bytes(key.try_into().ok()?)),
-            7 => Self::Loss(Age(u64::from_be_bytes(key.try_into().ok()?))),
-            8 => Self::LeaseEnds(u64::from_be_bytes(key.try_into().ok()?)),
+            3 => Self::Grant(FencingToken(parse_u64(key)?)),
+            4 => Self::Waiter(WaiterId(parse_u64(key)?)),
+            5 => Self::Request(parse_pair(key).map(|(client, counter)| RequestId { client, counter })?),
+            6 => Self::Instance(parse_u64(key)?),
+            7 => Self::Loss(Age(parse_u64(key)?)),
+            8 => Self::LeaseEnds(parse_u64(key)?),
             9 => Self::Delay(LockKey::parse(key)?),
-            10 => Self::Released(u64::from_be_bytes(key.try_into().ok()?)),
+            10 => Self::Released(parse_u64(key)?),
             11 => Self::SomeLimits(std::str::from_utf8(key).ok()?.into()),
-            12 => {
-                let (period, row) = key.split_at_checked(8)?;
-                Self::ReleasedTokens(Place {
-                    period: u64::from_be_bytes(period.try_into().ok()?),
-                    row: u64::from_be_bytes(row.try_into().ok()?),
-                })
-            }
+            12 => Self::ReleasedTokens(parse_pair(key).map(|(period, row)| Place { period, row })?),
             13 if key.is_empty() => Self::Origin,
-            14 => Self::Caller(u64::from_be_bytes(key.try_into().ok()?)),
+            14 => Self::Caller(parse_u64(key)?),
             15 if key.is_empty() => Self::AccessRules,
             16 => Self::LeaseOwner(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
-            17 => Self::WaiterOwner(WaiterId(u64::from_be_bytes(key.try_into().ok()?))),
+            17 => Self::WaiterOwner(WaiterId(parse_u64(key)?)),
             _ => return None,
         })
     }
@@ -224,6 +204,19 @@ fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
     bytes.push(tag);
     bytes.extend_from_slice(key);
     bytes
+}
+
+fn tagged_pair(tag: u8, first: u64, second: u64) -> Vec<u8> {
+    tagged(tag, [first.to_be_bytes(), second.to_be_bytes()].as_flattened())
+}
+
+fn parse_u64(bytes: &[u8]) -> Option<u64> {
+    bytes.try_into().ok().map(u64::from_be_bytes)
+}
+
+fn parse_pair(bytes: &[u8]) -> Option<(u64, u64)> {
+    let (first, second) = bytes.split_at_checked(8)?;
+    Some((parse_u64(first)?, parse_u64(second)?))
 }
 
 #[cfg(test)]
