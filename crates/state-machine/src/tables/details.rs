@@ -85,7 +85,8 @@ impl Extras {
     /// These added fields with the fixed fields of `other`.
     pub(super) fn with_fixed(&self, other: &Details) -> Self {
         let Details { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
-        Details { metadata, actor, lock_delay_ms, version, value, ..Details::clone(self) }.into()
+        let (principal, is_shared) = (self.principal.clone(), self.is_shared);
+        Details { metadata, actor, lock_delay_ms, version, value, principal, is_shared }.into()
     }
 }
 
