@@ -17,10 +17,8 @@ fn a_new_folder_has_no_checkpoint() {
 
 #[test]
 fn rows_are_there_after_reopening() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(dir.path()).unwrap();
     let mut expected = table(500, 1);
-    checkpoint.write(changes(&expected)).unwrap();
+    let (dir, checkpoint) = checkpoint_with(&expected);
     let gone = expected.pop_first().unwrap().0;
     let mut second = changes(&Table::from([(b"new".to_vec(), vec![7; 3_000])]));
     second.rows.push(RowChange { key: gone, value: None });
@@ -32,24 +30,19 @@ fn rows_are_there_after_reopening() {
 
 #[test]
 fn replacing_leaves_nothing_of_the_old_rows() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    checkpoint.write(changes(&table(2_500, 1))).unwrap();
-    let expected = table(1_200, 2);
+    let (dir, checkpoint) = checkpoint_with(&table(2_500, 1));
+    let mut expected = table(1_200, 2);
     checkpoint.replace(expected.clone()).unwrap();
     assert_eq!(rows_of(&checkpoint).unwrap(), expected);
     checkpoint.write(changes(&table(1, 3))).unwrap();
     drop(checkpoint);
-    let mut expected = expected;
     expected.extend(table(1, 3));
     assert_eq!(rows_of(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
 }
 
 #[test]
 fn an_interrupted_replacement_is_no_checkpoint_until_it_is_repeated() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    checkpoint.write(changes(&table(2_500, 1))).unwrap();
+    let (dir, checkpoint) = checkpoint_with(&table(2_500, 1));
 
     // Ends while rows come in.
     let rows = table(2_500, 2)
@@ -75,10 +68,8 @@ fn an_interrupted_replacement_is_no_checkpoint_until_it_is_repeated() {
 
 #[test]
 fn very_many_rows_are_written_in_parts() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    let (old, mut new) = (table(10, 1), table(u32::try_from(WRITE_ROWS_MAX).unwrap() + 1, 2));
-    checkpoint.write(changes(&old)).unwrap();
+    let (dir, checkpoint) = checkpoint_with(&table(10, 1));
+    let mut new = table(u32::try_from(WRITE_ROWS_MAX).unwrap() + 1, 2);
     checkpoint.write(changes(&new)).unwrap();
     assert!(!checkpoint.is_replacing());
     assert_eq!(rows_of(&checkpoint).unwrap(), new);
@@ -93,20 +84,18 @@ fn very_many_rows_are_written_in_parts() {
 
 #[test]
 fn installing_a_snapshot_replaces_all_rows() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
-    checkpoint.write(changes(&table(50, 1))).unwrap();
-    let snapshot = write_snapshot(&dir.path().join("snapshots"), 9, 2, &table(3_000, 2));
+    let (_dir, checkpoint) = checkpoint_with(&table(50, 1));
+    let snapshots = tempfile::tempdir().unwrap();
+    let snapshot = write_snapshot(snapshots.path(), 9, 2, &table(3_000, 2));
     checkpoint.install(&snapshot).unwrap();
     assert_eq!(rows_of(&checkpoint).unwrap(), table(3_000, 2));
 }
 
 #[test]
 fn installing_a_damaged_snapshot_leaves_no_checkpoint() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
-    checkpoint.write(changes(&table(50, 1))).unwrap();
-    let snapshot = write_snapshot(&dir.path().join("snapshots"), 9, 2, &table(3_000, 2));
+    let (_dir, checkpoint) = checkpoint_with(&table(50, 1));
+    let snapshots = tempfile::tempdir().unwrap();
+    let snapshot = write_snapshot(snapshots.path(), 9, 2, &table(3_000, 2));
     let mut bytes = std::fs::read(&snapshot.path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

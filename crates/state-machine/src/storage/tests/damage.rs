@@ -8,17 +8,13 @@ use rand::{Rng, SeedableRng};
 use super::*;
 
 /// A folder with some history: several checkpoints, a reopening.
-fn folder(dir: &Path) -> Table {
-    let mut rows = Table::new();
+fn folder(dir: &Path) {
     for generation in 0..4 {
         let checkpoint = Checkpoint::open(dir).unwrap();
         for part in 0..3 {
-            let written = table(700 * (part + 1), generation);
-            checkpoint.write(changes(&written)).unwrap();
-            rows.extend(written);
+            checkpoint.write(changes(&table(700 * (part + 1), generation))).unwrap();
         }
     }
-    rows
 }
 
 fn files_under(dir: &Path) -> Vec<PathBuf> {
@@ -84,12 +80,9 @@ fn damage_anywhere_is_an_error_or_what_sled_could_save() {
             }
         }
         std::fs::write(file, bytes).unwrap();
-        match survives(&dir) {
-            Ok(_) => {}
-            Err(error) => {
-                assert!(error.is_discardable(), "seed {seed}: {error}");
-                errors += 1;
-            }
+        if let Err(error) = survives(&dir) {
+            assert!(error.is_discardable(), "seed {seed}: {error}");
+            errors += 1;
         }
         Checkpoint::discard(&dir).unwrap();
         assert!(survives(&dir).unwrap().is_empty(), "seed {seed}");

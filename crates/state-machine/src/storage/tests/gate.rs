@@ -12,9 +12,7 @@ const LATE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_write_waits_for_every_hold_and_then_goes_in_whole() {
-    let dir = tempfile::tempdir().unwrap();
-    let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    checkpoint.write(changes(&table(100, 1))).unwrap();
+    let (_dir, checkpoint) = checkpoint_with(&table(100, 1));
     let holds = [checkpoint.hold(), checkpoint.hold()];
     let (done, when_done) = channel();
     let writer = std::thread::spawn({

@@ -31,6 +31,14 @@ fn changes(table: &Table) -> Changes {
     Changes { rows, ..Changes::default() }
 }
 
+/// A checkpoint with these rows, in a temporary directory.
+fn checkpoint_with(rows: &Table) -> (tempfile::TempDir, Checkpoint) {
+    let dir = tempfile::tempdir().unwrap();
+    let checkpoint = Checkpoint::open(dir.path()).unwrap();
+    checkpoint.write(changes(rows)).unwrap();
+    (dir, checkpoint)
+}
+
 fn rows_of(checkpoint: &Checkpoint) -> Result<Table, CheckpointError> {
     checkpoint.load_rows()?.collect()
 }

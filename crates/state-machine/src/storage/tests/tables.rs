@@ -17,9 +17,8 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn founded() -> Self {
-        let mut log = Self { state: StateMachine::new(), next: 1 };
+        let mut log = Self { state: StateMachine::new(), next: 2 };
         log.state.apply_membership(entry(1, 1), b"three nodes".to_vec());
-        log.next = 2;
         log.apply(
             0,
             Operation::Found(Found {
