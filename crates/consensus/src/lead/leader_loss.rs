@@ -28,6 +28,7 @@ use tonic::transport::Endpoint;
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
 use crate::lead::leadership::Leadership;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::peers::transport::Transport;
 use crate::runtime::spawn;
@@ -144,15 +145,13 @@ impl Watch {
     }
 
     fn is_voter(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        metrics.borrow_watched().membership_config.membership().voter_ids().any(|id| id == *self.raft.node_id())
+        current::membership(&self.raft).voter_ids().any(|id| id == *self.raft.node_id())
     }
 
     /// The place of this node among the remaining voters, and how many these are.
     fn turn(&self, gone: u64) -> (u32, u32) {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let left = metrics.membership_config.membership().voter_ids().filter(|id| *id != gone);
+        let membership = current::membership(&self.raft);
+        let left = membership.voter_ids().filter(|id| *id != gone);
         left.fold((0, 0), |(place, count), id| (place + u32::from(id < *self.raft.node_id()), count + 1))
     }
 }

@@ -30,6 +30,7 @@ use crate::apply::shared::Shared;
 use crate::lead::founding::{BUILT_AFTER, Founding};
 use crate::lead::leadership::is_only_voter;
 use crate::lead::queue::{Fate, Proposal, ProposerHandle, Reply};
+use crate::membership::current;
 use crate::node::identity::IdentityFile;
 use crate::runtime::spawn;
 use crate::times;
@@ -277,10 +278,8 @@ impl Proposer {
 
     /// The highest format level that all founding members support.
     fn found_level(&self) -> u32 {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership().nodes();
-        members.map(|(_, member)| member.level_max).fold(self.shared.level.level_max(), u32::min)
+        let membership = current::membership(&self.raft);
+        membership.nodes().map(|(_, member)| member.level_max).fold(self.shared.level.level_max(), u32::min)
     }
 
     /// Proposes one entry: the founding, waiting commands, or nothing but the time. Returns false if there is nothing

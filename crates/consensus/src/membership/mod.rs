@@ -10,6 +10,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod changes;
+pub(crate) mod current;
 pub(crate) mod departure;
 pub(crate) mod folder_date;
 pub(crate) mod opening;

@@ -3,19 +3,18 @@
 //! The quiet time has to be over, and the nodes that the leader's settings list have to be voters. So two nodes that
 //! were both told to found the cluster anew, and cannot see each other, never grant locks side by side.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{Command, Operation, codec, opens};
-use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::oneshot;
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
 use crate::lead::queue::{Proposal, ProposerHandle, Reply};
 use crate::membership::changes::{Changes, is_joint};
-use crate::membership::slot::{list, slot_of};
+use crate::membership::current;
+use crate::membership::slot::list;
 use crate::peers::address_book::AddressBook;
 use crate::peers::transport::Transport;
 
@@ -69,9 +68,7 @@ impl Opening {
 
 /// The nodes in this node's settings that are no voters yet.
 pub(crate) fn awaited(raft: &Raft, book: &AddressBook) -> Vec<u64> {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().map(slot_of).collect();
+    let voters = current::voter_slots(raft);
     book.listed().into_iter().filter(|node| !voters.contains(node)).collect()
 }
 

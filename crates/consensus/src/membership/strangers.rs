@@ -14,19 +14,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
+use crate::membership::current;
 use crate::membership::retirement::{self, given_up};
 use crate::membership::slot::slot_of;
 use crate::node::identity::IdentityFile;
 use crate::peers::past_addresses::{self, Whereabouts};
 use crate::peers::transport::Transport;
 use crate::runtime::spawn_blocking;
-use crate::types::{Member, NodeId};
 
 /// How often the addresses are asked at which no member of this cluster answers.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
@@ -97,11 +96,7 @@ impl Lookout {
     }
 
     async fn look(&self, own: &str) {
-        let members: Vec<(NodeId, Member)> = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
-        };
+        let members = current::members(&self.raft);
         let book = &self.transport.book;
         let asked = book.out_of_touch(&members).into_iter().map(|address| async move {
             let answer = self.transport.identify(&address).await.ok()?;

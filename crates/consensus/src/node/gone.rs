@@ -3,22 +3,17 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver as _;
 
 use super::Node;
 use crate::lead::leader_loss::is_refused;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 
 impl Node {
     /// The other members whose hosts refuse connections, because no process listens there any more. A member that is
     /// only silent is not among them, nor is a node that joins again with another data folder.
     pub async fn gone_members(&self) -> Vec<u64> {
-        let members: Vec<u64> = {
-            let metrics = self.parts().raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let members = metrics.membership_config.membership().nodes();
-            members.map(|(id, _)| *id).collect()
-        };
+        let members: Vec<u64> = current::membership(&self.parts().raft).nodes().map(|(id, _)| *id).collect();
         let dialer = &self.parts.options.dialer;
         let book = &self.parts.transport.book;
         let looked = members.into_iter().filter(|id| slot_of(*id) != self.id()).map(|id| async move {

@@ -46,7 +46,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_state_machine::{LogTime, LongestLease, Operation, Outcome, SetLevel, StateMachine};
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -66,6 +65,7 @@ use crate::lead::quorum::Quorum;
 use crate::lead::read_index::{self, ReadIndex};
 use crate::log_store::LogStore;
 use crate::membership::changes::Changes;
+use crate::membership::current;
 use crate::membership::opening;
 use crate::membership::slot::slot_of;
 use crate::membership::strangers::Strangers;
@@ -288,10 +288,8 @@ impl Node {
     #[must_use]
     pub fn client_addresses(&self) -> Vec<String> {
         let parts = self.parts();
-        let metrics = parts.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership().nodes();
-        let others = members.filter(|(id, _)| *id != parts.raft.node_id());
+        let membership = current::membership(&parts.raft);
+        let others = membership.nodes().filter(|(id, _)| *id != parts.raft.node_id());
         others.map(|(id, member)| parts.transport.book.client_address(*id, member)).collect()
     }
 
@@ -341,9 +339,7 @@ impl Node {
         self.read_barrier(deadline).await?;
         let parts = self.parts();
         let members = {
-            let metrics = parts.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
+            let membership = current::membership(&parts.raft);
             let book = &parts.transport.book;
             let own = *parts.raft.node_id();
             let address = |id, member: &Member| if id == own { book.own.clone() } else { book.address(id, member) };
@@ -402,23 +398,15 @@ impl Parts {
 
     /// Why this node grants no new locks, if it may not be the one whose locks count.
     fn doubt(&self) -> Option<String> {
-        let voters: BTreeSet<u64> = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().voter_ids().map(slot_of).collect()
-        };
-        self.strangers.doubt(&voters, &self.transport.book.listed())
+        self.strangers.doubt(&current::voter_slots(&self.raft), &self.transport.book.listed())
     }
 
     /// What all members say about themselves. Waits only briefly for their answers.
     async fn ask_members(&self) -> Vec<status::NodeState> {
         let own_id = *self.raft.node_id();
-        let (members, voters): (Vec<(u64, Member)>, BTreeSet<u64>) = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            (membership.nodes().map(|(id, member)| (*id, member.clone())).collect(), membership.voter_ids().collect())
-        };
+        let membership = current::membership(&self.raft);
+        let members: Vec<(u64, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let own = status::NodeState {
             id: self.options.node_id,
             member_id: own_id,

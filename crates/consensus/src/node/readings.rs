@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 pub use super::disk::DiskUse;
 use super::{Node, Parts};
 use crate::lead::leadership::Role;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::types::NodeId;
 use crate::{Comparisons, Distribution};
@@ -87,8 +88,7 @@ impl Parts {
     /// The Raft ids of the voters. While the membership changes there are two sets, and each entry needs a majority of
     /// both.
     pub(super) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
-        let metrics = self.raft.server_metrics();
-        metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
+        current::membership(&self.raft).get_joint_config().clone()
     }
 
     /// None if this node does not lead.

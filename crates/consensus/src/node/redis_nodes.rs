@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use openraft::async_runtime::WatchReceiver as _;
 use tonic::Code;
 
 use super::{Node, Parts};
 use crate::lead::leadership::Role;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::peers::convert::role_from_pb;
 use crate::types::Member;
@@ -36,12 +36,7 @@ impl Node {
     pub async fn redis_nodes(&self) -> BTreeMap<u64, RedisNode> {
         let parts = self.parts();
         let own = *parts.raft.node_id();
-        let members: Vec<(u64, Member)> = {
-            let metrics = parts.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
-        };
-        let others = members.into_iter().filter(|(id, _)| *id != own);
+        let others = current::members(&parts.raft).into_iter().filter(|(id, _)| *id != own);
         let asked = others.map(|(id, member)| async move { (slot_of(id), parts.ask_for_redis(id, &member).await) });
         let has_leader = self.leader().borrow().is_some();
         let mut nodes = BTreeMap::from([(self.id(), judge(parts.transport.book.redis(), has_leader))]);

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::apply::applier::Raft;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::peers::past_addresses::PastAddresses;
 use crate::peers::transport::Transport;
@@ -199,12 +199,8 @@ impl AddressBook {
             self.doubted.notified().await;
             let mut pause = PAUSE_FIRST;
             loop {
-                let members: Vec<(NodeId, Member)> = {
-                    let metrics = raft.server_metrics();
-                    let metrics = metrics.borrow_watched();
-                    let others = metrics.membership_config.membership().nodes().filter(|(id, _)| *id != raft.node_id());
-                    others.filter(|(id, _)| self.is_in_doubt(**id)).map(|(id, member)| (*id, member.clone())).collect()
-                };
+                let mut members = current::members(raft);
+                members.retain(|(id, _)| id != raft.node_id() && self.is_in_doubt(*id));
                 if members.is_empty() {
                     break;
                 }

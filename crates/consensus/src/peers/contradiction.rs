@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::EntryId;
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
@@ -19,6 +18,7 @@ use tonic::Status;
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
 use crate::log_store::LogStore;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::peers::convert::vote_from_pb;
 use crate::peers::transport::Transport;
@@ -111,13 +111,9 @@ impl Contradictions {
         let refusal =
             format!("node {}'s Raft log conflicts with entries this node has already applied", slot_of(leader));
         let own = *self.raft.node_id();
-        let (address, voters) = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            let address = membership.get_node(&leader).map(|member| self.transport.book.address(leader, member));
-            (address, membership.voter_ids().collect::<Vec<_>>())
-        };
+        let membership = current::membership(&self.raft);
+        let address = membership.get_node(&leader).map(|member| self.transport.book.address(leader, member));
+        let voters: Vec<NodeId> = membership.voter_ids().collect();
         if let Some(address) = address
             && let Ok(answer) = self.transport.identify(&address).await
             && answer.node_id == leader

@@ -20,7 +20,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::LeaderStamp;
-use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -29,6 +28,7 @@ use self::suspicion::{Decision, Hashes, Suspicion};
 use crate::apply::applier::Raft;
 use crate::apply::positions::{self, StateHash};
 use crate::apply::shared::Shared;
+use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::peers::transport::{Purpose, Transport};
 use crate::types::Member;
@@ -131,9 +131,7 @@ impl Detector {
 
     /// The other members, and the ids of all voters.
     fn members(&self) -> (BTreeMap<u64, Member>, BTreeSet<u64>) {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
+        let membership = current::membership(&self.raft);
         let others = membership.nodes().filter(|(id, _)| **id != self.own);
         (others.map(|(id, member)| (*id, member.clone())).collect(), membership.voter_ids().collect())
     }
