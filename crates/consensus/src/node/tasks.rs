@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use leasehold_platform::net::Listener;
 use openraft::async_runtime::WatchReceiver as _;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::Parts;
@@ -129,18 +130,13 @@ impl Parts {
             }
         });
         let parts = Arc::clone(self);
-        let searching = spawn(async move {
-            parts.stop.run_until_cancelled(parts.transport.book.search(&parts.raft, &parts.transport)).await;
-        });
+        let searching =
+            self.spawn_until_stopped(async move { parts.transport.book.search(&parts.raft, &parts.transport).await });
         let parts = Arc::clone(self);
-        let tending = spawn(async move {
-            parts.stop.run_until_cancelled(parts.changes.tend()).await;
-        });
+        let tending = self.spawn_until_stopped(async move { parts.changes.tend().await });
 
         let parts = Arc::clone(self);
-        let explaining = spawn(async move {
-            parts.stop.run_until_cancelled(parts.note_silence()).await;
-        });
+        let explaining = self.spawn_until_stopped(async move { parts.note_silence().await });
 
         let parts = Arc::clone(self);
         let watching = spawn(async move {
@@ -170,9 +166,7 @@ impl Parts {
             }
         });
         let parts = Arc::clone(self);
-        let shortening = spawn(async move {
-            parts.stop.run_until_cancelled(parts.bound_log()).await;
-        });
+        let shortening = self.spawn_until_stopped(async move { parts.bound_log().await });
         let opening = Opening {
             raft: self.raft.clone(),
             shared: Arc::clone(&self.shared),
@@ -180,19 +174,21 @@ impl Parts {
             proposer: self.proposer.clone(),
             transport: Arc::clone(&self.transport),
         };
-        let stop = self.stop.clone();
-        let opening = spawn(async move {
-            stop.run_until_cancelled(opening.run()).await;
-        });
+        let opening = self.spawn_until_stopped(opening.run());
         let telling = retirement::tell(Arc::clone(&self.shared), Arc::clone(&self.transport));
-        let stop = self.stop.clone();
-        let telling = spawn(async move {
-            stop.run_until_cancelled(telling).await;
-        });
+        let telling = self.spawn_until_stopped(telling);
         let membership = [forming, noticing, searching, tending, explaining, opening, telling];
         let others = [self.look_for_strangers(), self.heed_successor(), self.heed_majority(), self.recall()];
         let data = [checkpoints, watching, renewing, shortening, self.compare_states()];
         self.tasks.lock().extend(membership.into_iter().chain(others).chain(data));
+    }
+
+    /// Spawns a task that is cancelled when these parts stop.
+    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let stop = self.stop.clone();
+        spawn(async move {
+            stop.run_until_cancelled(task).await;
+        })
     }
 
     /// Finds nodes of other clusters where this one is expected, or the cluster that took its place.
@@ -206,10 +202,7 @@ impl Parts {
             strangers: Arc::clone(&self.strangers),
             retired: self.retired.clone(),
         };
-        let stop = self.stop.clone();
-        spawn(async move {
-            stop.run_until_cancelled(lookout.run()).await;
-        })
+        self.spawn_until_stopped(lookout.run())
     }
 
     /// Compares the tables of this node with those of its peers, and stops this node if its own are wrong.
@@ -227,29 +220,29 @@ impl Parts {
 
     /// Stops this node once a node of another cluster says that it took the place of this one's.
     fn heed_successor(self: &Arc<Self>) -> JoinHandle<()> {
-        let parts = Arc::clone(self);
-        spawn(async move {
-            let mut retired = parts.retired.subscribe();
-            let why = match parts.stop.run_until_cancelled(retired.wait_for(Option::is_some)).await {
-                Some(Ok(why)) => why.clone().unwrap_or_default(),
-                _ => return,
-            };
-            parts.give_up(Mark::Retired, &why).await;
-            parts.stop_with(StopReason::Identity(why));
-        })
+        self.heed(self.retired.subscribe(), Mark::Retired, StopReason::Identity)
     }
 
     /// Stops this node once the cluster has gone on without the last entries that it has applied.
     fn heed_majority(self: &Arc<Self>) -> JoinHandle<()> {
+        self.heed(self.outrun.subscribe(), Mark::Outrun, StopReason::Outrun)
+    }
+
+    /// Marks the data folder and stops this node once `cause` is set.
+    fn heed(
+        self: &Arc<Self>,
+        mut cause: watch::Receiver<Option<String>>,
+        mark: Mark,
+        reason: fn(String) -> StopReason,
+    ) -> JoinHandle<()> {
         let parts = Arc::clone(self);
         spawn(async move {
-            let mut outrun = parts.outrun.subscribe();
-            let why = match parts.stop.run_until_cancelled(outrun.wait_for(Option::is_some)).await {
+            let why = match parts.stop.run_until_cancelled(cause.wait_for(Option::is_some)).await {
                 Some(Ok(why)) => why.clone().unwrap_or_default(),
                 _ => return,
             };
-            parts.give_up(Mark::Outrun, &why).await;
-            parts.stop_with(StopReason::Outrun(why));
+            parts.give_up(mark, &why).await;
+            parts.stop_with(reason(why));
         })
     }
 
@@ -262,10 +255,7 @@ impl Parts {
             transport: Arc::clone(&self.transport),
             debt: Arc::clone(&self.debt),
         };
-        let stop = self.stop.clone();
-        spawn(async move {
-            stop.run_until_cancelled(recall.run()).await;
-        })
+        self.spawn_until_stopped(recall.run())
     }
 
     /// Marks the data folder. This node answers nothing from here on. The process may end as soon as it hears the
@@ -273,14 +263,11 @@ impl Parts {
     async fn give_up(&self, mark: Mark, why: &str) {
         self.life.cancel();
         let (data_dir, text) = (self.options.data_dir.clone(), why.to_owned());
-        match spawn_blocking(move || marker::leave(&data_dir, mark, &text)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                tracing::error!(%error, "failed to mark the data directory as unusable: do not reuse it")
-            }
-            Err(error) => {
-                tracing::error!(%error, "failed to mark the data directory as unusable: do not reuse it")
-            }
-        }
+        let error = match spawn_blocking(move || marker::leave(&data_dir, mark, &text)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => error.to_string(),
+        };
+        tracing::error!(%error, "failed to mark the data directory as unusable: do not reuse it");
     }
 }
