@@ -2,25 +2,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_state_machine::{Event, LEVEL_MAX, LeaderStamp, LogTime};
+use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime};
 use tempfile::TempDir;
 
 use super::*;
-use crate::ApplyObserver;
 use crate::clock::{Clock, TimeSource};
+use crate::node::lone_node::Deaf;
 use crate::node::recovery::{DataDir, recover};
 use crate::storage::Storage;
 use crate::types::leader_id;
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
-
-struct Deaf;
-
-impl ApplyObserver for Deaf {
-    fn applied(&self, _: Vec<Event>, _: &StateMachine) {}
-    fn reset(&self, _: &StateMachine) {}
-}
 
 /// Real time as the test says.
 struct Hands(AtomicU64);

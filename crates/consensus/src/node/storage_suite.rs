@@ -2,28 +2,21 @@
 
 use std::sync::Arc;
 
-use leasehold_state_machine::{Event, LEVEL_MAX, StateMachine};
+use leasehold_state_machine::LEVEL_MAX;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::ApplyObserver;
 use crate::apply::applier::{Applier, Snapshots};
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::shared::Shared;
 use crate::clock::Clock;
 use crate::log_store::LogStore;
+use crate::node::lone_node::Deaf;
 use crate::node::recovery::{DataDir, recover};
 use crate::storage::Storage;
 use crate::types::TypeConfig;
-
-struct Deaf;
-
-impl ApplyObserver for Deaf {
-    fn applied(&self, _: Vec<Event>, _: &StateMachine) {}
-    fn reset(&self, _: &StateMachine) {}
-}
 
 struct Builder;
 
