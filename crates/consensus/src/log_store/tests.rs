@@ -27,6 +27,10 @@ fn entry(index: u64) -> Entry {
     Entry { log_id: LogId { leader_id: LEADER, index }, payload }
 }
 
+fn open(dir: &Path) -> Result<LogStore, super::LogError> {
+    LogStore::open(dir, &Storage::files())
+}
+
 async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Send) {
     let (done, flushed) = TypeConfig::oneshot();
     let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
@@ -35,17 +39,22 @@ async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Sen
 }
 
 /// A log of a hundred entries with a vote, closed as a kill leaves it.
-async fn filled(dir: &Path) {
-    let mut log = LogStore::open(dir, &Storage::files()).unwrap();
+async fn fill(dir: &Path) {
+    let mut log = open(dir).unwrap();
     log.save_vote(&Vote { leader_id: LEADER, committed: true }).await.unwrap();
     append(&mut log, 0..100).await;
 }
 
+async fn filled() -> TempDir {
+    let dir = TempDir::new().unwrap();
+    fill(dir.path()).await;
+    dir
+}
+
 #[tokio::test]
 async fn what_was_acknowledged_is_there_after_reopening() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
-    let mut log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let dir = filled().await;
+    let mut log = open(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..100).map(entry).collect::<Vec<_>>());
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote { leader_id: LEADER, committed: true }));
 }
@@ -56,19 +65,19 @@ async fn what_was_acknowledged_is_there_after_reopening() {
 async fn folder_that_was_only_begun_is_made_anew() {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("wal")).unwrap();
-    filled(dir.path()).await;
-    drop(LogStore::open(dir.path(), &Storage::files()).unwrap());
+    fill(dir.path()).await;
+    drop(open(dir.path()).unwrap());
     // One that was used is not new, whatever is missing.
     fs::remove_file(dir.path().join("format")).unwrap();
-    assert!(LogStore::open(dir.path(), &Storage::files()).is_err());
+    assert!(open(dir.path()).is_err());
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
-    assert!(LogStore::open(dir.path(), &Storage::files()).is_err(), "its mark tells of a log");
+    assert!(open(dir.path()).is_err(), "its mark tells of a log");
 }
 
 #[tokio::test]
 async fn entries_are_readable_before_they_are_durable() {
     let dir = TempDir::new().unwrap();
-    let mut log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let mut log = open(dir.path()).unwrap();
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     assert_eq!(log.try_get_log_entries(0..1).await.unwrap(), [entry(0)]);
@@ -77,32 +86,29 @@ async fn entries_are_readable_before_they_are_durable() {
 
 #[tokio::test]
 async fn a_log_that_was_cut_back_on_purpose_opens() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
-    let mut log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let dir = filled().await;
+    let mut log = open(dir.path()).unwrap();
     log.truncate_after(Some(LogId { leader_id: LEADER, index: 49 })).await.unwrap();
     log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: 2 }, committed: false }).await.unwrap();
     drop(log);
-    let log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let log = open(dir.path()).unwrap();
     assert_eq!(log.last().unwrap().index, 49);
 }
 
 #[tokio::test]
 async fn purging_beyond_the_end_opens() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
-    let log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let dir = filled().await;
+    let log = open(dir.path()).unwrap();
     log.purge_through(LogId { leader_id: LEADER, index: 150 }).await.unwrap();
     drop(log);
-    let log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let log = open(dir.path()).unwrap();
     assert_eq!((log.purged().unwrap().index, log.last().unwrap().index), (150, 150));
 }
 
 /// A record that is damaged looks like the end of the log.
 #[tokio::test]
 async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let chunk = newest_file(dir.path());
     let healthy = fs::read(&chunk).unwrap();
     // Every byte of a few records in the middle, headers and lengths among them.
@@ -111,7 +117,7 @@ async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
         let mut damaged = healthy.clone();
         damaged[at] ^= 0xFF;
         fs::write(&chunk, &damaged).unwrap();
-        match LogStore::open(dir.path(), &Storage::files()) {
+        match open(dir.path()) {
             Err(error) => {
                 let error = error.to_string();
                 assert!(error.contains(&dir.path().display().to_string()) && !error.contains("locked"), "{error}");
@@ -128,13 +134,12 @@ async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
 
 #[tokio::test]
 async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let chunk = newest_file(dir.path());
     let file = fs::File::options().write(true).open(&chunk).unwrap();
     let end = content_bytes(&fs::read(&chunk).unwrap()) as u64;
     file.set_len(end - 37).unwrap();
-    let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
+    let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("was acknowledged"), "{error}");
     assert!(error.contains("it will rejoin"), "{error}");
 }
@@ -142,20 +147,18 @@ async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
 /// The file system refuses to open it, as it does for want of permission.
 #[tokio::test]
 async fn a_file_that_cannot_be_read_is_named_and_not_called_damaged() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let file = newest_file(dir.path());
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
-    let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
+    let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains(&*file.to_string_lossy()) && error.contains("keep the directory"), "{error}");
     assert!(!error.contains("rejoin"), "{error}");
 }
 
 #[tokio::test]
 async fn a_torn_record_that_nobody_was_told_of_is_dropped() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let chunk = newest_file(dir.path());
     let bytes = fs::read(&chunk).unwrap();
     let end = content_bytes(&bytes);
@@ -165,36 +168,34 @@ async fn a_torn_record_that_nobody_was_told_of_is_dropped() {
     let start = end - 250;
     file.write_all(&bytes[start..start + 100]).unwrap();
     drop(file);
-    let mut log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let mut log = open(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap().len(), 100);
     // What comes next is found again, whatever lies behind the torn one.
     append(&mut log, 100..120).await;
     drop(log);
-    let mut log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let mut log = open(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..120).map(entry).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn a_damaged_mark_is_refused() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let path = dir.path().join("mark");
     let mut file = fs::File::options().read(true).write(true).open(&path).unwrap();
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).unwrap();
     file.seek(SeekFrom::Start(0)).unwrap();
     file.write_all(&vec![0xAA; bytes.len()]).unwrap();
-    let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
+    let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("mark is corrupt"), "{error}");
 }
 
 #[tokio::test]
 async fn another_format_version_is_refused_by_name() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
+    let dir = filled().await;
     let path = dir.path().join("format");
     leasehold_state_machine::storage::files::write_record(&path, *b"LHRAFTLG", 99, &[]).unwrap();
-    let error = LogStore::open(dir.path(), &Storage::files()).err().unwrap().to_string();
+    let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("99") && error.contains("format"), "{error}");
 }
 
@@ -214,9 +215,8 @@ async fn a_log_that_ends_before_its_purge_point_is_refused() {
 
 #[tokio::test]
 async fn nothing_is_read_of_a_range_that_ends_before_it_begins() {
-    let dir = TempDir::new().unwrap();
-    filled(dir.path()).await;
-    let log = LogStore::open(dir.path(), &Storage::files()).unwrap();
+    let dir = filled().await;
+    let log = open(dir.path()).unwrap();
     assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
 }
 
