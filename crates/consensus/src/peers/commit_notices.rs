@@ -18,14 +18,8 @@ use crate::types::TypeConfig;
 const WAITS_PER_HEARTBEAT: u32 = 100;
 
 /// The log index up to which followers must hear at once that it is committed. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Awaited(Arc<watch::Sender<u64>>);
-
-impl Default for Awaited {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(0)))
-    }
-}
 
 impl Awaited {
     /// Notes that a call on a follower may be waiting for this entry.
