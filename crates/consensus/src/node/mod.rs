@@ -39,7 +39,6 @@ pub use self::removing::RemoveError;
 pub use self::submissions::{Settled, Submissions};
 pub use self::submit::Submitted;
 
-use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -65,10 +64,9 @@ use crate::lead::quorum::Quorum;
 use crate::lead::read_index::{self, ReadIndex};
 use crate::log_store::LogStore;
 use crate::membership::changes::Changes;
-use crate::membership::current;
-use crate::membership::opening;
 use crate::membership::slot::slot_of;
 use crate::membership::strangers::Strangers;
+use crate::membership::{current, opening};
 use crate::node::disk::DiskLooks;
 use crate::node::errors::{ReadError, StopReason};
 use crate::node::formation::Standing;
@@ -406,7 +404,6 @@ impl Parts {
         let own_id = *self.raft.node_id();
         let membership = current::membership(&self.raft);
         let members: Vec<(u64, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let own = status::NodeState {
             id: self.options.node_id,
             member_id: own_id,
@@ -425,7 +422,7 @@ impl Parts {
         let mut states = status::ask_members(&self.transport, own, members).await;
         let comparisons = self.comparisons.lock();
         for state in &mut states {
-            state.is_voter = voters.contains(&state.member_id);
+            state.is_voter = membership.voter_ids().any(|id| id == state.member_id);
             state.agreement = comparisons.members.get(&state.member_id).copied();
         }
         states
