@@ -7,6 +7,7 @@ use leasehold_proto::v1::cluster_service_server::ClusterService;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use super::unary::admin_handlers;
 use crate::accept::call_limits;
 use crate::caller::Caller;
 use crate::calls::{CallTime, Calls};
@@ -40,45 +41,12 @@ impl ClusterService for ClusterHandler {
         Ok(Response::new(v1::StatusResponse { waits: permit.is_some(), ..status }))
     }
 
-    async fn raise_level(
-        &self,
-        request: Request<v1::RaiseLevelRequest>,
-    ) -> Result<Response<v1::RaiseLevelResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
-        let raised = self.calls.raise_level(request.into_inner(), time, caller).await;
-        raised.map(Response::new).map_err(|error| status::status(&error))
-    }
-
-    async fn transfer_leader(
-        &self,
-        request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
-        let transferred = self.calls.transfer_leader(request.into_inner(), time, caller).await;
-        transferred.map(Response::new).map_err(|error| status::status(&error))
-    }
-
-    async fn get_limits(
-        &self,
-        request: Request<v1::GetLimitsRequest>,
-    ) -> Result<Response<v1::GetLimitsResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
-        let limits = self.calls.get_limits(request.into_inner(), time, caller).await;
-        let limits = limits.inspect_err(|error| caller.note(error, "get_limits"));
-        limits.map(Response::new).map_err(|error| status::status(&error))
-    }
-
-    async fn set_limits(
-        &self,
-        request: Request<v1::SetLimitsRequest>,
-    ) -> Result<Response<v1::SetLimitsResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
-        let changed = self.calls.set_limits(request.into_inner(), time, caller).await;
-        changed.map(Response::new).map_err(|error| status::status(&error))
+    admin_handlers! {
+        raise_level(v1::RaiseLevelRequest) -> v1::RaiseLevelResponse = raise_level;
+        transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse = transfer_leader;
+        get_limits(v1::GetLimitsRequest) -> v1::GetLimitsResponse = get_limits, audit_denial_as "get_limits";
+        set_limits(v1::SetLimitsRequest) -> v1::SetLimitsResponse = set_limits;
+        remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = remove_node;
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
@@ -86,15 +54,5 @@ impl ClusterService for ClusterHandler {
         let caller = Caller::of(Door::Grpc, &request, &self.calls);
         let saved = self.calls.backup(time, caller).await.inspect_err(|error| caller.note(error, "backup"));
         saved.map(Response::new).map_err(|error| status::status(&error))
-    }
-
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
-        let removed = self.calls.remove_node(request.into_inner(), time, caller).await;
-        removed.map(Response::new).map_err(|error| status::status(&error))
     }
 }

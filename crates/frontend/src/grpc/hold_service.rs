@@ -6,7 +6,7 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::hold_service_server::HoldService;
 use tonic::{Request, Response, Status};
 
-use super::unary::{begin, finish};
+use super::unary::{begin, counted_handlers, finish};
 use crate::accept::call_limits;
 use crate::calls::Calls;
 
@@ -34,8 +34,7 @@ impl HoldService for HoldHandler {
         finish(call, &caller, self.calls.hold(message, time, caller).await)
     }
 
-    async fn end_hold(&self, request: Request<v1::EndHoldRequest>) -> Result<Response<v1::EndHoldResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "end_hold", request);
-        finish(call, &caller, self.calls.end_hold(message, time, caller).await)
+    counted_handlers! {
+        end_hold(v1::EndHoldRequest) -> v1::EndHoldResponse;
     }
 }

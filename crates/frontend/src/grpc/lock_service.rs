@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::connect;
-use super::unary::{begin, finish};
+use super::unary::{begin, counted_handlers, finish};
 use crate::accept::{call_limits, gate};
 use crate::caller::Caller;
 use crate::calls::{self, Calls};
@@ -84,90 +84,20 @@ impl LockService for LockHandler {
         }
     }
 
-    async fn cancel_acquire(
-        &self,
-        request: Request<v1::CancelAcquireRequest>,
-    ) -> Result<Response<v1::CancelAcquireResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "cancel_acquire", request);
-        finish(call, &caller, self.calls.cancel_acquire(message, time, caller).await)
-    }
-
-    async fn release(&self, request: Request<v1::ReleaseRequest>) -> Result<Response<v1::ReleaseResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "release", request);
-        finish(call, &caller, self.calls.release(message, time, caller).await)
-    }
-
-    async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "renew", request);
-        finish(call, &caller, self.calls.renew(message, time, caller).await)
-    }
-
-    async fn close_lease(
-        &self,
-        request: Request<v1::CloseLeaseRequest>,
-    ) -> Result<Response<v1::CloseLeaseResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "close_lease", request);
-        finish(call, &caller, self.calls.close_lease(message, time, caller).await)
-    }
-
-    async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::GetResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "get", request);
-        finish(call, &caller, self.calls.get(message, time, caller).await)
-    }
-
-    async fn history(&self, request: Request<v1::HistoryRequest>) -> Result<Response<v1::HistoryResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "history", request);
-        finish(call, &caller, self.calls.history(message, time, caller).await)
-    }
-
-    async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "list", request);
-        finish(call, &caller, self.calls.list(message, time, caller).await)
-    }
-
-    async fn open_session(
-        &self,
-        request: Request<v1::OpenSessionRequest>,
-    ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "open_session", request);
-        finish(call, &caller, self.calls.open_session(message, time, caller).await)
-    }
-
-    async fn set_value(&self, request: Request<v1::SetValueRequest>) -> Result<Response<v1::SetValueResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "set_value", request);
-        finish(call, &caller, self.calls.set_value(message, time, caller).await)
-    }
-
-    async fn force_release(
-        &self,
-        request: Request<v1::ForceReleaseRequest>,
-    ) -> Result<Response<v1::ForceReleaseResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "force_release", request);
-        finish(call, &caller, self.calls.force_release(message, time, caller).await)
-    }
-
-    async fn check_token(
-        &self,
-        request: Request<v1::CheckTokenRequest>,
-    ) -> Result<Response<v1::CheckTokenResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "check_token", request);
-        finish(call, &caller, self.calls.check_token(message, time, caller).await)
-    }
-
-    async fn get_session(
-        &self,
-        request: Request<v1::GetSessionRequest>,
-    ) -> Result<Response<v1::GetSessionResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "get_session", request);
-        finish(call, &caller, self.calls.get_session(message, time, caller).await)
-    }
-
-    async fn list_sessions(
-        &self,
-        request: Request<v1::ListSessionsRequest>,
-    ) -> Result<Response<v1::ListSessionsResponse>, Status> {
-        let (call, time, caller, message) = begin(&self.calls, "list_sessions", request);
-        finish(call, &caller, self.calls.list_sessions(message, time, caller).await)
+    counted_handlers! {
+        cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse;
+        release(v1::ReleaseRequest) -> v1::ReleaseResponse;
+        renew(v1::RenewRequest) -> v1::RenewResponse;
+        close_lease(v1::CloseLeaseRequest) -> v1::CloseLeaseResponse;
+        get(v1::GetRequest) -> v1::GetResponse;
+        history(v1::HistoryRequest) -> v1::HistoryResponse;
+        list(v1::ListRequest) -> v1::ListResponse;
+        open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
+        set_value(v1::SetValueRequest) -> v1::SetValueResponse;
+        force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse;
+        check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse;
+        get_session(v1::GetSessionRequest) -> v1::GetSessionResponse;
+        list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {

@@ -1,11 +1,18 @@
-//! The beginning and the end of a unary call for locks, the same in all services.
+//! The beginning and the end of a unary call, the same in all services.
+//!
+//! `#[tonic::async_trait]` does not rewrite the output of a macro, so the macros here write the signature that it
+//! would generate for an `async fn`.
 
+use futures_util::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
 use crate::caller::Caller;
 use crate::calls::{CallTime, Calls};
 use crate::metrics::{Call, Door};
 use crate::{CallError, status};
+
+/// The future that a unary handler returns.
+pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>, Status>>;
 
 /// Begins to count and time a call, and finds out who calls.
 pub(super) fn begin<T>(calls: &Calls, name: &'static str, request: Request<T>) -> (Call, CallTime, Caller, T) {
@@ -20,3 +27,41 @@ pub(super) fn finish<T>(call: Call, caller: &Caller, result: Result<T, CallError
     call.finish(caller, &result);
     result.map(Response::new).map_err(|error| status::status(&error))
 }
+
+/// Defines handlers that forward to the method of [`Calls`] with the same name, and count the call under that name.
+macro_rules! counted_handlers {
+    ($($name:ident($request:ty) -> $response:ty;)+) => {$(
+        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::Reply<'f, $response>
+        where
+            'a: 'f,
+            Self: 'f,
+        {
+            Box::pin(async move {
+                let (call, time, caller, message) = $crate::grpc::unary::begin(&self.calls, stringify!($name), request);
+                $crate::grpc::unary::finish(call, &caller, self.calls.$name(message, time, caller).await)
+            })
+        }
+    )+};
+}
+
+/// Defines handlers that forward to the method of [`Calls`] after the `=`, and do not count the call. With
+/// `audit_denial_as`, the handler writes a denial to the audit log under that name.
+macro_rules! admin_handlers {
+    ($($name:ident($request:ty) -> $response:ty = $method:ident $(, audit_denial_as $audited:literal)?;)+) => {$(
+        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::Reply<'f, $response>
+        where
+            'a: 'f,
+            Self: 'f,
+        {
+            Box::pin(async move {
+                let time = $crate::calls::CallTime::of_unary(request.metadata(), self.calls.options());
+                let caller = $crate::caller::Caller::of($crate::metrics::Door::Grpc, &request, &self.calls);
+                let result = self.calls.$method(request.into_inner(), time, caller).await;
+                $(let result = result.inspect_err(|error| caller.note(error, $audited));)?
+                result.map(tonic::Response::new).map_err(|error| $crate::status::status(&error))
+            })
+        }
+    )+};
+}
+
+pub(super) use {admin_handlers, counted_handlers};
