@@ -13,32 +13,25 @@ use leasehold_proto::v1::watch_request::Target;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::caller::HttpCaller;
 use super::error::{EndedJson, HttpError};
 use super::event_cache::EventCache;
 use super::fields::Fields;
-use super::{Answer, Api};
+use super::{Answer, Handler};
 use crate::CallError;
-use crate::calls::CallTime;
 
-impl Api {
+impl Handler<'_> {
     /// Begins a stream. It holds its permit and its watch until it ends, or until its client goes away.
-    pub(super) async fn events(
-        &self,
-        mut fields: Fields,
-        time: CallTime,
-        caller: &HttpCaller,
-    ) -> Result<Answer, HttpError> {
+    pub(super) async fn events(&self, mut fields: Fields) -> Result<Answer, HttpError> {
         let message = v1::WatchRequest {
             namespace: fields.text("namespace")?,
             target: target(&mut fields)?,
             after: after(&mut fields)?,
         };
         fields.end()?;
-        let permit = self.lasting.permit(self.calls.standing(caller.who.principal))?;
-        let watch = self.calls.watch(message, time, caller.who).await?;
-        let held = (permit, caller.endless.begin());
-        let events = stream::unfold(Some((watch, Arc::clone(&self.event_cache), held)), |watching| async {
+        let permit = self.lasting.permit(self.calls.standing(self.caller.who.principal))?;
+        let watch = self.calls.watch(message, self.time, self.caller.who).await?;
+        let held = (permit, self.caller.endless.begin());
+        let events = stream::unfold(Some((watch, Arc::clone(self.event_cache), held)), |watching| async {
             let (mut watch, cache, held) = watching?;
             let (text, next) = match watch.next().await {
                 Ok(message) => (text_of(message, &cache), Some((watch, cache, held))),

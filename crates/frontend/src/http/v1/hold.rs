@@ -8,12 +8,10 @@ use leasehold_proto::v1::hold_response::State;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::caller::HttpCaller;
 use super::error::HttpError;
 use super::fields::{Fields, kind};
-use super::{Answer, Api};
+use super::{Answer, Handler};
 use crate::CallError;
-use crate::calls::CallTime;
 
 /// What has become of a hold.
 #[derive(Debug, Serialize)]
@@ -39,27 +37,22 @@ struct ReleasedJson {
     reason: Option<String>,
 }
 
-impl Api {
-    pub(super) async fn hold(&self, fields: Fields, time: CallTime, caller: &HttpCaller) -> Result<Answer, HttpError> {
+impl Handler<'_> {
+    pub(super) async fn hold(&self, fields: Fields) -> Result<Answer, HttpError> {
         let message = hold_request(fields)?;
         // Who holds the locks already sends this to keep them, and must not be refused.
         let only_waits = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
         let _permit =
-            if only_waits { Some(self.lasting.permit(self.calls.standing(caller.who.principal))?) } else { None };
-        let state = self.calls.hold(message, time, caller.who).await?.state;
+            if only_waits { Some(self.lasting.permit(self.calls.standing(self.caller.who.principal))?) } else { None };
+        let state = self.calls.hold(message, self.time, self.caller.who).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(Answer { result: result(&state), ..Answer::ok(&HoldJson::from(&state)) })
     }
 
-    pub(super) async fn release(
-        &self,
-        mut fields: Fields,
-        time: CallTime,
-        caller: &HttpCaller,
-    ) -> Result<Answer, HttpError> {
+    pub(super) async fn release(&self, mut fields: Fields) -> Result<Answer, HttpError> {
         let id = fields.text("id")?;
         fields.end()?;
-        let ended = self.calls.end_hold(v1::EndHoldRequest { id }, time, caller.who).await?;
+        let ended = self.calls.end_hold(v1::EndHoldRequest { id }, self.time, self.caller.who).await?;
         let reason = (!ended.released).then(|| reason_or_unknown(ended.reason()));
         Ok(Answer::ok(&ReleasedJson { released: ended.released, reason }))
     }

@@ -75,6 +75,15 @@ struct Api {
     event_cache: Arc<EventCache>,
 }
 
+/// Handles one request. It has a method for each call.
+struct Handler<'a> {
+    calls: &'a Arc<Calls>,
+    lasting: &'a Lasting,
+    event_cache: &'a Arc<EventCache>,
+    time: CallTime,
+    caller: &'a HttpCaller,
+}
+
 /// An answer, and the word by which it is counted.
 struct Answer {
     result: &'static str,
@@ -148,17 +157,19 @@ impl Api {
 
     async fn answer(&self, asked: Asked, fields: Fields, caller: &HttpCaller) -> Result<Answer, HttpError> {
         let time = CallTime::begin(None, self.calls.options());
+        let Self { calls, lasting, event_cache } = self;
+        let handler = Handler { calls, lasting, event_cache, time, caller };
         match asked {
-            Asked::Hold => Box::pin(self.hold(fields, time, caller)).await,
-            Asked::Release => self.release(fields, time, caller).await,
-            Asked::Locks => self.locks(fields, time, caller).await,
-            Asked::Lock => self.lock(fields, time, caller).await,
-            Asked::History => self.history(fields, time, caller).await,
-            Asked::Sessions => self.sessions(fields, time, caller).await,
-            Asked::Events => self.events(fields, time, caller).await,
-            Asked::Cluster => self.cluster(fields, time, caller).await,
-            Asked::ForceRelease => self.force_release(fields, time, caller).await,
-            Asked::CloseSession => self.close_session(fields, time, caller).await,
+            Asked::Hold => Box::pin(handler.hold(fields)).await,
+            Asked::Release => handler.release(fields).await,
+            Asked::Locks => handler.locks(fields).await,
+            Asked::Lock => handler.lock(fields).await,
+            Asked::History => handler.history(fields).await,
+            Asked::Sessions => handler.sessions(fields).await,
+            Asked::Events => handler.events(fields).await,
+            Asked::Cluster => handler.cluster(fields).await,
+            Asked::ForceRelease => handler.force_release(fields).await,
+            Asked::CloseSession => handler.close_session(fields).await,
         }
     }
 }
