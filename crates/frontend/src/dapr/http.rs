@@ -159,11 +159,8 @@ async fn lock(
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Response {
-    let counted = match port.begin(peer, &headers, "try_lock").await {
-        Ok(counted) => counted,
-        Err(refused) => return refused.into_response(),
-    };
+) -> Result<Response, Unauthenticated> {
+    let counted = port.begin(peer, &headers, "try_lock").await?;
     let tried = async {
         let (store, body) = sent(store, body)?;
         port.locks.try_lock(counted.caller(), body::try_lock(store, &body)?, port.time()).await
@@ -172,11 +169,11 @@ async fn lock(
         Ok(answer) => {
             counted.end(try_result(answer.success()));
             let success = answer.success();
-            respond(&TryLocked { success }, move || {
+            Ok(respond(&TryLocked { success }, move || {
                 answer.hand_out();
-            })
+            }))
         }
-        Err(error) => fail(counted, &error),
+        Err(error) => Ok(fail(counted, &error)),
     }
 }
 
@@ -186,11 +183,8 @@ async fn unlock(
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Response {
-    let counted = match port.begin(peer, &headers, "unlock").await {
-        Ok(counted) => counted,
-        Err(refused) => return refused.into_response(),
-    };
+) -> Result<Response, Unauthenticated> {
+    let counted = port.begin(peer, &headers, "unlock").await?;
     let unlocked = async {
         let (store, body) = sent(store, body)?;
         port.locks.unlock(counted.caller(), body::unlock(store, &body)?, port.time()).await
@@ -198,17 +192,18 @@ async fn unlock(
     match unlocked.await {
         Ok(unlocked) => {
             counted.end(unlock_result(unlocked));
-            Json(Unlocked { status: unlock_status(unlocked).into() }).into_response()
+            Ok(Json(Unlocked { status: unlock_status(unlocked).into() }).into_response())
         }
-        Err(error) => fail(counted, &error),
+        Err(error) => Ok(fail(counted, &error)),
     }
 }
 
-async fn metadata(State(port): State<Port>, ConnectInfo(peer): ConnectInfo<Peer>, headers: HeaderMap) -> Response {
-    let counted = match port.begin(peer, &headers, "get_metadata").await {
-        Ok(counted) => counted,
-        Err(refused) => return refused.into_response(),
-    };
+async fn metadata(
+    State(port): State<Port>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    headers: HeaderMap,
+) -> Result<Json<Metadata>, Unauthenticated> {
+    let counted = port.begin(peer, &headers, "get_metadata").await?;
     let metadata = port.locks.metadata(counted.caller());
     counted.end("ok");
     let component = |one: leasehold_proto::dapr::RegisteredComponents| Component {
@@ -217,13 +212,12 @@ async fn metadata(State(port): State<Port>, ConnectInfo(peer): ConnectInfo<Peer>
         version: one.version,
         capabilities: one.capabilities,
     };
-    Json(Metadata {
+    Ok(Json(Metadata {
         id: metadata.id,
         runtime_version: metadata.runtime_version,
         components: metadata.registered_components.into_iter().map(component).collect(),
         extended: metadata.extended_metadata.into_iter().collect(),
-    })
-    .into_response()
+    }))
 }
 
 async fn healthz(State(port): State<Port>) -> Response {
