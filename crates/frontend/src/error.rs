@@ -250,34 +250,23 @@ impl CallError {
     pub fn retry_after(&self) -> Option<Duration> {
         const SOON: Duration = Duration::from_millis(100);
         match self {
-            Self::Submit(SubmitError::NoLeader { retry_after, .. })
-            | Self::Read(ReadError::NoLeader { retry_after, .. })
-            | Self::TransferLeader(TransferLeaderError::Read(ReadError::NoLeader { retry_after, .. }))
-            | Self::RaiseLevel(
-                RaiseLevelError::Submit(SubmitError::NoLeader { retry_after, .. })
-                | RaiseLevelError::Read(ReadError::NoLeader { retry_after, .. }),
-            ) => Some(*retry_after),
-            Self::Submit(
+            Self::Submit(error) | Self::RaiseLevel(RaiseLevelError::Submit(error)) => match error {
+                SubmitError::NoLeader { retry_after, .. } => Some(*retry_after),
                 SubmitError::NotReady { .. }
                 | SubmitError::Busy { .. }
                 | SubmitError::Behind
                 | SubmitError::Stopping
-                | SubmitError::FateUnknown,
-            )
-            | Self::Read(ReadError::NotReady { .. } | ReadError::Stopping)
-            | Self::TransferLeader(TransferLeaderError::Read(ReadError::NotReady { .. } | ReadError::Stopping))
-            | Self::Refused(Refusal::NotFounded | Refusal::Quiet { .. })
-            | Self::RaiseLevel(
-                RaiseLevelError::Submit(
-                    SubmitError::NotReady { .. }
-                    | SubmitError::Busy { .. }
-                    | SubmitError::Behind
-                    | SubmitError::Stopping
-                    | SubmitError::FateUnknown,
-                )
-                | RaiseLevelError::Read(ReadError::NotReady { .. } | ReadError::Stopping)
-                | RaiseLevelError::Refused(Refusal::NotFounded),
-            )
+                | SubmitError::FateUnknown => Some(SOON),
+                SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_) => None,
+            },
+            Self::Read(error)
+            | Self::TransferLeader(TransferLeaderError::Read(error))
+            | Self::RaiseLevel(RaiseLevelError::Read(error)) => match error {
+                ReadError::NoLeader { retry_after, .. } => Some(*retry_after),
+                ReadError::NotReady { .. } | ReadError::Stopping => Some(SOON),
+            },
+            Self::Refused(Refusal::NotFounded | Refusal::Quiet { .. })
+            | Self::RaiseLevel(RaiseLevelError::Refused(Refusal::NotFounded))
             | Self::NotReady { .. }
             | Self::WaitAdrift
             | Self::WaitLost
@@ -285,8 +274,7 @@ impl CallError {
             | Self::WaitTooLong
             | Self::Moving { .. }
             | Self::Stopping => Some(SOON),
-            Self::Submit(SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_))
-            | Self::Denied(_)
+            Self::Denied(_)
             | Self::Refused(
                 Refusal::TooLate { .. }
                 | Refusal::Invalid { .. }
@@ -305,9 +293,6 @@ impl CallError {
                 RaiseLevelError::Silent { .. }
                 | RaiseLevelError::Unsupported { .. }
                 | RaiseLevelError::Lower { .. }
-                | RaiseLevelError::Submit(
-                    SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_),
-                )
                 | RaiseLevelError::Refused(_),
             )
             | Self::TransferLeader(_)
