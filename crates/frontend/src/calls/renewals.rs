@@ -185,15 +185,19 @@ mod tests {
         }
     }
 
+    fn start() -> (Renewals, Arc<Semaphore>, mpsc::UnboundedReceiver<usize>) {
+        let (sizes, sent) = mpsc::unbounded_channel();
+        let gate = Arc::new(Semaphore::new(0));
+        (Renewals::start(Echo { gate: Arc::clone(&gate), sizes }, CancellationToken::new()), gate, sent)
+    }
+
     fn lease(number: u128) -> RenewLease {
         RenewLease { lease: LeaseId(number), ttl_ms: None, exact: None }
     }
 
     #[tokio::test]
     async fn renewals_that_arrive_meanwhile_share_the_next_command() {
-        let (sizes, mut sent) = mpsc::unbounded_channel();
-        let gate = Arc::new(Semaphore::new(0));
-        let renewals = Renewals::start(Echo { gate: Arc::clone(&gate), sizes }, CancellationToken::new());
+        let (renewals, gate, mut sent) = start();
         let deadline = deadline_after(Duration::from_secs(5));
         let call = |numbers: Vec<u128>| {
             let renewals = renewals.clone();
@@ -215,9 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_caller_has_a_command_of_its_own() {
-        let (sizes, mut sent) = mpsc::unbounded_channel();
-        let gate = Arc::new(Semaphore::new(0));
-        let renewals = Renewals::start(Echo { gate: Arc::clone(&gate), sizes }, CancellationToken::new());
+        let (renewals, gate, mut sent) = start();
         let deadline = deadline_after(Duration::from_secs(5));
         let call = |caller, number| {
             let renewals = renewals.clone();
@@ -241,9 +243,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stuck_command_does_not_hold_up_the_next() {
-        let (sizes, mut sent) = mpsc::unbounded_channel();
-        let gate = Arc::new(Semaphore::new(0));
-        let renewals = Renewals::start(Echo { gate: Arc::clone(&gate), sizes }, CancellationToken::new());
+        let (renewals, _gate, mut sent) = start();
         let deadline = deadline_after(Duration::from_secs(60));
         let call = |number| {
             let renewals = renewals.clone();
@@ -257,8 +257,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_renewal_without_answer_says_that_it_may_have_happened() {
-        let (sizes, _sent) = mpsc::unbounded_channel();
-        let renewals = Renewals::start(Echo { gate: Arc::new(Semaphore::new(0)), sizes }, CancellationToken::new());
+        let (renewals, _gate, _sent) = start();
         let answer = renewals.renew(None, vec![lease(1)], deadline_after(Duration::from_millis(20))).await;
         assert_eq!(answer, Err(CallError::Submit(SubmitError::FateUnknown)));
     }

@@ -25,10 +25,6 @@ fn queue_of(attempt: Attempt) -> Event {
     event(EventKind::Queued { request: REQUEST, attempt, locks: vec![], owner: "me".into(), lease: None })
 }
 
-fn apply(waits: &Waits, events: &[Event]) {
-    waits.applied(events);
-}
-
 /// Whether the wait has ended, without waiting for it.
 fn end_of(wait: &mut Wait) -> Option<WaitEnd> {
     wait.receiver.try_recv().ok()
@@ -38,9 +34,9 @@ fn end_of(wait: &mut Wait) -> Option<WaitEnd> {
 fn a_grant_ends_the_wait_of_its_attempt_only() {
     let waits = Waits::new(10);
     let mut wait = waits.register(REQUEST, 2).unwrap();
-    apply(&waits, &[queue_of(1), grant_of(1), queue_of(2)]);
+    waits.applied(&[queue_of(1), grant_of(1), queue_of(2)]);
     assert_eq!(end_of(&mut wait), None, "a grant of attempt 1 is answered by attempt 2's own outcome");
-    apply(&waits, &[grant_of(2)]);
+    waits.applied(&[grant_of(2)]);
     assert_eq!(end_of(&mut wait), Some(WaitEnd::Granted(granted())));
 }
 
@@ -48,9 +44,9 @@ fn a_grant_ends_the_wait_of_its_attempt_only() {
 fn a_later_attempt_anywhere_supersedes() {
     let waits = Waits::new(10);
     let mut wait = waits.register(REQUEST, 1).unwrap();
-    apply(&waits, &[queue_of(1)]);
+    waits.applied(&[queue_of(1)]);
     assert_eq!(end_of(&mut wait), None);
-    apply(&waits, &[queue_of(2)]);
+    waits.applied(&[queue_of(2)]);
     assert_eq!(end_of(&mut wait), Some(WaitEnd::Superseded { by: 2 }));
 }
 
@@ -80,7 +76,7 @@ fn the_end_of_a_wait_tells_why() {
         let mut wait = waits.register(REQUEST, 1).unwrap();
         let (names, owner, lease) = (vec![], "me".into(), None);
         let kind = EventKind::WaitEnded { request: REQUEST, attempt: 1, reason, timed_out, names, owner, lease };
-        apply(&waits, &[event(kind)]);
+        waits.applied(&[event(kind)]);
         assert_eq!(end_of(&mut wait), Some(expected));
     }
 }

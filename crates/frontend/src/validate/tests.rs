@@ -121,12 +121,10 @@ fn convert() -> v1::AcquireRequest {
 #[test]
 fn a_convert_keeps_what_the_grant_has() {
     let refused = |change: fn(&mut v1::AcquireRequest)| {
-        let mut message = convert();
-        change(&mut message);
-        match checked(message) {
-            Err(CallError::Invalid { field, .. }) => field,
-            other => panic!("not refused as invalid: {other:?}"),
-        }
+        refused_field(|message| {
+            *message = convert();
+            change(message);
+        })
     };
     assert_eq!(refused(|m| m.owner = "me".into()), "owner");
     assert_eq!(refused(|m| m.metadata = "x".into()), "metadata");
