@@ -4,15 +4,15 @@ Half of them use DaprClient, the others the one of dapr.aio. One whose node does
 """
 
 import asyncio
-import json
 import os
 import random
 import sys
-import threading
 import uuid
+from pathlib import Path
 
 # The SDK itself sets none: one that waits for ever for a node that was killed would show nothing.
 os.environ.setdefault("DAPR_API_TIMEOUT_SECONDS", "8")
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "contend"))
 
 import sidecars
 import grpc
@@ -21,6 +21,7 @@ from dapr.clients import DaprClient
 from dapr.clients.grpc._response import UnlockResponseStatus as Status
 
 import native
+from workers import log_error, now, report, run, stopping, unrenewed_hold
 
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
 WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "6"))
@@ -29,37 +30,20 @@ PAUSE_S = 0.03
 HEALTH_S = 2
 FAILURES = (grpc.RpcError, asyncio.TimeoutError, TimeoutError)
 
-stopping = threading.Event()
-output = threading.Lock()
 # The SDK prints, to standard output, what it waits for while a node has no leader: only holds are to be there.
-holds, sys.stdout = sys.stdout, sys.stderr
-
-
-def told(hold):
-    with output:
-        print(json.dumps(hold), file=holds, flush=True)
-
-
-def complain(worker, error):
-    with output:
-        print(f"{worker}: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
+sys.stdout = sys.stderr
 
 
 def hold_of(worker, node, resource, owner, started, entered):
     holder = native.holder(sidecars.native_name(resource))
-    seen = native.now()
-    until = started + EXPIRY_S * 1_000_000_000
-    return {
-        "worker": worker, "node": node, "lock": resource, "owner": owner, "entered": entered, "holder": holder,
-        "seen": seen, "until": until, "left": min(native.now(), until),
-    }
+    return unrenewed_hold(worker, node, resource, owner, holder, started=started, entered=entered, ttl_s=EXPIRY_S)
 
 
 def look_at(worker, status):
     """What was unlocked once may be told as gone when it is unlocked again after a failure, or has expired."""
     if status not in (Status.success, Status.lock_does_not_exist):
         # After its expiry it may be another's.
-        complain(worker, RuntimeError(f"unlock: {status}"))
+        log_error(worker, RuntimeError(f"unlock: {status}"))
 
 
 def work(number):
@@ -71,13 +55,13 @@ def work(number):
                 look_at(worker, client.unlock(sidecars.STORE, *owed).status)
                 owed = None
             resource, owner = random.choice(LOCKS), f"{worker} {uuid.uuid4().hex[:8]}"
-            started = native.now()
+            started = now()
             if client.try_lock(sidecars.STORE, resource, owner, EXPIRY_S).success:
                 owed = (resource, owner)
-                told(hold_of(worker, node, resource, owner, started, native.now()))
+                report(hold_of(worker, node, resource, owner, started, now()))
                 continue
         except FAILURES as error:
-            complain(worker, error)
+            log_error(worker, error)
             client, node = None, (node + 1) % len(sidecars.NODES)
         stopping.wait(random.uniform(0, 2 * PAUSE_S))
 
@@ -91,33 +75,17 @@ async def work_async(number):
                 look_at(worker, (await client.unlock(sidecars.STORE, *owed)).status)
                 owed = None
             resource, owner = random.choice(LOCKS), f"{worker} {uuid.uuid4().hex[:8]}"
-            started = native.now()
+            started = now()
             if (await client.try_lock(sidecars.STORE, resource, owner, EXPIRY_S)).success:
-                owed, entered = (resource, owner), native.now()
-                told(await asyncio.to_thread(hold_of, worker, node, resource, owner, started, entered))
+                owed, entered = (resource, owner), now()
+                report(await asyncio.to_thread(hold_of, worker, node, resource, owner, started, entered))
                 continue
         except FAILURES as error:
-            complain(worker, error)
+            log_error(worker, error)
             client, node = None, (node + 1) % len(sidecars.NODES)
         await asyncio.sleep(random.uniform(0, 2 * PAUSE_S))
     if client:
         await client.close()
 
 
-async def work_all_async(numbers):
-    await asyncio.gather(*(work_async(number) for number in numbers))
-
-
-def main():
-    half = WORKERS // 2
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(half)]
-    threads.append(threading.Thread(target=lambda: asyncio.run(work_all_async(range(half, WORKERS)))))
-    for thread in threads:
-        thread.start()
-    sys.stdin.read()
-    stopping.set()
-    for thread in threads:
-        thread.join()
-
-
-main()
+run(WORKERS, work, work_async)

@@ -9,13 +9,14 @@ import json
 import os
 import random
 import sys
-import threading
 import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "clients" / "python" / "src"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "contend"))
 
 from leasehold_client import AsyncLocks, LeaseholdError, Locks  # noqa: E402
+from workers import log_error, now, report, run, stopping  # noqa: E402
 
 NODES = os.environ["LEASEHOLD_HTTP"].split(",")
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
@@ -26,24 +27,6 @@ PAUSE_S = 0.004
 SHOWN = 0.7
 # One hold in so many lasts until it was renewed.
 LONG_ONE_IN, LONG_S = 200, 1.5
-
-stopping = threading.Event()
-output = threading.Lock()
-
-
-def told(hold):
-    with output:
-        print(json.dumps(hold), flush=True)
-
-
-def complain(worker, error):
-    with output:
-        print(f"{worker}: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
-
-
-def now():
-    """CLOCK_MONOTONIC, in nanoseconds: one clock for all processes of a machine."""
-    return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
 
 
 def shown(node, name):
@@ -96,9 +79,9 @@ def work(number):
                 end = now() + duration() * 1e9
                 while hold.look() and now() < end:
                     time.sleep(0.002)
-                told(hold.line)
+                report(hold.line)
         except LeaseholdError as error:
-            complain(worker, error)
+            log_error(worker, error)
         time.sleep(random.uniform(0, PAUSE_S))
 
 
@@ -116,26 +99,10 @@ async def work_async(number):
                 end = now() + duration() * 1e9
                 while hold.look() and now() < end:
                     await asyncio.sleep(0.002)
-                told(hold.line)
+                report(hold.line)
         except LeaseholdError as error:
-            complain(worker, error)
+            log_error(worker, error)
         await asyncio.sleep(random.uniform(0, PAUSE_S))
 
 
-async def work_all_async(numbers):
-    await asyncio.gather(*(work_async(number) for number in numbers))
-
-
-def main():
-    half = WORKERS // 2
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(half)]
-    threads.append(threading.Thread(target=lambda: asyncio.run(work_all_async(range(half, WORKERS)))))
-    for thread in threads:
-        thread.start()
-    sys.stdin.read()
-    stopping.set()
-    for thread in threads:
-        thread.join()
-
-
-main()
+run(WORKERS, work, work_async)

@@ -5,11 +5,10 @@ client finds one by itself, through Sentinel.
 """
 
 import asyncio
-import json
 import os
 import random
 import sys
-import threading
+from pathlib import Path
 
 import redis
 import redis.asyncio
@@ -19,6 +18,11 @@ from redis.exceptions import LockError, RedisError
 
 import native
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "contend"))
+
+from workers import log_error, now, report, run, stopping, unrenewed_hold  # noqa: E402
+
+NODES = native.addresses()
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
 WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "4"))
 TTL_S = 5
@@ -27,94 +31,59 @@ PAUSE_S = 0.03
 ANSWER_S_MAX = 8
 SENTINEL_S_MAX = 1
 
-stopping = threading.Event()
-output = threading.Lock()
-
-
-def told(hold):
-    with output:
-        print(json.dumps(hold), flush=True)
-
-
-def complain(worker, error):
-    with output:
-        print(f"{worker}: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
-
 
 def hold_of(worker, node, lock, name, started, entered):
-    holder = native.holder(name)
-    seen = native.now()
-    until = started + TTL_S * 1_000_000_000
-    return {
-        "worker": worker, "node": node, "lock": name, "owner": lock.local.token.decode(), "entered": entered,
-        "holder": holder, "seen": seen, "until": until, "left": min(native.now(), until),
-    }
+    owner = lock.local.token.decode()
+    return unrenewed_hold(worker, node, name, owner, native.holder(name), started=started, entered=entered, ttl_s=TTL_S)
 
 
-def connected(number, nodes, library, sentinel):
+def connected(number, library, sentinel):
     """A client for each node, or one that finds a node by itself."""
     options = {"socket_timeout": ANSWER_S_MAX, "protocol": 2 + number % 2}
     if native.MASTER:
-        return [sentinel(nodes, socket_timeout=SENTINEL_S_MAX).master_for(native.MASTER, **options)]
-    return [library.Redis(host=host, port=port, **options) for host, port in nodes]
+        return [sentinel(NODES, socket_timeout=SENTINEL_S_MAX).master_for(native.MASTER, **options)]
+    return [library.Redis(host=host, port=port, **options) for host, port in NODES]
 
 
-def work(number, nodes):
-    clients = connected(number, nodes, redis, redis.sentinel.Sentinel)
+def work(number):
+    clients = connected(number, redis, redis.sentinel.Sentinel)
     worker, node = f"redis-py-{number}", number % len(clients)
     while not stopping.is_set():
         name = random.choice(LOCKS)
         lock = clients[node].lock(name, timeout=TTL_S)
         try:
-            started = native.now()
+            started = now()
             if lock.acquire(blocking=False):
-                told(hold_of(worker, node, lock, name, started, native.now()))
+                report(hold_of(worker, node, lock, name, started, now()))
                 lock.release()
         except LockError as error:
-            complain(worker, error)
+            log_error(worker, error)
         except RedisError as error:
-            complain(worker, error)
+            log_error(worker, error)
             node = (node + 1) % len(clients)
         stopping.wait(random.uniform(0, 2 * PAUSE_S))
 
 
-async def work_async(number, nodes):
-    clients = connected(number, nodes, redis.asyncio, redis.asyncio.sentinel.Sentinel)
+async def work_async(number):
+    clients = connected(number, redis.asyncio, redis.asyncio.sentinel.Sentinel)
     worker, node = f"redis-py-asyncio-{number}", number % len(clients)
     while not stopping.is_set():
         name = random.choice(LOCKS)
         lock = clients[node].lock(name, timeout=TTL_S, thread_local=False)
         try:
-            started = native.now()
+            started = now()
             if await lock.acquire(blocking=False):
-                entered = native.now()
-                told(await asyncio.to_thread(hold_of, worker, node, lock, name, started, entered))
+                entered = now()
+                report(await asyncio.to_thread(hold_of, worker, node, lock, name, started, entered))
                 await lock.release()
         except LockError as error:
-            complain(worker, error)
+            log_error(worker, error)
         except (RedisError, asyncio.TimeoutError) as error:
-            complain(worker, error)
+            log_error(worker, error)
             node = (node + 1) % len(clients)
         await asyncio.sleep(random.uniform(0, 2 * PAUSE_S))
     for client in clients:
         await client.aclose()
 
 
-async def work_all_async(numbers, nodes):
-    await asyncio.gather(*(work_async(number, nodes) for number in numbers))
-
-
-def main():
-    nodes = native.addresses()
-    half = WORKERS // 2
-    threads = [threading.Thread(target=work, args=(number, nodes)) for number in range(half)]
-    threads.append(threading.Thread(target=lambda: asyncio.run(work_all_async(range(half, WORKERS), nodes))))
-    for thread in threads:
-        thread.start()
-    sys.stdin.read()
-    stopping.set()
-    for thread in threads:
-        thread.join()
-
-
-main()
+run(WORKERS, work, work_async)

@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import time
 
 BINARY = os.environ.get("LEASEHOLD_BIN")
 PASSWORD = os.environ.get("LEASEHOLD_REDIS_PASSWORD")
@@ -26,11 +25,6 @@ def holder(name):
     if not holders:
         return None
     return {part: holders[0].get(part) for part in ("owner", "token", "metadata")}
-
-
-def now():
-    """CLOCK_MONOTONIC, in nanoseconds: one clock for all processes of a machine."""
-    return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
 
 
 def addresses():
