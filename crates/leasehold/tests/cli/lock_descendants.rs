@@ -1,8 +1,11 @@
 //! Nothing that came from a command outlives its lock, whatever happens to whom.
 
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 use crate::support::processes::{Helper, be_a_helper, children, under, uptime};
 use crate::support::{Going, Server, eventually};
@@ -107,6 +110,31 @@ fn when_the_wrapper_is_killed_everything_is_killed() {
     scene.going.signal(Signal::KILL);
     scene.until_nothing_is_left();
     // The reaper does, once nothing is left that could count on it.
+    eventually("the release", || scene.server.holders("a") == 0);
+}
+
+/// The wrapper closes its pipes, and then gets no processor to finish dying.
+#[test]
+fn when_the_killed_wrapper_is_slow_to_exit_the_lock_is_released() {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    let scene = Scene::start(Server::start(), "60s", STUBBORN);
+    let (cpu, wrapper) = (sched_getcpu(), scene.going.pid().to_string());
+    let run = |program, words: &[&str]| assert!(Command::new(program).args(words).output().unwrap().status.success());
+    for pid in [&wrapper, &scene.reaper().as_raw_nonzero().to_string()] {
+        run("taskset", &["--all-tasks", "--cpu-list", "--pid", &cpu.to_string(), pid]);
+    }
+    run("chrt", &["--all-tasks", "--idle", "--pid", "0", &wrapper]);
+    std::thread::spawn(move || {
+        let mut only = CpuSet::new();
+        only.set(cpu);
+        sched_setaffinity(None, &only).unwrap();
+        while !IS_DONE.load(Ordering::Relaxed) {
+            std::hint::spin_loop();
+        }
+    });
+    scene.going.signal(Signal::KILL);
+    scene.until_nothing_is_left();
+    IS_DONE.store(true, Ordering::Relaxed);
     eventually("the release", || scene.server.holders("a") == 0);
 }
 
