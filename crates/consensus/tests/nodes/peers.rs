@@ -1,12 +1,18 @@
 //! Which peers may speak to a node.
 
+use std::time::Duration;
+
+use futures_util::stream;
 use leasehold_consensus::Tuning;
 use leasehold_proto::peer::peer_client::PeerClient;
-use leasehold_proto::peer::{IdentifyRequest, IdentifyResponse, ReadIndexRequest};
+use leasehold_proto::peer::{
+    AppendRequest, IdentifyRequest, IdentifyResponse, LeaderId, LogId, ReadIndexRequest, Vote,
+};
+use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, applied};
 
 /// A stranger that dials a node's peer port.
 struct Stranger {
@@ -15,8 +21,8 @@ struct Stranger {
 }
 
 impl Stranger {
-    async fn dial(cluster: &Cluster) -> Self {
-        let mut client = PeerClient::connect(format!("http://{}", cluster.peers[&1])).await.unwrap();
+    async fn dial(cluster: &Cluster, id: u64) -> Self {
+        let mut client = PeerClient::connect(format!("http://{}", cluster.peers[&id])).await.unwrap();
         let node = client.identify(IdentifyRequest {}).await.unwrap().into_inner();
         Self { client, node }
     }
@@ -30,6 +36,19 @@ impl Stranger {
         metadata.insert("leasehold-cluster", cluster.parse().unwrap());
         self.client.read_index(request).await.map(drop)
     }
+
+    /// Sends one heartbeat again and again in the name of `from`, until the node stops.
+    async fn repeats(mut self, from: IdentifyResponse, heartbeat: AppendRequest) {
+        let mut request = Request::new(stream::repeat(heartbeat).throttle(Duration::from_micros(500)));
+        let metadata = request.metadata_mut();
+        for (header, node) in [("leasehold-from", &from), ("leasehold-to", &self.node)] {
+            metadata.insert(header, format!("{}-{:016x}", node.node_id, node.incarnation).parse().unwrap());
+        }
+        metadata.insert("leasehold-cluster", from.cluster_id.unwrap().parse().unwrap());
+        metadata.insert("leasehold-heartbeats", "1".parse().unwrap());
+        let mut answers = self.client.append(request).await.unwrap().into_inner();
+        while let Ok(Some(_)) = answers.message().await {}
+    }
 }
 
 fn refused(answer: Result<(), Status>, why: &str) {
@@ -42,7 +61,7 @@ fn refused(answer: Result<(), Status>, why: &str) {
 async fn messages_for_another_folder_are_refused() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
-    let mut stranger = Stranger::dial(&cluster).await;
+    let mut stranger = Stranger::dial(&cluster, 1).await;
     let (own, id) = (stranger.node.incarnation, stranger.node.cluster_id.clone().unwrap());
     stranger.says(own, own, &id).await.unwrap();
     refused(stranger.says(own, own ^ 1, &id).await, "wiped or swapped");
@@ -53,8 +72,36 @@ async fn messages_for_another_folder_are_refused() {
 async fn messages_from_another_folder_are_refused() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
-    let mut stranger = Stranger::dial(&cluster).await;
+    let mut stranger = Stranger::dial(&cluster, 1).await;
     let (own, id) = (stranger.node.incarnation, stranger.node.cluster_id.clone().unwrap());
     refused(stranger.says(own ^ 1, own, &id).await, "is registered with data directory");
     refused(stranger.says(own, own, "0123456789abcdef").await, "belongs to cluster");
+}
+
+/// After a data directory was reverted, a former leader can announce a commit that the new leader's log lacks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_does_not_apply_what_only_a_former_one_had() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.grant(2, "before").await;
+    let former = Stranger::dial(&cluster, 2).await.node;
+    cluster.stop(2).await;
+    // The message must arrive between an election and its first commit.
+    for round in 0..3 {
+        cluster.ready(1).await;
+        cluster.grant(1, &format!("round {round}")).await;
+        let lost = LogId { index: 1_000, ..Stranger::dial(&cluster, 1).await.node.last.unwrap() };
+        let vote = Vote { leader: Some(LeaderId { term: 0, node: 2 }), committed: true };
+        let heartbeat =
+            AppendRequest { vote: Some(vote), leader_commit: Some(lost), alone: true, ..Default::default() };
+        for id in [1, 3] {
+            cluster.stop(id).await;
+        }
+        for id in [1, 3] {
+            cluster.restart(id).await;
+            tokio::spawn(Stranger::dial(&cluster, id).await.repeats(former.clone(), heartbeat.clone()));
+        }
+    }
+    cluster.ready(1).await;
+    cluster.grant(1, "after").await;
+    assert!(cluster.running.values().all(|node| applied(node) < 1_000));
 }

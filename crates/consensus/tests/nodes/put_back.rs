@@ -85,6 +85,7 @@ async fn a_leader_whose_log_conflicts_with_all_others_is_replaced() {
         cluster.stop(2).await;
         cluster.restart(2).await;
         cluster.restart(3).await;
+        cluster.ready(2).await;
         cluster.grant(2, &format!("lost {round}")).await;
         cluster.stop(3).await;
     }
@@ -93,6 +94,7 @@ async fn a_leader_whose_log_conflicts_with_all_others_is_replaced() {
     for id in [3, 1] {
         cluster.restart(id).await;
     }
+    cluster.ready(1).await;
     cluster.grant(1, "kept").await;
     cluster.agree().await;
     cluster.restart(2).await;
