@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::chaos::belief::Verdict;
+use leasehold_testkit::chaos::fault::Need;
 use leasehold_testkit::chaos::resource;
+use leasehold_testkit::chaos::target::{Leasehold, Target as _};
 use leasehold_testkit::checker::{Evidence, Invariant, check};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use leasehold_testkit::history::{History, Journal, Record, Response};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
@@ -131,5 +133,13 @@ async fn clients_that_compete_leave_what_they_counted_on() -> Result<()> {
     let records = [Journal::read(&one)?, Journal::read(&other)?].concat();
     let verdict = Verdict::of(&records);
     ensure!(verdict.is_clean() && verdict.grants as u64 >= 2 * ENOUGH, "{verdict:?}");
+    Ok(())
+}
+
+/// Otherwise a run would count disk faults that did nothing.
+#[test]
+fn the_ordinary_binary_is_known_to_have_no_failpoints() -> Result<()> {
+    let brings = Leasehold::new(leasehold_binary()?).brings();
+    ensure!(!brings.contains(&Need::Failpoints), "{brings:?}");
     Ok(())
 }

@@ -75,7 +75,7 @@ impl Abilities {
         for (fault, missing) in &left_out {
             say(&format!("SKIPPED: {fault}: it needs {missing}"));
         }
-        say("SKIPPED: membership change: the product has none yet");
+        say("SKIPPED: adding and removing voters: only the simulation does that");
         let required = std::env::var_os(REQUIRED).is_some_and(|value| value == "1");
         let missing = left_out.iter().find(|(fault, _)| !fault.needs().iter().any(|need| need.is_of_the_target()));
         match missing.filter(|_| required) {

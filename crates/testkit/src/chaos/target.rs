@@ -18,7 +18,6 @@ use super::net::names_are_possible;
 use crate::checker::NodeEnd;
 use crate::cluster::{StatusClient, free_port, trusting};
 use crate::dump::NodeLog;
-use crate::failpoints;
 
 /// An answer that takes time.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -227,10 +226,10 @@ impl Leasehold {
     pub fn new(binary: &Path) -> Self {
         let help = Command::new(binary).args(["serve", "--test-clock", "x", "--help"]).stdin(Stdio::null()).output();
         let clock_knob = help.is_ok_and(|output| output.status.success());
-        // Only a binary that has them knows the variable that sets them.
+        // Only a binary that has them has their route. Their variable is in every binary, for `dev` to pass on.
         let content = fs::read(binary).unwrap_or_default();
-        let variable = failpoints::VARIABLE.as_bytes();
-        let failpoints = content.windows(variable.len()).any(|window| window == variable);
+        let route = b"/failpoints/{name}";
+        let failpoints = content.windows(route.len()).any(|window| window == route);
         Self { binary: binary.to_owned(), clock_knob, failpoints, secret: None }
     }
 

@@ -189,7 +189,7 @@ fn faults(html: &mut String, report: &RunReport) {
 }
 
 fn left_out(html: &mut String, report: &RunReport) {
-    put(html, "<h2>Left out</h2><ul><li>membership change: the product has none yet");
+    put(html, "<h2>Left out</h2><ul><li>adding and removing voters: only the simulation does that");
     for (fault, why) in &report.left_out {
         put(html, format_args!("<li>{fault}: it needs {}", escaped(why)));
     }
