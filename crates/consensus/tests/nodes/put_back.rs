@@ -19,7 +19,8 @@ fn put_back(cluster: &Cluster, id: u64) {
 /// The last token before the folder is put back, and the first one after that.
 async fn last_and_next(level: u32) -> (FencingToken, FencingToken) {
     let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
-    cluster.grant(1, "before").await;
+    // No lock is held. So the leader writes no entry for the sake of time, and the grant is in its first one.
+    cluster.ready(1).await;
     cluster.stop(1).await;
     keep_copy(&cluster, 1);
     cluster.restart(1).await;
