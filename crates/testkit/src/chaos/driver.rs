@@ -22,8 +22,6 @@ const VICTIM_MAX: Duration = Duration::from_millis(2_500);
 const AIM_MAX: Duration = Duration::from_millis(1_200);
 /// Who is not run for so long between two ticks is on a machine that stands still, and so are all others.
 const STALL: Duration = Duration::from_millis(400);
-/// What a node says that finds no disk. A service manager starts it again until that is back.
-const NO_DISK: &str = "cannot be used: Input/output error";
 /// A node that ends by itself so often is not started again.
 const RESTARTS_MAX: usize = 2;
 /// Between two words to whoever watches a long run.
@@ -194,13 +192,7 @@ impl<'a> Driver<'a> {
                 continue;
             }
             if let Some(status) = self.testbed.node(id).ended()? {
-                let words = self.testbed.node(id).words()?;
-                if words.contains(NO_DISK) {
-                    // Its power is cut, and another fault had it started before that was over.
-                    self.testbed.start_node(id)?;
-                    continue;
-                }
-                let words = tail(&words);
+                let words = tail(&self.testbed.node(id).words()?);
                 self.carried.violations.push(format!("node {id} ended by itself: {}:\n{words}", ending(status)));
                 if self.carried.violations.len() <= RESTARTS_MAX {
                     self.testbed.start_node(id)?;

@@ -223,6 +223,8 @@ impl Active {
         }
         match (self.step.fault.occupies(), self.victim) {
             (Occupies::Links, _) => testbed.network.heal(),
+            // Another fault may have the process, and may have cut its power.
+            (Occupies::Ports, _) => Ok(()),
             (Occupies::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
             (_, Victim::Node(id)) => {
                 if self.step.fault == Fault::DiskFull {
