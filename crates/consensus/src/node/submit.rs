@@ -148,6 +148,10 @@ impl Parts {
     /// long past for the other nodes, as after a partition. It must not give the command more time by itself: it may
     /// have been suspended since it took the call, and the caller may have gone on elsewhere.
     fn judge(&self, outcome: Outcome, deadline: Instant, maybe_sent: bool) -> Result<Outcome, SubmitError> {
+        if maybe_sent && matches!(outcome, Outcome::Refused(Refusal::Denied(_))) {
+            // The earlier send may have been applied before the token was revoked.
+            return Err(SubmitError::FateUnknown);
+        }
         let Outcome::Refused(Refusal::TooLate { now, .. }) = outcome else { return Ok(outcome) };
         self.shared.hear_of_time(now);
         if maybe_sent {
@@ -312,6 +316,18 @@ mod tests {
         assert_eq!(told(false).await, Err(SubmitError::Behind));
         assert_eq!(told(true).await, Err(SubmitError::FateUnknown), "an earlier send may have been in time");
         assert!(node.state().session(LeaseId(2 << 64 | 1)).is_none(), "nothing was done");
+        node.shutdown().await;
+    }
+
+    /// Seed 746 of the simulation: a release took effect, and its caller was told that its token is unknown.
+    #[tokio::test]
+    async fn a_denial_of_a_second_send_says_nothing_of_the_first() {
+        let folder = TempDir::new().unwrap();
+        let (node, _) = lone_node::start(folder.path()).await;
+        let denied = Outcome::Refused(Refusal::Denied(Denied::Unknown));
+        let told = |maybe_sent| node.parts.judge(denied.clone(), deadline_after(SOON), maybe_sent);
+        assert_eq!(told(false), Ok(denied.clone()));
+        assert_eq!(told(true), Err(SubmitError::FateUnknown));
         node.shutdown().await;
     }
 
