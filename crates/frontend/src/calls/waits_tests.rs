@@ -41,6 +41,17 @@ fn a_grant_ends_the_wait_of_its_attempt_only() {
 }
 
 #[test]
+fn all_grants_of_an_entry_end_their_waits() {
+    let (waits, other) = (Waits::new(10), RequestId { client: 2, counter: 1 });
+    let mut both = [REQUEST, other].map(|request| waits.register(request, 1).unwrap());
+    let second = EventKind::Granted { request: other, attempt: 1, granted: granted(), owner: "me".into() };
+    waits.applied(&[grant_of(1), event(second)]);
+    for wait in &mut both {
+        assert_eq!(end_of(wait), Some(WaitEnd::Granted(granted())));
+    }
+}
+
+#[test]
 fn a_later_attempt_anywhere_supersedes() {
     let waits = Waits::new(10);
     let mut wait = waits.register(REQUEST, 1).unwrap();
