@@ -61,6 +61,15 @@ fn a_disk_that_pauses_moves_no_leadership() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
+/// In both, a node sends a command twice and the second copy is refused: a release in 746, a revocation in 801.
+#[test]
+fn a_refused_second_send_does_not_hide_the_effect_of_the_first() {
+    for seed in ["746", "801"] {
+        let (output, summary) = sim(&["--seeds", "1", "--seed", seed, "--once"]).unwrap();
+        assert!(output.status.success(), "{}", problems(&summary));
+    }
+}
+
 /// Level 3 applies holds as the builds did that had these bugs. The seed has no access tokens, so it has the client.
 #[test]
 fn broken_promises_of_holds_are_found() {

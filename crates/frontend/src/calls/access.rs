@@ -110,6 +110,8 @@ impl Calls {
                 };
                 CallError::NoCaller(format!("{problem}; {done}"))
             }
+            // The conflict may be with the earlier send, which this node may not have applied yet.
+            _ if repeated => SubmitError::FateUnknown.into(),
             ("token", _) => CallError::CallerConflict(problem),
             ("name", _) if is_known => CallError::CallerConflict(problem),
             _ => CallError::Invalid { field, problem },
