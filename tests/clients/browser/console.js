@@ -86,7 +86,16 @@ async function findTheRoot(page) {
 }
 
 async function takeItAway(page, alice) {
-  await page.evaluate(`document.querySelector(".at-root a").click()`);
+  // The page shows only events that happen after its stream is open.
+  await page.evaluate(`new Promise((resolve) => {
+    const original = fetch;
+    window.fetch = async (path, request) => {
+      const answer = await original(path, request);
+      if (path === "v1/events" && answer.ok && JSON.parse(request.body).name === "invoices") resolve();
+      return answer;
+    };
+    document.querySelector(".at-root a").click();
+  })`);
   await page.until("#lock", "invoices");
   await page.until(".holder", "alice@db-1");
   await page.press("t");

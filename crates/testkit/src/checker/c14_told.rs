@@ -16,6 +16,10 @@ use super::report::{Invariant::C14, Report};
 use super::witnesses::Applied;
 use crate::history::{Call, Response};
 
+/// How long a node that knows no leader holds a call (`leader-wait-max`). It may still be joining when all faults are
+/// over. An attempt that waits there cannot be told that a later one was granted through another node.
+const HELD_MAX: Duration = Duration::from_secs(5);
+
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let mut granted: BTreeMap<RequestId, Vec<&ReplayedGrant>> = BTreeMap::new();
@@ -35,6 +39,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             continue;
         };
         let slack = Duration::from_millis(facts.bounds.told_slack_ms);
+        let slack = if grant.attempt > *attempt { slack.max(HELD_MAX) } else { slack };
         report.hold(C14, over.since(known) <= outages + slack, || {
             let end = match &record.response {
                 Response::Unknown => "given up without an answer".to_owned(),
@@ -102,8 +107,9 @@ mod tests {
         let log = Fixture::default().founded().acquire(10, "a", 1, None, grants("a", 1));
         let log = log.entry(20, acquire("a", 2, 2, Some(9_000)), queued(0, 9_020)).release(30, "a", 1, true);
         let log = || log.clone().node(1).granted("a", 1, 5, 15).released("a", 1, 25, 35);
-        waits(log(), 1, Some(4_000), Response::Unknown).assert_broken(C14, &["attempt 1"]);
-        let later = waits(waits(log(), 3, Some(4_000), Response::Unknown), 2, Some(40), Response::Unknown);
+        waits(log(), 1, Some(5_035), Response::Unknown).assert_holds(C14);
+        waits(log(), 1, Some(5_036), Response::Unknown).assert_broken(C14, &["attempt 1"]);
+        let later = waits(waits(log(), 3, Some(6_000), Response::Unknown), 2, Some(40), Response::Unknown);
         later.assert_holds(C14);
     }
 
