@@ -33,7 +33,7 @@ mod record;
 mod report;
 mod schedule;
 mod session_batch;
-pub mod svg;
+mod svg;
 mod unary;
 mod worker;
 

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 
 /// The elements of a picture. The caller frames them with an `svg` element.
 #[derive(Debug, Default)]
-pub struct Svg(String);
+pub(crate) struct Svg(String);
 
 impl Svg {
     fn element(&mut self, text: impl Display) {
@@ -13,45 +13,29 @@ impl Svg {
     }
 
     /// Writes a text at this point. `anchor` says which part of it is there: `start`, `middle` or `end`.
-    pub fn text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
+    pub(crate) fn text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
         let text = escaped(text);
         self.element(format_args!(r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{text}</text>"#));
     }
 
-    /// Writes a small text on a bar.
-    pub fn label(&mut self, (x, y): (f64, f64), text: &str) {
-        let text = escaped(text);
-        self.element(format_args!(r#"<text x="{x:.1}" y="{y:.1}" style="fill:#fff;font-size:9px">{text}</text>"#));
-    }
-
     /// Draws a path in SVG's own notation.
-    pub fn path(&mut self, path: &str, colour: &str, width: f64) {
+    pub(crate) fn path(&mut self, path: &str, colour: &str, width: f64) {
         self.element(format_args!(r#"<path d="{path}" stroke="{colour}" stroke-width="{width}"/>"#));
     }
 
     /// Draws a curve through these points.
-    pub fn curve(&mut self, points: impl IntoIterator<Item = (f64, f64)>, colour: &str) {
+    pub(crate) fn curve(&mut self, points: impl IntoIterator<Item = (f64, f64)>, colour: &str) {
         let points = points.into_iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect::<Vec<_>>().join(" ");
         self.element(format_args!(r#"<polyline fill="none" stroke="{colour}" stroke-width="1.5" points="{points}"/>"#));
     }
 
-    /// Draws a filled rectangle. Browsers show its title under the pointer.
-    pub fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), colour: &str, title: &str) {
-        let title = escaped(title);
-        self.element(format_args!(
-            r#"<rect x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" fill="{colour}"><title>{title}</title></rect>"#
-        ));
-    }
-
     /// The elements, one on each line.
-    #[must_use]
-    pub fn into_elements(self) -> String {
+    pub(crate) fn into_elements(self) -> String {
         self.0
     }
 }
 
-/// Escapes a text for SVG and HTML, also within attributes.
-#[must_use]
-pub fn escaped(text: &str) -> String {
+/// Escapes a text for SVG.
+fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -33,5 +33,3 @@ pub mod planted;
 mod processors;
 pub mod sim;
 pub mod workload;
-
-pub use leasehold_model_check as model_check;

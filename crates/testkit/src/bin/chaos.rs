@@ -200,7 +200,7 @@ fn in_hub(args: &Args, seed: u64, binary: &Path) -> Result<bool> {
     let can = target.brings();
     let outcome = runtime()?.block_on(run(target, abilities.clone(), &options))?;
     outcome.coverage.save(&options.folder.join("coverage.json"))?;
-    println!("{}", options.folder.join("report.html").display());
+    println!("{}", options.folder.join("report.json").display());
     let mut all = outcome.coverage;
     if let Some(file) = &args.coverage {
         all.merge(&Coverage::load(file)?);
@@ -215,8 +215,6 @@ fn allowed(mut abilities: Abilities, brings: &[Need]) -> impl Fn(Fault) -> bool 
     brings.iter().for_each(|need| abilities.add(*need));
     if disk::available().is_ok() {
         abilities.add(Need::PowerCuts);
-    } else {
-        abilities.remove(Need::Mounts);
     }
     move |fault| abilities.allow(fault)
 }

@@ -33,7 +33,6 @@ impl Abilities {
             (Need::RateClasses, in_namespace(&rate_classes())),
             (Need::TimeNamespaces, succeeds("unshare", &["--time", "--monotonic", "1000", "true"])),
             (Need::ProcessLimits, succeeds("prlimit", &["--version"])),
-            (Need::Mounts, can_mount()),
             (Need::FakeTime, abilities.fake_time.is_some()),
         ];
         abilities.there.extend(tried.into_iter().filter(|(_, works)| *works).map(|(need, _)| need));
@@ -112,51 +111,7 @@ fn rate_classes() -> String {
     format!("{queue} && {class} && {}", output_rule("numgen random mod 1000 < 9 meta priority set 1:2"))
 }
 
-/// Not in a mount namespace of its own: that has copies of all mounts there are, and a copy keeps a disk of another run
-/// alive whose power is cut meanwhile.
-fn can_mount() -> bool {
-    let script = "at=$(mktemp -d) && mount -t tmpfs -o size=1m none $at && umount $at && rmdir $at";
-    succeeds("sh", &["-c", script])
-}
-
 fn fake_time() -> Option<PathBuf> {
     let folders = ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime", "/usr/lib/faketime"];
     folders.iter().map(|folder| Path::new(folder).join("libfaketimeMT.so.1")).find(|path| path.exists())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs::File;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use super::*;
-    use crate::disk::{self, Disk};
-
-    /// One run in a hundred found no disks, or a dead one, as another one began.
-    /// Takes longer than 5 s: disks are made and mounted.
-    #[test]
-    fn to_try_out_what_there_is_leaves_the_disks_of_others_alone() -> Result<()> {
-        if disk::skipped("to_try_out_what_there_is_leaves_the_disks_of_others_alone")? {
-            return Ok(());
-        }
-        let folder = tempfile::tempdir()?;
-        let mut disk = Disk::create(folder.path(), "beside", 16 << 20)?;
-        let done = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            for _ in 0..2 {
-                scope.spawn(|| {
-                    while !done.load(Ordering::Relaxed) {
-                        assert!(can_mount(), "root can mount");
-                    }
-                });
-            }
-            let cuts = (0..30).try_for_each(|_| {
-                disk.power_cut()?;
-                File::create(disk.path().join("written"))?.sync_all()?;
-                Ok(())
-            });
-            done.store(true, Ordering::Relaxed);
-            cuts
-        })
-    }
 }

@@ -145,10 +145,6 @@ impl Target for Etcd {
         Box::pin(async { bail!("etcd has no format levels") })
     }
 
-    fn has_refused(&self, _: ExitStatus, _: &str) -> bool {
-        false
-    }
-
     fn ended_in_order(&self, status: ExitStatus) -> bool {
         // It cleans up, then dies of the signal that told it to.
         status.success() || status.signal() == Some(Signal::TERM.as_raw())

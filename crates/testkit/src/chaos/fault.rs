@@ -1,4 +1,7 @@
 //! The faults of chaos runs, and on which role each makes sense.
+//!
+//! Damaged files, full disks and failing syncs are left to the tests of files and failpoints, and delays to the
+//! simulation.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +26,6 @@ pub enum Fault {
     OneNodeOnly,
     Loss,
     Resets,
-    Delay,
     Duplicates,
     Reorder,
     SlowLink,
@@ -33,15 +35,10 @@ pub enum Fault {
     MonotonicOffset,
     ClockRate,
     Wiped,
-    Swapped,
-    Damaged,
-    DiskFull,
     FewDescriptors,
     StarvedCpu,
     ConnectionFlood,
     PowerCut,
-    FsyncFails,
-    FsyncSlow,
     DiskPause,
     RollingRestart,
     LevelRaise,
@@ -68,7 +65,7 @@ pub enum Need {
     Namespaces,
     /// Packets sent twice by the packet filter.
     Duplication,
-    /// Address translation in the packet filter, for a proxy on the way.
+    /// Address translation in the packet filter, for a name server of the run.
     Translation,
     /// A rate limit on an interface.
     RateLimit,
@@ -78,8 +75,6 @@ pub enum Need {
     FakeTime,
     /// Monotonic clocks of processes apart.
     TimeNamespaces,
-    /// Small file systems of our own.
-    Mounts,
     /// `prlimit`.
     ProcessLimits,
     /// File systems that can lose what was not flushed.
@@ -92,13 +87,13 @@ pub enum Need {
     FormatLevels,
     /// Nodes that know each other by names, and name servers that can be replaced.
     Names,
-    /// A folder that is known by whose it is and what must be in it, or refused.
+    /// A node that notices an emptied data directory, and rejoins.
     KnownFolder,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 28] = [
         Self::Kill,
         Self::KillInRecovery,
         Self::PauseShort,
@@ -111,7 +106,6 @@ impl Fault {
         Self::OneNodeOnly,
         Self::Loss,
         Self::Resets,
-        Self::Delay,
         Self::Duplicates,
         Self::Reorder,
         Self::SlowLink,
@@ -121,15 +115,10 @@ impl Fault {
         Self::MonotonicOffset,
         Self::ClockRate,
         Self::Wiped,
-        Self::Swapped,
-        Self::Damaged,
-        Self::DiskFull,
         Self::FewDescriptors,
         Self::StarvedCpu,
         Self::ConnectionFlood,
         Self::PowerCut,
-        Self::FsyncFails,
-        Self::FsyncSlow,
         Self::DiskPause,
         Self::RollingRestart,
         Self::LevelRaise,
@@ -151,7 +140,6 @@ impl Fault {
             Self::OneNodeOnly => "the client reaches one node only",
             Self::Loss => "a share of all packets to it is lost",
             Self::Resets => "its connections are reset in mid-call, again and again",
-            Self::Delay => "what is sent to it comes late, by a varying time",
             Self::Duplicates => "every packet to it comes twice",
             Self::Reorder => "a share of the packets that it sends is late, and overtaken by later ones",
             Self::SlowLink => "what it sends is limited to a few kilobytes a second",
@@ -161,15 +149,10 @@ impl Fault {
             Self::MonotonicOffset => "started again with a monotonic clock that is days apart",
             Self::ClockRate => "its clock runs fast or slow by the drift bound",
             Self::Wiped => "its folder is emptied: it must join again",
-            Self::Swapped => "it gets another node's folder: it must be refused",
-            Self::Damaged => "a file is torn, flipped or zeroed while it is down: refused by name, or recovered",
-            Self::DiskFull => "its file system is full",
             Self::FewDescriptors => "it may open no more files",
             Self::StarvedCpu => "it runs a tenth of the time, in slices",
             Self::ConnectionFlood => "hundreds of idle connections to its client port",
             Self::PowerCut => "killed, and everything that was not flushed is gone",
-            Self::FsyncFails => "fsync fails: it must stop",
-            Self::FsyncSlow => "every fsync takes long",
             Self::DiskPause => "no fsync ends for 0.5 to 5 s",
             Self::RollingRestart => "the nodes are restarted one after another",
             Self::LevelRaise => "the nodes are restarted with a higher format level, which is then raised",
@@ -202,7 +185,6 @@ impl Fault {
                 | Self::Isolated
                 | Self::Loss
                 | Self::Resets
-                | Self::Delay
                 | Self::Duplicates
                 | Self::Reorder
                 | Self::SlowLink
@@ -217,17 +199,7 @@ impl Fault {
             (Self::WallClock | Self::WallStrobe | Self::MonotonicOffset | Self::ClockRate, Role::Client) => {
                 Some("the histories are kept on the clients' clock, so that one is not touched")
             }
-            (
-                Self::Wiped
-                | Self::Swapped
-                | Self::Damaged
-                | Self::DiskFull
-                | Self::PowerCut
-                | Self::FsyncFails
-                | Self::FsyncSlow
-                | Self::DiskPause,
-                Role::Client,
-            ) => Some("a client keeps nothing on disk"),
+            (Self::Wiped | Self::PowerCut | Self::DiskPause, Role::Client) => Some("a client keeps nothing on disk"),
             (Self::FewDescriptors | Self::ConnectionFlood, Role::Client) => Some("nobody connects to a client"),
             (_, Role::Leader | Role::Follower) => None,
         }
@@ -244,7 +216,7 @@ impl Fault {
             | Self::StarvedCpu
             | Self::ConnectionFlood
             | Self::RollingRestart => &[],
-            Self::Wiped | Self::Swapped | Self::Damaged => &[Need::KnownFolder],
+            Self::Wiped => &[Need::KnownFolder],
             Self::LevelRaise => &[Need::FormatLevels],
             Self::CutFromPeers
             | Self::Isolated
@@ -254,7 +226,6 @@ impl Fault {
             | Self::OneNodeOnly
             | Self::Loss
             | Self::Resets => &[Need::Namespaces],
-            Self::Delay => &[Need::Namespaces, Need::Translation],
             Self::Duplicates => &[Need::Namespaces, Need::Duplication],
             Self::Reorder => &[Need::Namespaces, Need::RateClasses],
             Self::SlowLink => &[Need::Namespaces, Need::RateLimit],
@@ -262,10 +233,9 @@ impl Fault {
             Self::WallClock | Self::WallStrobe => &[Need::FakeTime, Need::ClockKnob],
             Self::MonotonicOffset => &[Need::TimeNamespaces],
             Self::ClockRate => &[Need::ClockKnob],
-            Self::DiskFull => &[Need::Mounts],
             Self::FewDescriptors => &[Need::ProcessLimits],
             Self::PowerCut => &[Need::PowerCuts],
-            Self::FsyncFails | Self::FsyncSlow | Self::DiskPause => &[Need::Failpoints],
+            Self::DiskPause => &[Need::Failpoints],
         }
     }
 
@@ -305,7 +275,7 @@ pub enum Occupies {
 
 impl Need {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 14] = [
         Self::Namespaces,
         Self::Duplication,
         Self::Translation,
@@ -313,7 +283,6 @@ impl Need {
         Self::RateClasses,
         Self::FakeTime,
         Self::TimeNamespaces,
-        Self::Mounts,
         Self::ProcessLimits,
         Self::PowerCuts,
         Self::Failpoints,
@@ -340,14 +309,13 @@ impl Need {
             Self::RateClasses => "`tc` with htb",
             Self::FakeTime => "libfaketime (Debian package faketime)",
             Self::TimeNamespaces => "root and `unshare --time`",
-            Self::Mounts => "root and `mount -t tmpfs`",
             Self::ProcessLimits => "`prlimit`",
             Self::PowerCuts => "loop-mounted ext4 that can be shut down without a flush",
             Self::Failpoints => "a binary built with failpoints",
             Self::ClockKnob => "a target whose clock can be set",
             Self::FormatLevels => "a target with format levels",
             Self::Names => "a target whose nodes have names, and a name server with an IPv4 address",
-            Self::KnownFolder => "a target that refuses a folder that is damaged or another node's",
+            Self::KnownFolder => "a target whose emptied nodes rejoin",
         }
     }
 }

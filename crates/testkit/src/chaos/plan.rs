@@ -130,12 +130,11 @@ fn duration_ms(fault: Fault) -> (u64, u64) {
         Fault::PauseShort => (200, 800),
         Fault::DiskPause => (500, 5_000),
         Fault::PauseLong => (2_400, 3_200),
-        Fault::Kill | Fault::PowerCut | Fault::Swapped => (500, 1_500),
+        Fault::Kill | Fault::PowerCut => (500, 1_500),
         Fault::KillInRecovery | Fault::MonotonicOffset => (600, 1_500),
-        Fault::Wiped | Fault::Damaged => (1_000, 2_000),
+        Fault::Wiped => (1_000, 2_000),
         Fault::RollingRestart => (2_500, 4_000),
         Fault::LevelRaise => (3_000, 4_500),
-        Fault::DiskFull | Fault::FsyncFails => (800, 1_500),
         _ => (800, 2_500),
     }
 }

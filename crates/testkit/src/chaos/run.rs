@@ -181,9 +181,6 @@ fn prepare(target: &Arc<dyn Target>, abilities: &mut Abilities, options: &RunOpt
     target.brings().into_iter().for_each(|need| abilities.add(need));
     if disk::available().is_ok() {
         abilities.add(Need::PowerCuts);
-        abilities.add(Need::Mounts);
-    } else {
-        abilities.remove(Need::Mounts);
     }
     if options.workload == Workload::Compete {
         // The same faults for all that are to be compared.
@@ -216,7 +213,6 @@ fn finish(
 ) -> Result<()> {
     let folder = &options.folder;
     fs::write(folder.join("report.json"), serde_json::to_string_pretty(report)?)?;
-    fs::write(folder.join("report.html"), super::report::page(report))?;
     fs::write(folder.join("verdict.txt"), format!("{}\n{}\n", verdict.report, verdict.violations.join("\n")))?;
     say(&report.summary());
     if !is_as_expected {
@@ -232,7 +228,7 @@ fn finish(
 
 /// All but the reports.
 fn forget(folder: &Path) -> Result<()> {
-    const KEPT: [&str; 5] = ["report.json", "report.html", "plan.json", "verdict.txt", "output.txt"];
+    const KEPT: [&str; 4] = ["report.json", "plan.json", "verdict.txt", "output.txt"];
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {

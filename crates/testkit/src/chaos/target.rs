@@ -175,8 +175,6 @@ pub trait Target: fmt::Debug + Send + Sync {
     fn tolerates_a_loss<'a>(&'a self, nodes: &'a [NodePlace]) -> Answer<'a, bool>;
     /// Raises what the nodes may write, once all of them can.
     fn raise_level<'a>(&'a self, nodes: &'a [NodePlace]) -> Answer<'a, Result<()>>;
-    /// Whether a node that ended so, with these last words, has refused its data.
-    fn has_refused(&self, status: ExitStatus, words: &str) -> bool;
     /// Whether a node that was told to end has ended as it should.
     fn ended_in_order(&self, status: ExitStatus) -> bool {
         status.success()
@@ -348,11 +346,6 @@ impl Target for Leasehold {
             leasehold_client::raise_level(&options, None).await?;
             Ok(())
         })
-    }
-
-    fn has_refused(&self, status: ExitStatus, words: &str) -> bool {
-        // Refused by the cluster, or by itself when it looked at its folder; never a panic.
-        matches!(status.code(), Some(64 | 65 | 70)) && !words.contains("panicked")
     }
 
     fn logs(&self, nodes: &[NodePlace]) -> Result<Vec<NodeLog>> {

@@ -10,8 +10,6 @@ use super::super::fault::Fault;
 use super::super::net::{Host, NameService, Trouble};
 use super::super::testbed::Testbed;
 
-/// Longest time that the proxy holds something back.
-const DELAY_MS: (u64, u64) = (20, 400);
 /// Packets of a thousand that are lost.
 const LOSS: (u32, u32) = (20, 400);
 /// Packets of a thousand that are answered with a reset: a connection has thousands.
@@ -24,7 +22,7 @@ const NAMES_MS: (u64, u64) = (150, 5_000);
 /// Kilobits a second of a slow link.
 const SLOW_KBIT: (u32, u32) = (64, 512);
 
-pub(super) async fn inject(
+pub(super) fn inject(
     testbed: &mut Testbed,
     fault: Fault,
     host: Host,
@@ -82,19 +80,6 @@ pub(super) async fn inject(
             };
             notes.push(format!("{service:?}"));
             network.set_names(host, service);
-            Ok(())
-        }
-        Fault::Delay => {
-            let longest = Duration::from_millis(random.random_range(DELAY_MS.0..=DELAY_MS.1));
-            notes.push(format!("by up to {longest:?}"));
-            let victims = match host {
-                Host::Node(_) => vec![host],
-                // Nobody connects to a client: what it sends passes through the proxies of all nodes.
-                Host::Client(_) => peers,
-            };
-            for victim in victims {
-                network.delay(victim, &[7_400, 7_401], longest, random.random()).await?;
-            }
             Ok(())
         }
         _ => Ok(()),

@@ -8,7 +8,6 @@ mod process;
 mod restarts;
 
 use std::fmt;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -19,12 +18,10 @@ use tokio::net::TcpStream;
 use super::fault::{Fault, Occupies, Role};
 use super::machine::Patience;
 use super::net::Host;
-use super::node::ending;
 use super::plan::Step;
 use super::testbed::Testbed;
 use crate::clock::Moment;
 use emptied::Emptied;
-use files::Refusal;
 use restarts::Rolling;
 
 /// Whom a fault is brought on.
@@ -68,7 +65,6 @@ enum State {
         again: Moment,
         times: u32,
     },
-    Refusal(Refusal),
     Emptied(Emptied),
     Rolling(Rolling),
     /// So many ticks so far.
@@ -120,7 +116,7 @@ impl Active {
     async fn begin(&mut self, testbed: &mut Testbed, random: &mut StdRng) -> Result<()> {
         match (self.step.fault.occupies(), self.victim) {
             (Occupies::Links, victim) => match victim.host() {
-                Some(host) => links::inject(testbed, self.step.fault, host, random, &mut self.notes).await,
+                Some(host) => links::inject(testbed, self.step.fault, host, random, &mut self.notes),
                 None => Ok(()),
             },
             (Occupies::Clocks, Victim::Node(id)) => {
@@ -145,13 +141,6 @@ impl Active {
             }
             (Fault::RollingRestart | Fault::LevelRaise, _) => State::Rolling(Rolling::default()),
             (Fault::Wiped, Victim::Node(id)) => State::Emptied(Emptied::begin(testbed, id)?),
-            (Fault::Swapped | Fault::Damaged, Victim::Node(id)) => {
-                State::Refusal(Refusal::provoke(testbed, self.step.fault, id, random)?)
-            }
-            (Fault::DiskFull, Victim::Node(id)) => files::fill(testbed, id)?,
-            (Fault::FsyncFails | Fault::FsyncSlow, Victim::Node(id)) => {
-                files::fsync(testbed, self.step.fault, id, random, &mut self.notes).await?
-            }
             (fault, Victim::Node(id)) => process::inject_node(testbed, fault, id, random).await?,
             (fault, Victim::Client(number)) => process::inject_client(testbed, fault, number)?,
             (_, Victim::AllNodes) => State::Plain,
@@ -171,7 +160,6 @@ impl Active {
                 }
                 Ok(())
             }
-            State::Refusal(refusal) => refusal.tick(testbed).await,
             State::Emptied(emptied) => {
                 emptied.tick(testbed).await;
                 Ok(())
@@ -194,7 +182,6 @@ impl Active {
         let elapsed_ms = self.injected.0.elapsed().as_millis();
         let lasted = elapsed_ms >= u128::from(self.step.lasts_ms);
         match &self.state {
-            State::Refusal(refusal) => (lasted && refusal.is_decided()) || self.patience.is_over(),
             State::Emptied(emptied) => (lasted && emptied.has_joined()) || self.patience.is_over(),
             State::Rolling(rolling) => (lasted && rolling.is_done()) || self.patience.is_over(),
             _ => lasted,
@@ -206,7 +193,6 @@ impl Active {
         let state = std::mem::replace(&mut self.state, State::Plain);
         match (state, self.victim) {
             (State::Emptied(emptied), _) => emptied.heal(testbed, &mut self.notes, &mut self.violations).await?,
-            (State::Refusal(refusal), _) => refusal.heal(testbed, &mut self.notes, &mut self.violations).await?,
             (State::Rolling(rolling), _) => {
                 rolling
                     .heal(testbed, self.step.fault == Fault::LevelRaise, &mut self.notes, &mut self.violations)
@@ -226,21 +212,7 @@ impl Active {
             // Another fault may have the process, and may have cut its power.
             (Occupies::Ports, _) => Ok(()),
             (Occupies::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
-            (_, Victim::Node(id)) => {
-                if self.step.fault == Fault::DiskFull {
-                    files::make_room(testbed, id)?;
-                }
-                if matches!(self.step.fault, Fault::FsyncFails | Fault::FsyncSlow) {
-                    files::fsync_again(testbed, id).await;
-                }
-                if matches!(self.step.fault, Fault::FsyncFails | Fault::DiskFull) {
-                    // It may be about to stop because of it, for as long as an orderly end takes.
-                    let ended = testbed.node(id).ended()?.map_or("it had not ended yet".to_owned(), node_ended);
-                    self.notes.push(ended);
-                    testbed.node(id).kill()?;
-                }
-                process::revive_node(testbed, id, &mut self.notes)
-            }
+            (_, Victim::Node(id)) => process::revive_node(testbed, id, &mut self.notes),
             (_, Victim::Client(number)) => process::revive_client(testbed, number),
             (_, Victim::AllNodes) => {
                 for id in 1..=testbed.nodes.len() as u64 {
@@ -250,10 +222,6 @@ impl Active {
             }
         }
     }
-}
-
-fn node_ended(status: ExitStatus) -> String {
-    format!("it had ended: {}", ending(status))
 }
 
 /// How much longer than planned a fault lasts whose victim has something to do first.

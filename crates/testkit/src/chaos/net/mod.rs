@@ -5,7 +5,6 @@
 
 mod hub;
 mod names;
-mod proxy;
 mod rules;
 
 pub use hub::{enter, remove_leftovers};
@@ -13,13 +12,11 @@ pub use names::{NameService, are_possible as names_are_possible, name_of};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use anyhow::Result;
 
 use super::shell::{feed, run};
 use names::NameServers;
-use proxy::DelayProxy;
 use rules::{LATE_QUEUE, Links};
 
 /// Somebody with an address.
@@ -71,14 +68,10 @@ pub enum Trouble {
     Duplicate,
 }
 
-/// Address of the hub, where the driver and its proxies are.
+/// Address of the hub, where the driver is.
 const HUB: &str = "10.99.0.254";
-/// How long established connections are reset, so that the next ones take another way.
-const RESET_FOR: Duration = Duration::from_millis(120);
 /// Packets that wait to be late.
 const LATE_PACKETS_MAX: &str = "30";
-/// No packet of a thousand is spared.
-const ALL: u32 = 1_000;
 
 /// The network of a run.
 #[derive(Debug)]
@@ -87,7 +80,6 @@ pub struct Network {
     prefix: Option<String>,
     hosts: BTreeSet<Host>,
     links: Links,
-    proxies: Vec<DelayProxy>,
     limited: Option<Host>,
     names: NameServers,
 }
@@ -100,7 +92,6 @@ impl Network {
             prefix: None,
             hosts: BTreeSet::new(),
             links: Links::default(),
-            proxies: Vec::new(),
             limited: None,
             names: NameServers::default(),
         }
@@ -178,29 +169,6 @@ impl Network {
         self.write(ways.iter().flat_map(|(from, to)| [*from, *to]).collect())
     }
 
-    /// What is sent to `victim` passes a proxy that holds it back for up to so long.
-    pub async fn delay(&mut self, victim: Host, ports: &[u16], longest: Duration, seed: u64) -> Result<()> {
-        for port in ports {
-            let proxy = DelayProxy::start(format!("{}:{port}", victim.address()), longest, seed).await?;
-            self.links.redirect(victim, *port, format!("{HUB}:{}", proxy.port()));
-            self.proxies.push(proxy);
-        }
-        self.reset_all(victim).await
-    }
-
-    /// Resets what is connected to a host, and writes the rules as they are then.
-    async fn reset_all(&mut self, victim: Host) -> Result<()> {
-        let before = self.links.clone();
-        for other in self.others(victim) {
-            self.links.trouble(other, victim, Trouble::Reset(ALL));
-            self.links.trouble(victim, other, Trouble::Reset(ALL));
-        }
-        self.write(self.hosts.clone())?;
-        tokio::time::sleep(RESET_FOR).await;
-        self.links = before;
-        self.write(self.hosts.clone())
-    }
-
     /// Limits what a host sends.
     pub fn slow(&mut self, host: Host, kbit: u32) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
@@ -232,7 +200,6 @@ impl Network {
 
     /// Everything passes again.
     pub fn heal(&mut self) -> Result<()> {
-        self.proxies.clear();
         self.names.heal();
         if let Some(name) = self.limited.take().and_then(|host| self.namespace(host)) {
             run(&["tc", "-n", &name, "qdisc", "del", "dev", "eth0", "root"])?;

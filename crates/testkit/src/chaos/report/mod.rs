@@ -1,10 +1,7 @@
-//! What a run came to: numbers for programs, a page for people.
+//! The result of a run, as JSON and as a summary.
 
-mod figures;
-mod page;
 mod service;
 
-pub use page::page;
 pub use service::{Gap, Gaps, Second};
 
 use std::fmt::Write;
