@@ -45,6 +45,7 @@ pub(crate) struct Setup {
     pub(crate) options: FrontendOptions,
     pub(crate) tuning: Tuning,
     pub(crate) level_max: u32,
+    pub(crate) storage: Storage,
     /// Members beside node 1.
     pub(crate) others: &'static [(u64, &'static str)],
     /// Its data lies in `node` in this folder.
@@ -57,6 +58,7 @@ impl Default for Setup {
             options: FrontendOptions::default(),
             tuning: Tuning::default(),
             level_max: LEVEL_MAX,
+            storage: Storage::files(),
             others: &[],
             folder: Arc::new(tempfile::tempdir().unwrap()),
         }
@@ -92,7 +94,7 @@ impl Setup {
             level_max: self.level_max,
             tuning: self.tuning,
             clock: Clock::system(),
-            storage: Storage::files(),
+            storage: self.storage,
             dialer: self.options.security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers),
         };
         std::fs::create_dir_all(&node_options.data_dir).unwrap();

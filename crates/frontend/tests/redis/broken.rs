@@ -9,7 +9,8 @@ use leasehold_consensus::Node;
 use leasehold_state_machine::{Occupant, StateMachine};
 
 use crate::resp::{Resp, Value, bulk, line, ok, start_and_connect};
-use crate::server::{Server, acquire, eventually, soon};
+use crate::server::{Server, Setup, acquire, eventually, soon};
+use crate::slow_disk::SlowDisks;
 
 /// Keeps the node from applying while it lives, because it holds the lock on the tables. Each task that needs the
 /// tables then blocks a thread. So the tests that use this have more threads than a node has such tasks.
@@ -19,10 +20,6 @@ struct Held {
 }
 
 impl Held {
-    fn hold(node: &Node) -> Self {
-        Self::hold_once(node, |_| true)
-    }
-
     /// Waits until the state is `so`, and begins then.
     fn hold_once(node: &Node, so: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
         let (node, (release, released), (began, begun)) = (node.clone(), mpsc::channel(), mpsc::channel());
@@ -54,6 +51,15 @@ impl Held {
     }
 }
 
+/// A server whose disk can be paused, and a connection. A pause keeps commands from being applied, while the node still
+/// answers `INFO`. [`Held`] would block that too, as soon as the applier waits for the state.
+async fn start_on_a_slow_disk() -> (Server, Resp, SlowDisks) {
+    let disk = SlowDisks::default();
+    let server = Setup { storage: disk.of(1), ..Setup::default() }.start().await;
+    let client = Resp::to(&server).await;
+    (server, client, disk)
+}
+
 /// The next token, which counts the grants so far.
 async fn token(server: &Server, name: &str) -> u64 {
     server.take(acquire(name, None)).await.token
@@ -81,15 +87,15 @@ async fn until_read(client: &mut Resp, before: u64) {
 }
 
 /// Sends an acquire, lets `go` end the connection before it is applied, and returns once it was applied and undone.
-async fn acquire_and_go(server: &Server, mut client: Resp, go: impl FnOnce(Resp)) {
+async fn acquire_and_go(server: &Server, disk: &SlowDisks, mut client: Resp, go: impl FnOnce(Resp)) {
     let before = token(server, "before").await;
     let mut other = Resp::to(server).await;
     let commands = commands(&mut other).await;
-    let held = Held::hold(&server.node);
+    disk.pause([1]);
     client.send(&line("SET k me NX PX 3600000")).await;
     until_read(&mut other, commands).await;
     go(client);
-    held.end();
+    disk.pause([]);
     let node = server.node.clone();
     // A grant and its cancel.
     eventually("granted and undone", || {
@@ -100,30 +106,30 @@ async fn acquire_and_go(server: &Server, mut client: Resp, go: impl FnOnce(Resp)
     assert!(token(server, "after").await > before + 1, "it was granted in between");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_closes_in_the_middle_of_an_acquire_leaves_no_lock() {
-    let (server, mut client) = start_and_connect().await;
+    let (server, mut client, disk) = start_on_a_slow_disk().await;
     client.call("PING").await;
-    acquire_and_go(&server, client, drop).await;
+    acquire_and_go(&server, &disk, client, drop).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_is_reset_in_the_middle_of_an_acquire_leaves_no_lock() {
-    let (server, mut client) = start_and_connect().await;
+    let (server, mut client, disk) = start_on_a_slow_disk().await;
     client.call("PING").await;
-    acquire_and_go(&server, client, |client| {
+    acquire_and_go(&server, &disk, client, |client| {
         client.stream.set_zero_linger().unwrap();
         drop(client);
     })
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_a_pipeline_that_breaks_only_what_was_not_told_is_undone() {
-    let (server, mut client) = start_and_connect().await;
+    let (server, mut client, disk) = start_on_a_slow_disk().await;
     assert_eq!(client.call("SET told me NX PX 3600000").await, ok());
     let token = server.get("told").await.holders[0].token;
-    acquire_and_go(&server, client, drop).await;
+    acquire_and_go(&server, &disk, client, drop).await;
     assert_eq!(server.get("told").await.holders[0].token, token);
 }
 
@@ -181,17 +187,17 @@ async fn a_client_that_has_its_answer_keeps_the_lock_when_it_goes() {
     assert_eq!(other.call("SET k you NX PX 60000").await, Value::Nil, "as with Redis");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_in_the_middle_of_an_acquire_is_bounded() {
-    let (mut server, mut client) = start_and_connect().await;
+    let (mut server, mut client, disk) = start_on_a_slow_disk().await;
     client.call("PING").await;
     let mut other = Resp::to(&server).await;
     let commands = commands(&mut other).await;
-    let held = Held::hold(&server.node);
+    disk.pause([1]);
     client.send(&line("SET k me NX PX 3600000")).await;
     until_read(&mut other, commands).await;
     server.stop.cancel();
-    held.end();
+    disk.pause([]);
     soon(server.stop_frontend()).await;
     let _answered_or_cut = tokio::time::timeout(Duration::from_secs(30), client.is_closed()).await.unwrap();
 }

@@ -18,6 +18,8 @@ mod sentinel;
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod server;
 mod shapes;
+#[path = "../../../consensus/tests/nodes/slow_disk.rs"]
+mod slow_disk;
 mod subscriptions;
 mod transactions;
 mod wire;
