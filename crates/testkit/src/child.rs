@@ -1,6 +1,5 @@
 //! A program that is run to its end, or to a limit.
 
-use std::ffi::OsString;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -10,9 +9,18 @@ use tokio::process::Command;
 
 use crate::clock::Moment;
 
-/// The cargo that runs this, or the one on the path.
-pub(crate) fn cargo() -> OsString {
-    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+/// The cargo that runs this, or the one on the path, without the variables that describe the running package. The build
+/// script of `ring` watches those, so everything above `ring` would be built again, and once more by the next cargo.
+pub(crate) fn cargo() -> std::process::Command {
+    let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(name);
+        }
+    }
+    // Set by .ci/timed for the test harness, and watched by other build scripts.
+    cargo.env_remove("RUSTC_BOOTSTRAP");
+    cargo
 }
 
 /// Runs it in a process group of its own, and ends the whole group with it. No status: it was killed at the limit.

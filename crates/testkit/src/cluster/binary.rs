@@ -1,7 +1,6 @@
 //! Where the binary under test comes from.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -86,7 +85,7 @@ fn built(arguments: &[&str], program: &Path) -> Result<PathBuf> {
 fn build(arguments: &[&str]) -> Result<()> {
     let profile = profile()?;
     let target = profile.parent().context("the profile's folder lies in no target folder")?;
-    let mut build = Command::new(crate::child::cargo());
+    let mut build = crate::child::cargo();
     build.arg("build").args(arguments).arg("--target-dir").arg(target);
     if profile.ends_with("release") {
         build.arg("--release");

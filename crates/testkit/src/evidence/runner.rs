@@ -22,12 +22,11 @@ pub async fn run(slice: &Slice, workspace: &Path, built: &Path, log: &Path) -> R
     let output = File::create(log).with_context(|| log.display().to_string())?;
     let mut outcome = Outcome { passed: true, seconds: 0.0 };
     for step in &slice.steps {
-        let (program, words) = match step {
-            Step::Cargo(words) => (cargo(), words),
-            Step::Program(name, words) => (built.join(name).into(), words),
-            Step::Script(path, words) => (workspace.join(path).into(), words),
+        let (mut command, words) = match step {
+            Step::Cargo(words) => (Command::from(cargo()), words),
+            Step::Program(name, words) => (Command::new(built.join(name)), words),
+            Step::Script(path, words) => (Command::new(workspace.join(path)), words),
         };
-        let mut command = Command::new(program);
         command.args(words).current_dir(workspace).stdout(output.try_clone()?).stderr(output.try_clone()?);
         let (status, took) = run_to_end(&mut command, LIMIT).await?;
         outcome.seconds += took.as_secs_f64();

@@ -1,4 +1,4 @@
-//! A cargo that is run to its end, or to a limit.
+//! Cargo or the simulation, run on a scratch copy to its end or to a limit.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,9 +8,11 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::process::Command;
 
+use super::Scratch;
+use super::scratch::WHOLE;
 use crate::child::{self, run_to_end};
 
-/// How a cargo ended.
+/// How a program ended.
 #[derive(Debug)]
 pub(super) struct Ended {
     /// None: it was killed at the limit.
@@ -26,20 +28,27 @@ impl Ended {
     }
 }
 
-/// Runs cargo in `sources`, with its output in files below `notes`: a test may print more than a pipe holds.
-pub(super) async fn cargo(
-    words: &[&str],
-    sources: &Path,
-    target: &Path,
-    notes: &Path,
-    limit: Duration,
-) -> Result<Ended> {
+/// Runs cargo with the features of the whole product, so that all tiers share one build of each dependency.
+pub(super) async fn cargo(words: &[&str], scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
+    let mut command = Command::from(child::cargo());
+    command.args(&words[..1]).args(["-p", WHOLE]).args(&words[1..]);
+    run(command, scratch, notes, limit).await
+}
+
+/// Runs the simulation that was built last. `cargo run` takes only one package, and would build it again.
+pub(super) async fn simulation(words: &[&str], scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
+    let mut command = Command::new(scratch.target().join("debug/sim"));
+    command.args(words);
+    run(command, scratch, notes, limit).await
+}
+
+/// The output goes to files in `notes`, because a test may print more than a pipe holds.
+async fn run(mut command: Command, scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
     let (stdout, stderr) = (notes.join("stdout"), notes.join("stderr"));
-    let mut command = Command::new(child::cargo());
     command
-        .args(words)
-        .current_dir(sources)
-        .env("CARGO_TARGET_DIR", target)
+        .current_dir(scratch.sources())
+        .env("CARGO_TARGET_DIR", scratch.target())
+        .env("CARGO_INCREMENTAL", "1")
         .env("CARGO_TERM_COLOR", "never")
         .stdout(File::create(&stdout)?)
         .stderr(File::create(&stderr)?);

@@ -16,6 +16,19 @@ const COPIED: [&str; 9] =
 /// Folders that may lie in there and are no sources.
 const LEFT: [&str; 3] = ["target", "node_modules", ".git"];
 
+/// A package that only the copy has, and that is never built. It depends on the product, so selecting it beside another
+/// package gives every dependency the features that it has in a build of the workspace.
+pub(super) const WHOLE: &str = "whole-product";
+const WHOLE_TARGETS: &str = r#"
+[[bin]]
+name = "unused"
+path = "unused.rs"
+test = false
+
+[dependencies]
+leasehold = { path = "../leasehold" }
+"#;
+
 /// Sources to plant bugs in. Cargo looks at the times of files, so a file is written only where it differs: then only
 /// what depends on it is built anew.
 #[derive(Debug)]
@@ -41,7 +54,11 @@ impl Scratch {
                 update(&from, &to).with_context(|| format!("copying {}", from.display()))?;
             }
         }
-        let target = folder.join("target");
+        let whole = sources.join("crates").join(WHOLE);
+        fs::create_dir_all(&whole)?;
+        let manifest = format!("[package]\nname = \"{WHOLE}\"\nedition.workspace = true\n{WHOLE_TARGETS}");
+        fs::write(whole.join("Cargo.toml"), manifest)?;
+        let target = std::path::absolute(folder.join("target"))?;
         Ok(Self { origin: origin.to_owned(), sources, target, changed: BTreeSet::new() })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use comfy_table::{ContentArrangement, Table, presets};
 
-use super::child::{Ended, cargo};
+use super::child::{Ended, simulation};
 use super::{Part, Patch, Scratch, Tier, Trial};
 use crate::sim::SimFault;
 
@@ -77,13 +77,9 @@ impl Trial {
 
     /// The first seed that found something, and what.
     async fn simulate(&self, scratch: &Scratch, words: &[&str], took: &mut Duration) -> Result<Option<(u64, String)>> {
-        let words: Vec<&str> = ["run", "-p", "leasehold-testkit", "--bin", "sim", "--", "--once", "--steps", STEPS]
-            .iter()
-            .chain(words)
-            .copied()
-            .collect();
+        let words = [&["--once", "--steps", STEPS], words].concat();
         let limit = Tier::named("simulation")?.limit;
-        let ended = cargo(&words, scratch.sources(), scratch.target(), self.notes(), limit).await?;
+        let ended = simulation(&words, scratch, self.notes(), limit).await?;
         *took += ended.took;
         if ended.succeeded() { Ok(None) } else { first_seed(&ended).map(Some) }
     }

@@ -1,7 +1,6 @@
 //! What has to notice a planted bug: the quick tests, cheap ones first.
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -85,21 +84,7 @@ pub static TIERS: [Tier; 8] = [
         name: "faults",
         what: "three processes under load, killed and paused, and the checker",
         builds: &["build", "-p", "leasehold", "--bin", "leasehold"],
-        runs: Runs::Tests {
-            package: "leasehold-tests",
-            targets: &[
-                "--test",
-                "followers",
-                "--test",
-                "faults",
-                "--test",
-                "sessions",
-                "--test",
-                "guarded",
-                "--test",
-                "files",
-            ],
-        },
+        runs: Runs::Tests { package: "leasehold-tests", targets: &["--test", "faults"] },
         limit: Duration::from_secs(20 * MINUTE),
     },
     Tier {
@@ -118,18 +103,6 @@ impl Tier {
         TIERS.iter().find(|tier| tier.name == name).with_context(|| format!("no tier is named {name:?}: {}", names()))
     }
 
-    /// Whether these sources have it.
-    #[must_use]
-    pub fn is_in(&self, workspace: &Path) -> bool {
-        match self.runs {
-            Runs::Tests { .. } => true,
-            Runs::Simulation => {
-                let bins = workspace.join("crates/testkit/src/bin");
-                bins.join("sim.rs").exists() || bins.join("sim").exists()
-            }
-        }
-    }
-
     /// The words for cargo that build it, command by command; of its tests only those in `part`.
     #[must_use]
     pub fn build_commands<'a>(&self, part: &'a Part) -> Vec<Vec<&'a str>> {
@@ -143,7 +116,7 @@ impl Tier {
         commands
     }
 
-    /// The words for cargo that run it, or `part` of it.
+    /// The arguments of cargo, or of the simulation, that run it or `part` of it.
     #[must_use]
     pub fn run_command<'a>(&self, part: &'a Part) -> Vec<&'a str> {
         match self.runs {
@@ -159,10 +132,7 @@ impl Tier {
             Runs::Simulation => {
                 let seeds = if part.filter.is_empty() { [SEEDS, FIRST_SEED] } else { ["1", part.filter.as_str()] };
                 let [count, first] = seeds;
-                ["run", "-p", "leasehold-testkit", "--bin", "sim", "--"]
-                    .into_iter()
-                    .chain(["--seeds", count, "--seed", first, "--steps", STEPS, "--once", "--stop-at-first"])
-                    .collect()
+                vec!["--seeds", count, "--seed", first, "--steps", STEPS, "--once", "--stop-at-first"]
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use super::child::{Ended, cargo};
+use super::child::{Ended, cargo, simulation};
 use super::{Expectation, Part, Patch, Scratch, Tier};
 use crate::clock::Moment;
 
@@ -100,9 +100,8 @@ impl Trial {
 
     /// Builds `part` of a tier.
     pub(super) async fn build(&self, scratch: &Scratch, tier: &Tier, part: &Part) -> Result<()> {
-        let (sources, target) = (scratch.sources(), scratch.target());
         for words in tier.build_commands(part) {
-            let built = cargo(&words, sources, target, &self.notes, BUILD_MAX).await?;
+            let built = cargo(&words, scratch, &self.notes, BUILD_MAX).await?;
             if !built.succeeded() {
                 let lines: Vec<&str> = built.stderr.lines().collect();
                 let errors = lines.iter().position(|line| line.starts_with("error")).unwrap_or(0);
@@ -115,8 +114,12 @@ impl Trial {
 
     async fn run(&self, scratch: &Scratch, tier: &Tier, part: &Part, tests: &mut Duration) -> Result<Run> {
         self.build(scratch, tier, part).await?;
-        let (sources, target) = (scratch.sources(), scratch.target());
-        let ended = cargo(&tier.run_command(part), sources, target, &self.notes, tier.limit).await?;
+        let words = tier.run_command(part);
+        let ended = if tier.has_tests() {
+            cargo(&words, scratch, &self.notes, tier.limit).await?
+        } else {
+            simulation(&words, scratch, &self.notes, tier.limit).await?
+        };
         *tests += ended.took;
         Ok(if ended.succeeded() {
             if tier.has_tests() && !part.is_all() && !any_test(&ended.stdout) { Run::NoTest } else { Run::Passed }

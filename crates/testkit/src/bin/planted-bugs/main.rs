@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use leasehold_testkit::planted::{Patch, Report, Scratch, Sightings, TIERS, Tier, Trial, choose, patches, workspace};
 
@@ -158,19 +158,7 @@ fn wanted(arguments: &Arguments) -> Result<Vec<Patch>> {
 
 /// All that there are, or those that were asked for.
 fn tiers(names: &[String]) -> Result<Vec<&'static Tier>> {
-    let asked: Vec<&'static Tier> = if names.is_empty() {
-        TIERS.iter().collect()
-    } else {
-        names.iter().map(|name| Tier::named(name)).collect::<Result<_>>()?
-    };
-    let (there, missing): (Vec<&Tier>, Vec<&Tier>) = asked.into_iter().partition(|tier| tier.is_in(&workspace()));
-    for tier in missing {
-        eprintln!("SKIPPED: these sources have no {}", tier.name);
-    }
-    if there.is_empty() {
-        bail!("there is nothing to run");
-    }
-    Ok(there)
+    if names.is_empty() { Ok(TIERS.iter().collect()) } else { names.iter().map(|name| Tier::named(name)).collect() }
 }
 
 /// The target folder that this program lies in: …/target/release/planted-bugs.
