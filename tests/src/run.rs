@@ -18,11 +18,10 @@ const PROGRESS: u64 = 15;
 /// Entries behind its snapshot with which a log has something to show of each invariant that is about logs.
 const ENTRIES_SHOWN: usize = 2;
 
-/// Two clusters at a time: what a small machine can run without making everything late. Most of the time a cluster
-/// waits.
-static CLUSTERS: Semaphore = Semaphore::const_new(2);
+/// As many clusters as two cores can run without making everything late. A cluster waits most of the time.
+static CLUSTERS: Semaphore = Semaphore::const_new(3);
 
-/// Waits until one other test of this program, at most, has a cluster.
+/// Waits until this test program has room for another cluster.
 ///
 /// # Panics
 /// Never: the turns are not closed.
@@ -35,10 +34,10 @@ pub async fn turn() -> SemaphorePermit<'static> {
 /// # Panics
 /// When `LEASEHOLD_SEED` is no number.
 #[expect(clippy::print_stderr, reason = "the way to repeat a test belongs to its output")]
-pub fn seed(program: &str, test: &str) -> u64 {
+pub fn seed(test: &str) -> u64 {
     let given = std::env::var("LEASEHOLD_SEED").ok().map(|text| text.parse().expect("LEASEHOLD_SEED is a number"));
     let seed = given.unwrap_or_else(random_seed);
-    eprintln!("repeat with: LEASEHOLD_SEED={seed} cargo test -p leasehold-tests --test {program} {test}");
+    eprintln!("repeat with: LEASEHOLD_SEED={seed} cargo test --workspace {test}");
     seed
 }
 
@@ -79,7 +78,7 @@ impl Run {
         options: ClusterOptions,
         turn: Option<SemaphorePermit<'static>>,
     ) -> Result<Self> {
-        let seed = seed(program, test);
+        let seed = seed(test);
         let cluster = Cluster::start(options).await?;
         let recorder = Recorder::new();
         let clients = WorkloadOptions { one_for_each_endpoint: turn.is_none(), ..WorkloadOptions::new(seed) };

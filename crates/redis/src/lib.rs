@@ -8,9 +8,9 @@
 //! 3. The caller carries the effect out with one replicated command. If the keys have changed since it looked at them,
 //!    it looks again and evaluates again. So nothing is ever half done.
 //!
-//! The tests of this crate and `tests/fuzz` check it alone. `tests/tests/redis_differential.rs` compares its replies
-//! with those of a real redis-server, byte for byte, and `differential/intended.rs` beside it lists all intended
-//! differences.
+//! The tests of this crate and `tests/fuzz` check it alone. `tests/tests/clients/redis_differential.rs` compares its
+//! replies with those of a real redis-server, byte for byte, and `differential/intended.rs` beside it lists all
+//! intended differences.
 
 mod command;
 mod effect;

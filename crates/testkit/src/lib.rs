@@ -33,3 +33,8 @@ pub mod planted;
 mod processors;
 pub mod sim;
 pub mod workload;
+
+/// Reports a test that did not run. It writes past the harness, which hides what a passing test prints.
+pub fn report_skipped(why: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes());
+}

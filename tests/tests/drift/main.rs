@@ -8,6 +8,7 @@ mod form;
 mod limits;
 mod links;
 mod metrics;
+mod one_build;
 mod page;
 mod reference;
 mod repository;

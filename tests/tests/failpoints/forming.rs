@@ -81,7 +81,7 @@ async fn form(point: &str, id: u64, after: u64, effect: Effect) -> Result<String
 
 async fn sweep(first: usize) -> Result<()> {
     let _turn = turn().await?;
-    let mut random = StdRng::seed_from_u64(leasehold_tests::seed("failpoints", "at_every_step_of_a_new_cluster"));
+    let mut random = StdRng::seed_from_u64(leasehold_tests::seed("at_every_step_of_a_new_cluster"));
     for (point, id, after) in CASES.iter().skip(first).step_by(2) {
         for effect in effects(point, &mut random) {
             let formed = form(point, *id, *after, effect).await;

@@ -7,8 +7,8 @@
 //! A lock that was taken is given up, unless its answer was handed out: over gRPC to the server, over HTTP when the
 //! connection takes the body.
 //!
-//! `tests/tests/dapr.rs` runs Dapr's published Python SDK against a cluster. It judges their holds by times and by
-//! fencing tokens, together with those of other clients.
+//! `tests/tests/clients/dapr.rs` runs Dapr's published Python SDK against a cluster. It judges their holds by times and
+//! by fencing tokens, together with those of other clients.
 
 mod body;
 mod caller;

@@ -8,8 +8,8 @@
 //!    commands.
 //! 3. `execute` looks at the keys, evaluates the command, and submits one command of the log through [`crate::calls`].
 //!
-//! `sentinel` names a living node to clients that look for one, and `touch` sends clients away from a node that has lost
-//! its cluster.
+//! `sentinel` names a living node to clients that look for one, and `touch` sends clients away from a node that has
+//! lost its cluster.
 //!
 //! [`leasehold_redis`] says what commands and scripts mean, and nothing here decides about locks:
 //!
@@ -22,7 +22,7 @@
 //!               (if the keys have changed: read barrier, evaluate again)
 //! ```
 //!
-//! `tests/tests/redis_clients.rs` runs the published libraries against a cluster. It judges their holds by times and by
+//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It judges their holds by times and by
 //! fencing tokens, together with those of other clients.
 
 mod accounts;

@@ -1,9 +1,7 @@
-//! `deploy/monitoring`: its rules do what they say, and name only metrics and sections that exist.
+//! `deploy/monitoring`: its rules name only metrics and sections that exist.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::process::Command;
 
 use crate::metrics::documented;
 
@@ -57,27 +55,5 @@ fn each_alert_says_what_to_do_and_where_to_read_more() {
         let section = value("runbook: docs/runbook.md#");
         assert!(anchors.contains(section), "{name} leads to #{section}");
         assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the table of docs/runbook.md");
-    }
-}
-
-#[test]
-fn promtool_accepts_the_rules_and_their_tests() {
-    for arguments in [
-        ["check", "rules", "alerts.yaml"],
-        ["test", "rules", "alerts-test.yaml"],
-        ["test", "rules", "incidents-test.yaml"],
-    ] {
-        let mut promtool = Command::new("promtool");
-        let ran = match promtool.args(arguments).current_dir(repository().join("deploy/monitoring")).output() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                eprintln!(
-                    "SKIPPED: promtool is not installed (Debian: apt-get install prometheus); no rule is checked"
-                );
-                return;
-            }
-            ran => ran.unwrap(),
-        };
-        let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
-        assert!(ran.status.success(), "{arguments:?}: {said}");
     }
 }

@@ -1,5 +1,7 @@
 //! Load against real nodes, as an operator runs it.
 
+use std::io::Write as _;
+
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -204,7 +206,9 @@ fn systems_are_compared_in_rounds_and_end_with_it() {
         .map(|(peer, _)| peer)
         .collect();
     if peers.is_empty() {
-        eprintln!("SKIPPED: neither etcd nor redis-server is installed; nothing is compared");
+        // `eprintln!` would be hidden, because the test passes.
+        writeln!(std::io::stderr(), "SKIPPED: neither etcd nor redis-server is installed; nothing is compared")
+            .unwrap();
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,8 @@
 //! Nothing that came from a command outlives its lock, whatever happens to whom.
 
+use std::io::Write as _;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -116,7 +117,11 @@ fn when_the_wrapper_is_killed_everything_is_killed() {
 /// The wrapper closes its pipes, and then gets no processor to finish dying.
 #[test]
 fn when_the_killed_wrapper_is_slow_to_exit_the_lock_is_released() {
-    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    if ["taskset", "chrt"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+        // `eprintln!` would be hidden, because the test passes.
+        writeln!(std::io::stderr(), "SKIPPED: taskset or chrt is not installed; no wrapper is starved").unwrap();
+        return;
+    }
     let scene = Scene::start(Server::start(), "60s", STUBBORN);
     let (cpu, wrapper) = (sched_getcpu(), scene.going.pid().to_string());
     let run = |program, words: &[&str]| assert!(Command::new(program).args(words).output().unwrap().status.success());
@@ -124,17 +129,20 @@ fn when_the_killed_wrapper_is_slow_to_exit_the_lock_is_released() {
         run("taskset", &["--all-tasks", "--cpu-list", "--pid", &cpu.to_string(), pid]);
     }
     run("chrt", &["--all-tasks", "--idle", "--pid", "0", &wrapper]);
+    // The thread spins until this is dropped, also by a panic.
+    let busy = Arc::new(());
+    let wanted = Arc::downgrade(&busy);
     std::thread::spawn(move || {
         let mut only = CpuSet::new();
         only.set(cpu);
         sched_setaffinity(None, &only).unwrap();
-        while !IS_DONE.load(Ordering::Relaxed) {
+        while wanted.strong_count() > 0 {
             std::hint::spin_loop();
         }
     });
     scene.going.signal(Signal::KILL);
     scene.until_nothing_is_left();
-    IS_DONE.store(true, Ordering::Relaxed);
+    drop(busy);
     eventually("the release", || scene.server.holders("a") == 0);
 }
 

@@ -1,5 +1,6 @@
 //! What works without `leasehold lock NAME --` works with it: each line runs both ways, with the same result.
 
+use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use crate::support::{Run, Server, run};
@@ -86,7 +87,8 @@ fn a_command_notices_nothing_of_the_lock() {
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
     for (what, script) in SAME.into_iter().chain([("signals", SIGNALLED)]) {
         if script.contains("unshare") && !may_unshare {
-            eprintln!("SKIPPED: {what}: this user may not make namespaces");
+            // `eprintln!` would be hidden, because the test passes.
+            writeln!(std::io::stderr(), "SKIPPED: {what}: this user may not make namespaces").unwrap();
             continue;
         }
         let (alone, under) = (scripted(script, ""), scripted(script, &under));

@@ -125,25 +125,23 @@ pub fn redis_server() -> Result<Option<Runner>> {
 }
 
 /// Dapr's sidecar: `LEASEHOLD_DAPRD`, or the one on the path. Nothing installs it, because building it takes minutes.
-#[expect(clippy::print_stderr, reason = "that a test was skipped belongs to its output")]
 #[must_use]
 pub fn daprd() -> Option<Runner> {
     let program = std::env::var_os("LEASEHOLD_DAPRD").map_or_else(|| "daprd".into(), PathBuf::from);
     let found = succeeds(Command::new(&program).arg("--version"));
     if !found {
-        eprintln!("SKIPPED: no daprd is installed; only its component is run (LEASEHOLD_DAPRD names one)");
+        crate::report_skipped("no daprd is installed; only its component is run (LEASEHOLD_DAPRD names one)");
     }
     found.then_some(Runner { program, environment: Vec::new() })
 }
 
-#[expect(clippy::print_stderr, reason = "that a test was skipped belongs to its output")]
 fn found_or_skipped<T>(word: &str, missing: &str, found: Option<T>) -> Result<Option<T>> {
     if found.is_none() {
         let required = std::env::var(REQUIRED).unwrap_or_default();
         if required == "1" || required.split_whitespace().any(|required| required == word) {
             bail!("{missing}, and {REQUIRED} is {required:?}");
         }
-        eprintln!("SKIPPED: {missing} (tests/clients/install installs it)");
+        crate::report_skipped(&format!("{missing} (tests/clients/install installs it)"));
     }
     Ok(found)
 }

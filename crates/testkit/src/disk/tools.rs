@@ -34,13 +34,12 @@ pub fn available() -> Result<(), String> {
 }
 
 /// True where there are no disks, having said so loudly; an error where [`REQUIRED`] says that they must be there.
-#[expect(clippy::print_stderr, reason = "that a test was skipped belongs to its output")]
 pub fn skipped(test: &str) -> Result<bool> {
     let Err(why) = available() else { return Ok(false) };
     if std::env::var(REQUIRED).is_ok_and(|required| required == "1") {
         bail!("{test} needs disks of its own ({REQUIRED}=1): {why}");
     }
-    eprintln!("SKIPPED: {test}: no loop-mounted disks here: {why}");
+    crate::report_skipped(&format!("{test}: no loop-mounted disks here: {why}"));
     Ok(true)
 }
 

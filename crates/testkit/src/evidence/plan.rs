@@ -1,5 +1,5 @@
-//! What there is to run, cut into slices. One that CI runs takes four minutes at most on two cores, with all that it
-//! builds after the tests were built.
+//! What there is to run, cut into slices. One that CI runs should take about two minutes on two cores. Those that
+//! need a build of their own take longer.
 
 use anyhow::Result;
 use leasehold_model_check::worlds::{Size, all};
@@ -22,8 +22,7 @@ pub struct Slice {
     pub name: String,
     /// What is run, one after the other, until one fails.
     pub steps: Vec<Step>,
-    /// Whether it is one of those that CI runs in turn. The others take longer than four minutes, or more memory than
-    /// CI has.
+    /// Whether it is one of those that CI runs in turn. The others take too long, or more memory than CI has.
     pub for_ci: bool,
 }
 
@@ -40,12 +39,12 @@ pub enum Step {
 
 /// Seeds of the simulation in all, and in a slice. Each is run twice, and the runs are compared.
 const SEEDS: u64 = 2000;
-const SEEDS_AT_ONCE: u64 = 50;
+const SEEDS_AT_ONCE: u64 = 10;
 /// Short runs of real faults: slices, and runs in each.
-const CHAOS: u64 = 20;
-const CHAOS_RUNS: u64 = 20;
+const CHAOS: u64 = 50;
+const CHAOS_RUNS: u64 = 8;
 /// Planted bugs in a slice.
-const PATCHES_AT_ONCE: usize = 4;
+const PATCHES_AT_ONCE: usize = 2;
 /// Seconds that the fuzz targets of a slice have together.
 const FUZZING: &str = "60";
 
@@ -159,7 +158,7 @@ fn instruction_counts() -> Part {
 }
 
 fn waiters() -> Part {
-    let run = "test --locked --workspace --test sessions -- --ignored ten_thousand_waiters";
+    let run = "test --locked --workspace --test cluster -- --ignored ten_thousand_waiters";
     Part { name: "waiters", slices: vec![slice("waiters", "ten-thousand", vec![Step::Cargo(words(run))])] }
 }
 

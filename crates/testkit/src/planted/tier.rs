@@ -84,7 +84,7 @@ pub static TIERS: [Tier; 8] = [
         name: "faults",
         what: "three processes under load, killed and paused, and the checker",
         builds: &["build", "-p", "leasehold", "--bin", "leasehold"],
-        runs: Runs::Tests { package: "leasehold-tests", targets: &["--test", "faults"] },
+        runs: Runs::Tests { package: "leasehold-tests", targets: &["--test", "cluster"] },
         limit: Duration::from_secs(20 * MINUTE),
     },
     Tier {
@@ -155,7 +155,7 @@ pub struct Part {
 }
 
 impl Part {
-    /// From words such as `--test faults killed_leaders`, `--lib clock`, or `clock`.
+    /// From words such as `--test cluster killed_leaders`, `--lib clock`, or `clock`.
     pub fn parse(text: &str) -> Result<Self> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let (targets, filter) = match words.as_slice() {

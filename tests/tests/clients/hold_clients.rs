@@ -1,0 +1,116 @@
+//! The clients for Python, TypeScript, Go and Java against three real nodes: no two of their holds of a lock overlap, and
+//! tokens rise, while the leader is killed, nodes freeze, and connections are cut.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::clients::Program;
+use leasehold_testkit::clients::tools::{self, Runner};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, PATIENCE, Proxy, eventually};
+use leasehold_tests::turn;
+
+use crate::judge::{holds_of, judge};
+
+/// Few, so that they are contended.
+const LOCKS: &str = "contended-a,contended-b,contended-c";
+const WORKERS: &str = "4";
+/// Holds of each program before, during and after each fault.
+const HOLDS: usize = 60;
+/// Holds of a whole run.
+const HOLDS_MIN: usize = 1_000;
+const WORKLOAD_MAX: Duration = Duration::from_secs(90);
+
+fn checkout() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+}
+
+/// The programs that can run here.
+fn contenders(addresses: &str) -> Result<Vec<Program>> {
+    let script = |runner: &Runner, name: &str| {
+        let mut command = runner.command();
+        command.arg(tools::programs().join("hold").join(name));
+        command.env("PYTHONPATH", checkout().join("clients/python/src"));
+        command
+    };
+    let class = |runner: &Runner, name: &str| {
+        let mut command = runner.command();
+        command.arg(name);
+        command
+    };
+    let start = |(name, command): (&str, Option<Command>)| {
+        let mut command = command?;
+        command.env("LEASEHOLD_HTTP", addresses).env("LEASEHOLD_LOCKS", LOCKS).env("LEASEHOLD_WORKERS", WORKERS);
+        Some(Program::start(name, command))
+    };
+    let programs = [
+        ("contend.py", tools::python(&["http.client"])?.map(|python| script(&python, "contend.py"))),
+        ("contend.mjs", tools::typescript()?.map(|node| script(&node, "contend.mjs"))),
+        ("Contend.java", tools::java_client()?.map(|java| class(&java, "leasehold.client.Contend"))),
+        ("contend.go", tools::go("hold-contend")?.map(|program| program.command())),
+    ];
+    programs.into_iter().filter_map(start).collect()
+}
+
+/// Takes longer than 5 s: a thousand holds, and several faults.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_two_small_clients_hold_a_lock_at_once_whatever_fails() -> Result<()> {
+    let _turn = turn().await;
+    let mut cluster = Cluster::start(ClusterOptions::default()).await?;
+    let mut wires = Vec::new();
+    for id in cluster.ids() {
+        wires.push(Proxy::start(cluster.node(id).http_address()).await?);
+    }
+    let addresses = wires.iter().map(Proxy::address).collect::<Vec<_>>().join(",");
+    let mut programs = contenders(&addresses)?;
+    if programs.is_empty() {
+        return Ok(());
+    }
+    let outcome = fail_in_turn(&mut cluster, &wires, &mut programs).await;
+    let said: String = programs.iter().map(Program::words).collect();
+    outcome.with_context(|| said)?;
+    let holds = holds_of(programs, WORKLOAD_MAX).await?;
+    ensure!(holds.len() >= HOLDS_MIN, "only {} holds", holds.len());
+    judge(&holds, wires.len(), "http")
+}
+
+async fn fail_in_turn(cluster: &mut Cluster, wires: &[Proxy], programs: &mut [Program]) -> Result<()> {
+    progress(programs, HOLDS, "all nodes").await?;
+
+    let leader = cluster.wait_leader().await?;
+    cluster.node_mut(leader).kill()?;
+    progress(programs, HOLDS, "without the leader").await?;
+    cluster.node_mut(leader).start()?;
+    cluster.wait_all_applied().await?;
+
+    let leader = cluster.wait_leader().await?;
+    cluster.node_mut(leader).pause()?;
+    progress(programs, HOLDS, "the leader stands still").await?;
+    cluster.node_mut(leader).resume();
+    cluster.wait_all_applied().await?;
+
+    for wire in wires {
+        wire.cut();
+        progress(programs, HOLDS / 3, "one wire is silent").await?;
+        wire.heal();
+    }
+    let missing = HOLDS_MIN.saturating_sub(programs.iter().map(Program::count).sum());
+    progress(programs, HOLDS.max(missing), "all is well again").await
+}
+
+/// Waits until each program has taken so many more locks.
+async fn progress(programs: &mut [Program], holds: usize, when: &str) -> Result<()> {
+    let goals: Vec<usize> = programs.iter().map(|program| program.count() + holds).collect();
+    let all_there = || {
+        let there = programs.iter_mut().zip(&goals).try_fold(true, |all, (program, goal)| {
+            program.still_runs()?;
+            Ok::<bool, anyhow::Error>(all && program.count() >= *goal)
+        });
+        async move { there.map(|there| there.then_some(())).transpose() }
+    };
+    eventually(PATIENCE.max(WORKLOAD_MAX), "every program takes locks", all_there)
+        .await
+        .and_then(|done| done)
+        .context(when.to_owned())
+}

@@ -1,0 +1,17 @@
+//! Clusters of real processes under faults, driven by the Rust client and the command line.
+//!
+//! These tests wait most of the time. As one program they overlap, and are linked once.
+
+mod access;
+mod client;
+mod discovery;
+mod examples;
+mod failover;
+mod faults;
+mod files;
+mod followers;
+mod guarded;
+mod input;
+mod membership;
+mod restoring;
+mod sessions;
