@@ -38,7 +38,12 @@ const TO_WATCH: u64 = 1;
 fn answers(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     let Ok(message) = v1::ConnectResponse::decode(bytes) else { return false };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    // Many inputs answer nothing, and a test need not wait for their timeouts.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(cfg!(test))
+        .build()
+        .expect("a runtime");
     runtime.block_on(async {
         let (stream, sent) = Stream::new(0, None);
         let stream = Arc::new(stream);

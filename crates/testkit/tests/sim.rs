@@ -36,7 +36,9 @@ fn seeds_repeat_themselves_and_hold_what_is_promised() {
 /// Takes longer than 5 s: whole simulated runs, until one of them breaks.
 #[test]
 fn clocks_beyond_the_bound_are_found() {
-    let (output, summary) = sim(&["--seeds", "8", "--seed", "1", "--once", "--clock-ppm", "50000"]).unwrap();
+    let (output, summary) =
+        sim(&["--seeds", "8", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
+            .unwrap();
     assert!(!output.status.success());
     let problems = problems(&summary);
     assert!(problems.contains("C4 (a lease is never given away early)"), "{problems}");
@@ -46,7 +48,8 @@ fn clocks_beyond_the_bound_are_found() {
 /// Takes longer than 5 s: whole simulated runs, until one of them breaks.
 #[test]
 fn disks_that_lie_are_found() {
-    let (output, summary) = sim(&["--seeds", "4", "--seed", "1", "--once", "--lying-disks"]).unwrap();
+    let (output, summary) =
+        sim(&["--seeds", "4", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--lying-disks"]).unwrap();
     assert!(!output.status.success());
     assert!(problems(&summary).contains("was acknowledged"), "{summary}");
 }
