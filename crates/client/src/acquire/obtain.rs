@@ -66,12 +66,13 @@ pub(crate) async fn obtain(
         match obtained {
             // The grant ended before it could be used. A new id asks for a new one.
             Obtained::Ended(_) if !matches!(spec.lease, LeaseSpec::Convert(_)) => {}
-            Obtained::Deadlock(deadlock) if may_wait_for_itself => {
+            Obtained::Deadlock(_) if may_wait_for_itself => {
                 asked_again = true;
                 let left = give_up.map_or(DROPPED_MAX, |end| end.since(inner.clock.now()).min(DROPPED_MAX));
                 within(left, inner.spawner.errands_done()).await;
                 if give_up.is_some_and(|end| inner.clock.now() >= end) {
-                    return Ok(Obtained::Deadlock(deadlock));
+                    // There is no time to ask again, and the cycle may have been the dropped wait alone.
+                    return Ok(Obtained::TimedOut);
                 }
             }
             // A guard that was dropped before still holds it: its release was sent after this request.

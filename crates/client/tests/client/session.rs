@@ -354,6 +354,20 @@ async fn a_deadlock_is_told_with_its_cycle() {
 }
 
 #[tokio::test]
+async fn a_wait_behind_its_own_dropped_wait_times_out_and_is_no_deadlock() {
+    let (mut cluster, client) = FakeCluster::connected(1).await;
+    let me = client.actor("me");
+    let dropped = tokio::spawn(client.lock("a").actor(&me).acquire());
+    let _queued = cluster.next_acquire().await;
+    dropped.abort();
+    let _unanswered = cluster.next_cancel().await;
+    let again = tokio::spawn(client.lock("a").actor(&me).acquire_timeout(SECOND / 2));
+    let deadlock = v1::Deadlock { cycle: vec![v1::DeadlockStep::default()], more: 0 };
+    cluster.next_acquire().await.1.acquired(acquire_response::Result::Deadlock(deadlock)).await;
+    assert!(again.await.unwrap().unwrap().is_none());
+}
+
+#[tokio::test]
 async fn several_locks_of_mixed_modes_are_asked_for_at_once_and_given_back_together() {
     let (mut cluster, client) = FakeCluster::connected(1).await;
     let locks = [
