@@ -1,11 +1,9 @@
 //! Load against real nodes, as an operator runs it.
 
-use std::io::Write as _;
-
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Going, Run, Server, eventually, leasehold, run};
+use crate::support::{Going, Run, Server, eventually, leasehold, report_skipped, run};
 
 /// Runs a workload for a second.
 fn bench(server: &Server, line: &str) -> Value {
@@ -206,9 +204,7 @@ fn systems_are_compared_in_rounds_and_end_with_it() {
         .map(|(peer, _)| peer)
         .collect();
     if peers.is_empty() {
-        // `eprintln!` would be hidden, because the test passes.
-        writeln!(std::io::stderr(), "SKIPPED: neither etcd nor redis-server is installed; nothing is compared")
-            .unwrap();
+        report_skipped("neither etcd nor redis-server is installed; nothing is compared");
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -1,6 +1,5 @@
 //! Nothing that came from a command outlives its lock, whatever happens to whom.
 
-use std::io::Write as _;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 use crate::support::processes::{Helper, be_a_helper, children, under, uptime};
-use crate::support::{Going, Server, eventually};
+use crate::support::{Going, Server, eventually, report_skipped};
 
 /// The share of a lease that a client counts on: the rest is for clocks that drift.
 const SAFE: f64 = 0.998;
@@ -118,8 +117,7 @@ fn when_the_wrapper_is_killed_everything_is_killed() {
 #[test]
 fn when_the_killed_wrapper_is_slow_to_exit_the_lock_is_released() {
     if ["taskset", "chrt"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
-        // `eprintln!` would be hidden, because the test passes.
-        writeln!(std::io::stderr(), "SKIPPED: taskset or chrt is not installed; no wrapper is starved").unwrap();
+        report_skipped("taskset or chrt is not installed; no wrapper is starved");
         return;
     }
     let scene = Scene::start(Server::start(), "60s", STUBBORN);

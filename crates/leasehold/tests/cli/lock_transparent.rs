@@ -1,9 +1,8 @@
 //! What works without `leasehold lock NAME --` works with it: each line runs both ways, with the same result.
 
-use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use crate::support::{Run, Server, run};
+use crate::support::{Run, Server, report_skipped, run};
 
 /// What is compared, and a script in which `$UNDER` stands before the command.
 const SAME: [(&str, &str); 21] = [
@@ -87,8 +86,7 @@ fn a_command_notices_nothing_of_the_lock() {
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
     for (what, script) in SAME.into_iter().chain([("signals", SIGNALLED)]) {
         if script.contains("unshare") && !may_unshare {
-            // `eprintln!` would be hidden, because the test passes.
-            writeln!(std::io::stderr(), "SKIPPED: {what}: this user may not make namespaces").unwrap();
+            report_skipped(&format!("{what}: this user may not make namespaces"));
             continue;
         }
         let (alone, under) = (scripted(script, ""), scripted(script, &under));

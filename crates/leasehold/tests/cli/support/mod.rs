@@ -378,3 +378,8 @@ impl Going {
         Run { code, stdout, stderr }
     }
 }
+
+/// Reports a test that did not run. It writes past the harness, which hides what a passing test prints.
+pub(crate) fn report_skipped(why: &str) {
+    std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes()).unwrap();
+}
