@@ -76,6 +76,7 @@ type fakeNode struct {
 func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
 	n := &fakeNode{cluster: c, gone: make(chan struct{})}
 	n.server = httptest.NewUnstartedServer(http.HandlerFunc(n.serve))
+	c.reservePort(n.server.Listener)
 	n.server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -99,6 +100,23 @@ func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
 	n.address = n.server.Listener.Addr().String()
 	c.t.Cleanup(n.kill)
 	return n
+}
+
+// reservations keeps the connections of reservePort from the garbage collector, which would close them.
+var reservations sync.Map
+
+// reservePort keeps the listener's port in use until the process exits. Clients keep retrying a killed node, and must not
+// reach the node of another test there.
+func (c *fakeCluster) reservePort(listener net.Listener) {
+	dialed, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	accepted, err := listener.Accept()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	reservations.Store(dialed, accepted)
 }
 
 // kill closes the port and all connections, as when a node dies.

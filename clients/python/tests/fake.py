@@ -1,6 +1,8 @@
 """Nodes that serve the API of docs/http.md from memory, and misbehave when they are told to."""
 
+import atexit
 import json
+import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -98,13 +100,22 @@ def new_hold(names, body):
     return {"names": names, "token": 0, "reason": None, "owner": body.get("owner"), "actor": actor}
 
 
+def reserved_port() -> int:
+    """A port that stays reserved until the process exits. Clients keep retrying a stopped node, and must not reach another there."""
+    reservation = socket.socket()
+    atexit.register(reservation.close)
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("", 0))
+    return reservation.getsockname()[1]
+
+
 class Node:
     """One node on a port of its own. `mood` is `well`, `hangs`, `cuts`, `keeps` (it takes nothing back) or an answer in place of every other: (status, text)."""
 
-    def __init__(self, cluster, port=0, tls=None):
+    def __init__(self, cluster, tls=None):
         self.cluster, self.mood = cluster, "well"
         self.token = None  # if there is one, it refuses all others
-        self.server = Server(("127.0.0.1", port), Handler)
+        self.server = Server(("127.0.0.1", reserved_port()), Handler)
         self.server.node = self
         if tls:
             self.server.socket = tls.wrap_socket(self.server.socket, server_side=True)

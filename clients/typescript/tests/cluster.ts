@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect, createServer as createListener } from "node:net";
 import { text } from "node:stream/consumers";
 
 /** The built client, from the place where the compiled tests are. */
@@ -146,6 +146,17 @@ export class FakeCluster {
   }
 }
 
+/** A port that stays in use until the process exits. Clients keep retrying an ended node, and must not reach another one there. */
+async function reservedPort(): Promise<number> {
+  const listener = createListener((accepted) => accepted.unref());
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  const { port } = listener.address() as AddressInfo;
+  connect(port, "127.0.0.1").unref();
+  await once(listener, "connection");
+  listener.close();
+  return port;
+}
+
 class FakeNode {
   readonly #server: Server;
   manner: Manner = "answers";
@@ -168,7 +179,7 @@ class FakeNode {
         node.#open -= 1;
       });
     });
-    await once(node.#server.listen(0, "127.0.0.1"), "listening");
+    await once(node.#server.listen(await reservedPort(), "127.0.0.1"), "listening");
     return node;
   }
 

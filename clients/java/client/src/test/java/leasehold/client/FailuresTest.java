@@ -5,6 +5,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.BindException;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -44,6 +47,17 @@ class FailuresTest {
 
     private boolean isAnotherAsked() {
         return cluster.asked.stream().anyMatch(request -> request.node() != firstAsked());
+    }
+
+    @Test
+    void noOtherTestGetsThePortOfAStoppedNode() throws Exception {
+        var node = cluster.nodes.get(0);
+        var address = new InetSocketAddress(
+                "127.0.0.1", Integer.parseInt(node.address().split(":")[1]));
+        node.stop();
+        try (var other = new Socket()) {
+            assertThrows(BindException.class, () -> other.bind(address));
+        }
     }
 
     @Test

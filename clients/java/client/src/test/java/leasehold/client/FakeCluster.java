@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -53,6 +54,8 @@ public final class FakeCluster implements AutoCloseable {
             return ended == null && System.nanoTime() < until;
         }
     }
+
+    private static final List<Socket> RESERVATIONS = new ArrayList<>();
 
     public final List<Node> nodes = new ArrayList<>();
     public final List<Asked> asked = new ArrayList<>();
@@ -228,6 +231,18 @@ public final class FakeCluster implements AutoCloseable {
         return isReleased ? Map.of("released", true) : Map.of("released", false, "reason", hold.ended);
     }
 
+    /**
+     * Returns a port that stays reserved until the JVM exits. Clients keep retrying a stopped node, and must not reach the node of
+     * another test there.
+     */
+    private static synchronized int reservedPort() throws IOException {
+        var socket = new Socket();
+        socket.setReuseAddress(true);
+        socket.bind(new InetSocketAddress(0));
+        RESERVATIONS.add(socket);
+        return socket.getLocalPort();
+    }
+
     /** One node, on a port of its own. */
     public final class Node {
         public volatile Mood mood = Mood.WELL;
@@ -237,7 +252,7 @@ public final class FakeCluster implements AutoCloseable {
 
         private Node(SSLContext tls) {
             try {
-                var address = new InetSocketAddress(InetAddress.getLoopbackAddress(), 0);
+                var address = new InetSocketAddress(InetAddress.getLoopbackAddress(), reservedPort());
                 if (tls == null) {
                     server = HttpServer.create(address, 0);
                 } else {
