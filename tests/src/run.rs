@@ -50,7 +50,6 @@ pub struct Run {
     recorder: Recorder,
     name: String,
     seed: u64,
-    all_kinds: bool,
     _turn: Option<SemaphorePermit<'static>>,
 }
 
@@ -83,15 +82,7 @@ impl Run {
         let recorder = Recorder::new();
         let clients = WorkloadOptions { one_for_each_endpoint: turn.is_none(), ..WorkloadOptions::new(seed) };
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
-        let run = Self {
-            cluster,
-            workload,
-            recorder,
-            name: format!("{program}-{test}"),
-            seed,
-            all_kinds: false,
-            _turn: turn,
-        };
+        let run = Self { cluster, workload, recorder, name: format!("{program}-{test}"), seed, _turn: turn };
         run.progress().await?;
         Ok(run)
     }
@@ -99,11 +90,6 @@ impl Run {
     /// Waits for fresh grants (C13).
     pub async fn progress(&self) -> Result<()> {
         self.workload.progress(PROGRESS).await
-    }
-
-    /// Everything that the workload can do must have happened by the end.
-    pub fn expect_all_kinds(&mut self) {
-        self.all_kinds = true;
     }
 
     /// What the run's random choices follow from.
@@ -149,8 +135,6 @@ impl Run {
         let history = self.workload.finish().await;
         let counts = history.counts();
         eprintln!("{}: {} records: {counts:?}", self.name, history.records.len());
-        let missing: Vec<_> = counts.iter().filter(|(_, count)| **count == 0).map(|(kind, _)| *kind).collect();
-        ensure!(!self.all_kinds || missing.is_empty(), "the workload never came to {missing:?}");
         self.cluster.wait_all_applied().await?;
         let ending = self.cluster.ending(healed, 2 * PATIENCE, fresh).await;
         let mut nodes = self.cluster.stop_and_dump(gone)?;

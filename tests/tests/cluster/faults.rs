@@ -1,6 +1,7 @@
 //! Nodes die, freeze and come back under concurrent clients; then every invariant is checked on what the clients saw
 //! and on the nodes' logs.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -12,6 +13,8 @@ use leasehold_tests::{Run, seed, turn};
 
 /// Longer than the longest lease of the workload.
 const LONGER_THAN_A_TTL: Duration = Duration::from_millis(2_500);
+/// Grants in a run without faults. The rarest outcome, a deadlock, occurs about once in 180.
+const QUIET_GRANTS: Range<u64> = 200..3_000;
 
 /// Takes longer than 5 s: clients work over several kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,9 +142,9 @@ async fn everything_killed_and_restarted() -> Result<()> {
 /// Takes longer than 5 s: until clients have done everything that they can do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quiet_cluster_under_load() -> Result<()> {
-    let mut run = Run::start("faults", "quiet_cluster_under_load").await?;
-    run.expect_all_kinds();
-    for _ in 0..40 {
+    let run = Run::start("faults", "quiet_cluster_under_load").await?;
+    while run.workload.granted() < QUIET_GRANTS.start || !run.workload.missing_kinds().is_empty() {
+        ensure!(run.workload.granted() < QUIET_GRANTS.end, "never occurred: {:?}", run.workload.missing_kinds());
         run.progress().await?;
     }
     run.finish(&[C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12]).await

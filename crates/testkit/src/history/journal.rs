@@ -83,7 +83,7 @@ impl Journal {
                 _ => records.push(serde_json::from_slice(&frame.body)?),
             }
         }
-        records.extend(wires.values().flat_map(Wire::take));
+        records.extend(wires.values().flat_map(Wire::records));
         Ok(records)
     }
 }

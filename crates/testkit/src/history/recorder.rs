@@ -69,10 +69,10 @@ impl Recorder {
         });
     }
 
-    /// How many calls were answered with a grant so far.
+    /// A copy of everything recorded so far.
     #[must_use]
-    pub fn grants(&self) -> usize {
-        self.with(|history| history.records.iter().filter(|record| record.granted().is_some()).count())
+    pub fn so_far(&self) -> History {
+        self.with(|history| history.clone())
     }
 
     /// Takes everything recorded so far.

@@ -22,7 +22,7 @@ impl Run<'_> {
     /// What clients saw, and what the logs say.
     pub(super) fn finish(&mut self, folder: &Path) -> Result<(History, Vec<NodeLog>)> {
         for wire in &self.world.wires {
-            wire.take().into_iter().for_each(|record| self.world.recorder.push(record));
+            wire.records().into_iter().for_each(|record| self.world.recorder.push(record));
         }
         let history = self.world.recorder.take();
         let mut text = Vec::new();

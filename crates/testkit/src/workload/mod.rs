@@ -169,6 +169,14 @@ impl Workload {
         eventually(PATIENCE, &condition, || async { (self.granted() >= enough).then_some(()) }).await
     }
 
+    /// The kinds of calls and outcomes that have not occurred yet.
+    #[must_use]
+    pub fn missing_kinds(&self) -> Vec<&'static str> {
+        let mut history = self.recorder.so_far();
+        history.records.extend(self.wires.iter().flat_map(|wire| wire.records()));
+        history.counts().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()
+    }
+
     /// Ends the clients and takes the history of the run.
     pub async fn finish(&mut self) -> History {
         self.stop.cancel();
@@ -177,8 +185,8 @@ impl Workload {
             client.settle(SETTLE_MAX).await;
             client.close();
         }
-        for wire in &self.wires {
-            for record in wire.take() {
+        for wire in self.wires.drain(..) {
+            for record in wire.records() {
                 self.recorder.push(record);
             }
         }

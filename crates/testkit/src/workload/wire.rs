@@ -86,12 +86,12 @@ impl Wire {
         }
     }
 
-    /// Takes all that was recorded. The sends of one acquire become one record for each of its locks.
-    pub fn take(&self) -> Vec<Record> {
-        let sends = std::mem::take(&mut *self.sends.lock().unwrap_or_else(PoisonError::into_inner));
+    /// All that was recorded so far. The sends of one acquire become one record for each of its locks.
+    pub fn records(&self) -> Vec<Record> {
+        let sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
         let mut acquires: BTreeMap<(u64, u64, usize), Vec<Sent<'_>>> = BTreeMap::new();
         let (mut rest, mut waits) = (Vec::new(), Vec::new());
-        for (number, send) in (1..).zip(&sends) {
+        for (number, send) in (1..).zip(sends.iter()) {
             match &send.operation {
                 Operation::Acquire(request) => {
                     // Without an id each send is a request of its own.
