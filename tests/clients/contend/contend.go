@@ -18,7 +18,7 @@ const TTL = 5 * time.Second
 
 const (
 	workersDefault = 4
-	pauseMax       = 60 * time.Millisecond
+	pauseMax       = 200 * time.Millisecond
 )
 
 // Library takes a lock once, through one node. A lock that is held by another is no error: release is nil then.

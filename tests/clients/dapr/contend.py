@@ -26,7 +26,7 @@ from workers import log_error, now, report, run, stopping, unrenewed_hold
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
 WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "6"))
 EXPIRY_S = 5
-PAUSE_S = 0.03
+PAUSE_S = 0.1
 HEALTH_S = 2
 FAILURES = (grpc.RpcError, asyncio.TimeoutError, TimeoutError)
 

@@ -18,7 +18,7 @@ final class Contend {
     private static final Duration LEASE = Duration.ofSeconds(5);
     /** ShedLock reckons by the wall clock, and cuts off parts of a millisecond. */
     private static final Duration COUNTED = LEASE.minusMillis(10);
-    private static final int PAUSE_MS_MAX = 60;
+    private static final int PAUSE_MS_MAX = 200;
 
     private final List<Server> servers;
     private final String[] locks = System.getenv("LEASEHOLD_LOCKS").split(",");

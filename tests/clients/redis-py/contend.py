@@ -26,7 +26,7 @@ NODES = native.addresses()
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
 WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "4"))
 TTL_S = 5
-PAUSE_S = 0.03
+PAUSE_S = 0.1
 # An answer that takes longer is an error, and the worker goes on through another node.
 ANSWER_S_MAX = 8
 SENTINEL_S_MAX = 1

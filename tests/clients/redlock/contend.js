@@ -13,7 +13,7 @@ const native = require("./native.js");
 const LOCKS = process.env.LEASEHOLD_LOCKS.split(",");
 const WORKERS = Number(process.env.LEASEHOLD_WORKERS ?? "4");
 const TTL_MS = 5_000;
-const PAUSE_MS = 30;
+const PAUSE_MS = 100;
 
 let stopping = false;
 

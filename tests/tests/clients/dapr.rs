@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -17,13 +18,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
+use crate::contention::{WORKLOAD_MAX, progress};
 use crate::judge::{Hold, holds_of, judge};
 
 const STORE: &str = "lockstore";
 /// How long the behaviours may take on all nodes.
 const BEHAVIOURS_MAX: Duration = Duration::from_secs(120);
-/// How long a workload may take to show what it should, and to end.
-const WORKLOAD_MAX: Duration = Duration::from_secs(90);
 /// Few, so that they are contended.
 const LOCKS: [&str; 2] = ["contended-a", "contended-b"];
 const WORKERS: usize = 6;
@@ -120,9 +120,13 @@ async fn a_real_sidecar_goes_on_through_another_node_when_its_own_is_killed() ->
     let beside = [format!("127.0.0.1:{grpc}/127.0.0.1:{http}")];
     let mut program = start_beside(&beside, "contend", &python, "contend.py", &cluster)?;
     for id in cluster.ids() {
-        progress(&mut program, "with all nodes").await.with_context(|| program.words() + &sidecar.words())?;
+        progress(slice::from_mut(&mut program), HOLDS, "with all nodes")
+            .await
+            .with_context(|| program.words() + &sidecar.words())?;
         cluster.node_mut(id).kill()?;
-        progress(&mut program, "without one").await.with_context(|| program.words() + &sidecar.words())?;
+        progress(slice::from_mut(&mut program), HOLDS, "without one")
+            .await
+            .with_context(|| program.words() + &sidecar.words())?;
         cluster.node_mut(id).start()?;
         cluster.wait_all_applied().await?;
     }
@@ -148,27 +152,12 @@ async fn what_the_sdk_says_of_nodes_without_a_leader_is_no_hold() -> Result<()> 
 
 /// Applications go on taking locks: with all nodes, without the killed leader, and with it back.
 async fn kill_a_leader(cluster: &mut Cluster, program: &mut Program) -> Result<()> {
-    progress(program, "all nodes").await?;
+    progress(slice::from_mut(program), HOLDS, "all nodes").await?;
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(leader).kill()?;
-    progress(program, "without the leader").await?;
+    progress(slice::from_mut(program), HOLDS, "without the leader").await?;
     cluster.node_mut(leader).start()?;
-    progress(program, "with the old leader back").await
-}
-
-async fn progress(program: &mut Program, when: &str) -> Result<()> {
-    let goal = program.count() + HOLDS;
-    let reached = || {
-        let reached = program.still_runs().map(|()| program.count() >= goal);
-        async move {
-            match reached {
-                Ok(false) => None,
-                Ok(true) => Some(Ok(())),
-                Err(error) => Some(Err(error)),
-            }
-        }
-    };
-    eventually(WORKLOAD_MAX, "applications take locks", reached).await.and_then(|done| done).context(when.to_owned())
+    progress(slice::from_mut(program), HOLDS, "with the old leader back").await
 }
 
 fn keep(holds: &[Hold]) -> Result<String> {

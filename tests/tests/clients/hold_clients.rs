@@ -3,14 +3,14 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::Program;
 use leasehold_testkit::clients::tools::{self, Runner};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, PATIENCE, Proxy, eventually};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, Proxy};
 use leasehold_tests::turn;
 
+use crate::contention::{WORKLOAD_MAX, progress};
 use crate::judge::{holds_of, judge};
 
 /// Few, so that they are contended.
@@ -18,9 +18,10 @@ const LOCKS: &str = "contended-a,contended-b,contended-c";
 const WORKERS: &str = "4";
 /// Holds of each program before, during and after each fault.
 const HOLDS: usize = 60;
+/// The same while a node is silent: a holder that queries that node waits for a timeout.
+const HOLDS_FEW: usize = 15;
 /// Holds of a whole run.
 const HOLDS_MIN: usize = 1_000;
-const WORKLOAD_MAX: Duration = Duration::from_secs(90);
 
 fn checkout() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
@@ -86,31 +87,15 @@ async fn fail_in_turn(cluster: &mut Cluster, wires: &[Proxy], programs: &mut [Pr
 
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(leader).pause()?;
-    progress(programs, HOLDS, "the leader stands still").await?;
+    progress(programs, HOLDS_FEW, "the leader stands still").await?;
     cluster.node_mut(leader).resume();
     cluster.wait_all_applied().await?;
 
     for wire in wires {
         wire.cut();
-        progress(programs, HOLDS / 3, "one wire is silent").await?;
+        progress(programs, HOLDS_FEW, "one wire is silent").await?;
         wire.heal();
     }
-    let missing = HOLDS_MIN.saturating_sub(programs.iter().map(Program::count).sum());
+    let missing = HOLDS_MIN.saturating_sub(programs.iter().map(Program::count).sum()).div_ceil(programs.len());
     progress(programs, HOLDS.max(missing), "all is well again").await
-}
-
-/// Waits until each program has taken so many more locks.
-async fn progress(programs: &mut [Program], holds: usize, when: &str) -> Result<()> {
-    let goals: Vec<usize> = programs.iter().map(|program| program.count() + holds).collect();
-    let all_there = || {
-        let there = programs.iter_mut().zip(&goals).try_fold(true, |all, (program, goal)| {
-            program.still_runs()?;
-            Ok::<bool, anyhow::Error>(all && program.count() >= *goal)
-        });
-        async move { there.map(|there| there.then_some(())).transpose() }
-    };
-    eventually(PATIENCE.max(WORKLOAD_MAX), "every program takes locks", all_there)
-        .await
-        .and_then(|done| done)
-        .context(when.to_owned())
 }

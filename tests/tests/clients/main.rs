@@ -3,6 +3,7 @@
 //! A test is skipped if its tools are missing. `tests/clients/install` installs them.
 
 mod console;
+mod contention;
 mod dapr;
 mod differential;
 mod encrypted_clients;

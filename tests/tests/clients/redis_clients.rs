@@ -9,15 +9,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::tools::{self, Runner};
 use leasehold_testkit::clients::{Program, RedisServer, RespConnection};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, eventually, leasehold_binary};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use leasehold_tests::turn;
 
+use crate::contention::{WORKLOAD_MAX, progress};
 use crate::judge::{Hold, holds_of, judge};
 
 /// How long the behaviours of one library may take on all nodes.
 const BEHAVIOURS_MAX: Duration = Duration::from_secs(120);
-/// How long a workload may take to show what it should, and to end.
-const WORKLOAD_MAX: Duration = Duration::from_secs(90);
 /// Few, so that they are contended. Some libraries make a key of two or three parts.
 const LOCKS: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
 const WORKERS: usize = 4;
@@ -326,24 +325,6 @@ async fn master(cluster: &Cluster) -> Result<u64> {
     let named = String::from_utf8_lossy(&named).into_owned();
     let port = |id: &u64| cluster.node(*id).redis_address().replace("127.0.0.1:", "\r\n") + "\r\n";
     ids.into_iter().find(|id| named.ends_with(&port(id))).with_context(|| format!("{named:?} is no node"))
-}
-
-async fn progress(programs: &mut [Program], holds: usize, when: &str) -> Result<()> {
-    let goals: Vec<usize> = programs.iter().map(|program| program.count() + holds).collect();
-    let reached = || {
-        let reached = programs.iter_mut().zip(&goals).try_fold(true, |all, (program, goal)| {
-            program.still_runs()?;
-            Ok::<bool, anyhow::Error>(all && program.count() >= *goal)
-        });
-        async move {
-            match reached {
-                Ok(false) => None,
-                Ok(true) => Some(Ok(())),
-                Err(error) => Some(Err(error)),
-            }
-        }
-    };
-    eventually(WORKLOAD_MAX, "every program takes locks", reached).await.and_then(|done| done).context(when.to_owned())
 }
 
 #[expect(clippy::print_stderr, reason = "what was shown belongs to the output")]
