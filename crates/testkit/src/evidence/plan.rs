@@ -1,5 +1,5 @@
-//! What there is to run, cut into slices. One that CI runs should take about two minutes on two cores. Those that
-//! need a build of their own take longer.
+//! What there is to run, cut into slices. One that CI runs should take about a minute on two cores. Those that need a
+//! build of their own take longer.
 
 use anyhow::Result;
 use leasehold_model_check::worlds::{Size, all};
@@ -41,8 +41,8 @@ pub enum Step {
 const SEEDS: u64 = 2000;
 const SEEDS_AT_ONCE: u64 = 10;
 /// Short runs of real faults: slices, and runs in each.
-const CHAOS: u64 = 50;
-const CHAOS_RUNS: u64 = 8;
+const CHAOS: u64 = 100;
+const CHAOS_RUNS: u64 = 4;
 /// Planted bugs in a slice.
 const PATCHES_AT_ONCE: usize = 2;
 /// Seconds that the fuzz targets of a slice have together.
@@ -60,6 +60,7 @@ pub fn parts() -> Result<Vec<Part>> {
         fuzz(),
         waiters(),
         packages(),
+        rustdoc(),
     ])
 }
 
@@ -175,6 +176,11 @@ fn fuzz() -> Part {
 fn packages() -> Part {
     let steps = vec![Step::Script("deploy/package/check", words("--profile dev"))];
     Part { name: "packages", slices: vec![slice("packages", "all", steps)] }
+}
+
+fn rustdoc() -> Part {
+    let run = "doc --locked --workspace --no-deps --config build.rustdocflags=['-Dwarnings']";
+    Part { name: "rustdoc", slices: vec![slice("rustdoc", "all", vec![Step::Cargo(words(run))])] }
 }
 
 #[cfg(test)]
