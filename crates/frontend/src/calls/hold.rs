@@ -101,13 +101,16 @@ impl Calls {
         let operation = Operation::Hold(hold);
         match self.node.submit_for(caller.principal, operation, time.deadline()).await?.outcome {
             Outcome::Granted(granted) if has_it && !patience.is_zero() => {
-                let follower = self.followers.follow(Followed::Lease(granted.lease))?;
+                let follower = self.followers.follow(Followed::Lease(granted.lease));
                 // From here on nothing is missed, and what came before stands in the tables.
                 let known = self.node.state().request(request);
                 if let RequestView::Ended { ended, .. } = known {
                     return Ok(self.lost(ended, &namespace, &names));
                 }
-                Ok(until_lost(follower, end, holding(&granted, &names, granted.left_ms)).await)
+                let held = holding(&granted, &names, granted.left_ms);
+                // The renewal is committed. If the call cannot wait (`waits_max`, or shutdown), it returns at once.
+                let Ok(follower) = follower else { return Ok(held) };
+                Ok(until_lost(follower, end, held).await)
             }
             Outcome::Granted(granted) => Ok(holding(&granted, &names, granted.left_ms)),
             Outcome::Queued(queued) => {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_consensus::runtime;
+use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
@@ -319,4 +320,14 @@ async fn a_hold_whose_requests_stop_ends_by_itself() {
         }
     });
     assert_eq!(third.await.unwrap().grants[0].name, "a");
+}
+
+#[tokio::test]
+async fn renewal_succeeds_at_the_limit_on_waits() {
+    let server = Server::start_with(FrontendOptions { waits_max: 1, ..FrontendOptions::default() }).await;
+    let held = token(&send(&server, hold(1, &["a"])).await.unwrap());
+    let _waiter = begin(&server, waiting(2, &["a"], 10_000));
+    eventually("queued", || server.queue_length("a") == 1).await;
+    let renewal = v1::HoldRequest { token: held, ..waiting(1, &["a"], 10_000) };
+    assert_eq!(token(&send(&server, renewal).await.unwrap()), held);
 }
