@@ -1,7 +1,6 @@
-//! What can go wrong, and what an error of a node means for the caller.
+//! The errors of the client.
 
 use std::fmt;
-use std::time::Duration;
 
 use leasehold_proto::v1;
 use tonic::Code;
@@ -44,10 +43,11 @@ pub enum Error {
         /// The last problem that the client saw.
         message: String,
     },
-    /// The request was sent but got no response. It may have been applied, or may still be.
+    /// An attempt got no response, and any retry failed or was rejected. The request may have been applied, or may still
+    /// be.
     #[error("outcome unknown, it may have been applied: {message}")]
     FateUnknown {
-        /// The last problem that the client saw.
+        /// Why the outcome is unknown.
         message: String,
     },
     /// Waiting would deadlock: a member of the cycle must release its lock first. The request has left the queue.
@@ -102,17 +102,6 @@ impl Error {
         }
     }
 
-    /// Returns the error for a caller whose time is up.
-    pub(crate) fn out_of_time(may_have_happened: bool, message: String) -> Self {
-        if may_have_happened {
-            // This is only true of the last send. An earlier one may have had its effect.
-            let message = message.trim_end_matches("; nothing was done");
-            Self::FateUnknown { message: format!("an attempt got no response; last error: {message}") }
-        } else {
-            Self::Unavailable { message }
-        }
-    }
-
     /// Returns whether a node said that the lease or session does not exist, or no longer.
     pub(crate) fn is_no_session(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION)
@@ -152,91 +141,10 @@ impl fmt::Display for Deadlock {
     }
 }
 
-/// The reason that a node gives if the token to be converted is no longer current.
-const NOT_HELD: &str = "NOT_HELD";
 /// The reason that a node gives if a session is not open.
 const NO_SESSION: &str = "NO_SESSION";
 
 /// Returns whether a node has refused an operation because its caller has no right to it. Nothing was done.
 pub(crate) fn is_denial(error: &v1::Error) -> bool {
     matches!(Code::from(error.code), Code::PermissionDenied | Code::Unauthenticated)
-}
-
-/// What to do about an error that a node answered.
-#[derive(Debug)]
-pub(crate) enum Verdict {
-    /// Return this error to the caller.
-    Final(Error),
-    /// Send the request again, to another node.
-    Again {
-        /// Whether the send may have had its effect.
-        may_have_happened: bool,
-        /// How long the node advises to wait, or zero.
-        after: Duration,
-        message: String,
-    },
-}
-
-impl From<v1::Error> for Verdict {
-    fn from(error: v1::Error) -> Self {
-        let v1::Error { code, message, reason, field, retry_after_ms, revision: _ } = error;
-        if reason == NOT_HELD {
-            return Self::Final(Error::NotHeld { reason: None });
-        }
-        let after = Duration::from_millis(retry_after_ms);
-        let refused = |over_limit| {
-            let text = if message.is_empty() { reason.clone() } else { message.clone() };
-            Self::Final(Error::Refused { reason: reason.clone(), message: text, over_limit })
-        };
-        match Code::from(code) {
-            Code::InvalidArgument | Code::OutOfRange => Self::Final(Error::InvalidArgument { field, message }),
-            Code::Unavailable => Self::Again { may_have_happened: false, after, message },
-            Code::Unknown | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => {
-                Self::Again { may_have_happened: true, after, message }
-            }
-            Code::FailedPrecondition
-            | Code::NotFound
-            | Code::AlreadyExists
-            | Code::PermissionDenied
-            | Code::Unauthenticated => refused(false),
-            Code::ResourceExhausted => refused(true),
-            Code::Ok | Code::Internal | Code::Unimplemented | Code::DataLoss => {
-                Self::Final(Error::Server { message: format!("{message} ({reason})") })
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn wire(code: Code) -> v1::Error {
-        let (message, reason, field) = ("m".into(), "R".into(), "f".into());
-        v1::Error { code: code.into(), message, reason, field, retry_after_ms: 7, revision: None }
-    }
-
-    #[test]
-    fn unavailable_is_sent_again_and_did_not_happen() {
-        let Verdict::Again { may_have_happened, after, .. } = Verdict::from(wire(Code::Unavailable)) else {
-            panic!("must be sent again")
-        };
-        assert!(!may_have_happened);
-        assert_eq!(after, Duration::from_millis(7));
-    }
-
-    #[test]
-    fn deadline_exceeded_may_have_happened() {
-        assert!(matches!(Verdict::from(wire(Code::DeadlineExceeded)), Verdict::Again { may_have_happened: true, .. }));
-    }
-
-    #[test]
-    fn bad_input_and_refusals_are_final() {
-        let Verdict::Final(error) = Verdict::from(wire(Code::InvalidArgument)) else { panic!("must be final") };
-        assert_eq!(error, Error::InvalidArgument { field: "f".into(), message: "m".into() });
-        assert!(!error.is_retryable());
-        let Verdict::Final(error) = Verdict::from(wire(Code::ResourceExhausted)) else { panic!("must be final") };
-        assert!(error.is_retryable());
-        assert!(matches!(Verdict::from(wire(Code::NotFound)), Verdict::Final(Error::Refused { .. })));
-    }
 }

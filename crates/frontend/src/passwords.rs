@@ -144,7 +144,7 @@ async fn enter_missing(node: &Node, passwords: &[Password]) -> Option<bool> {
     for Password { name, hash, namespaces } in missing {
         let change = ChangeAccess::Configured { name: name.clone(), token: *hash, namespaces: namespaces.clone() };
         let (secret, operation) = (Some(Principal::Secret), Operation::ChangeAccess(change));
-        match node.submit_for(secret, operation, deadline_after(SUBMIT_MAX)).await.ok()?.outcome {
+        match node.submit_for(secret, operation, deadline_after(SUBMIT_MAX)).await.ok()?.certain().ok()? {
             Outcome::Refused(refusal) => {
                 warn!(name, %refusal, "cannot register a configured password as a principal: clients that use the \
                      password will have no principal name");

@@ -9,7 +9,7 @@ use leasehold_proto::v1::{self, answer::Answer};
 
 use crate::acquire::request::{AcquireSpec, CancelledAs, LeaseSpec, Obtained, Request, Wait};
 use crate::clock::Moment;
-use crate::error::{Error, Verdict};
+use crate::error::Error;
 use crate::ids::LeaseId;
 use crate::lease::inner::{Inner, Renewal};
 use crate::mode::GrantInfo;
@@ -17,6 +17,7 @@ use crate::runtime::{sleep, within};
 use crate::types::Acquired;
 use crate::wire::call::{RESEND_AFTER, Troubles, millis};
 use crate::wire::stream::{Broken, Stream};
+use crate::wire::verdict::Verdict;
 
 /// One attempt waits in the queue for at most this long (`wait_max` of the cluster; RULES.md, M14).
 const WAIT_SLICE: Duration = Duration::from_secs(30);
@@ -65,7 +66,7 @@ impl<'a> Ask<'a> {
 
     /// Returns whether the request may have had an effect that this client does not know of.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.troubles.in_doubt
+        self.troubles.attempts.is_in_doubt()
     }
 
     /// Sends attempts of one request id until one of them is answered.
@@ -109,7 +110,7 @@ impl<'a> Ask<'a> {
                     // It is time to re-arm, or the caller's time is up. The stream is alive, so there is no trouble.
                     // But from now on, the request may have a place in the queue, whatever the next attempt is told.
                     self.troubles.recovered();
-                    self.troubles.in_doubt = true;
+                    self.troubles.attempts.record_unknown("the request may be queued");
                     self.trouble_since = self.inner.clock.now();
                     Duration::ZERO
                 }
@@ -190,6 +191,7 @@ impl<'a> Ask<'a> {
             other => return Err(Error::unexpected(&other)),
         };
         self.troubles.recovered();
+        self.troubles.attempts.record_settled();
         Ok(match result {
             acquire_response::Result::Granted(granted) => Next::Done(Asked::Granted(granted)),
             acquire_response::Result::Held(held) => Next::Done(Asked::Answered(Obtained::Held(held.into()))),
@@ -214,12 +216,12 @@ impl<'a> Ask<'a> {
     fn refused(&mut self, error: v1::Error, endpoint: usize, sent: Moment) -> Result<Next, Error> {
         let may_be_queued = self.wait != Wait::Try && !NOTHING_DONE.contains(&error.reason.as_str());
         match Verdict::from(error) {
-            Verdict::Final(error) => Err(error),
-            Verdict::Again { may_have_happened, after, message } => {
+            Verdict::Final(rejection) => Err(self.troubles.attempts.rejected(rejection)),
+            Verdict::Again(mut retry) => {
                 self.failed(sent, STEADY_AFTER);
                 self.inner.endpoints.demote(endpoint);
-                let in_doubt = may_have_happened || may_be_queued;
-                Ok(Next::After(self.troubles.note(endpoint, in_doubt, message).max(after)))
+                retry.may_have_happened |= may_be_queued;
+                Ok(Next::After(self.troubles.note_retry(self.inner, endpoint, retry)))
             }
         }
     }
@@ -227,9 +229,10 @@ impl<'a> Ask<'a> {
     /// Cancels the request, because the caller's time is up. A convert that had been granted stays.
     pub(crate) async fn given_up(&self, request: Request) -> Result<Obtained, Error> {
         let sent = request.first_sent();
-        let cancelled = request.cancel(CANCEL_BOUND).await.map_err(|error| Error::FateUnknown {
-            message: format!("could not confirm that the wait was cancelled ({error})"),
-        })?;
+        let cancelled = request
+            .cancel(CANCEL_BOUND)
+            .await
+            .map_err(|error| failed_step("could not confirm that the wait was cancelled", &error))?;
         match (cancelled, self.spec.locks.first()) {
             (CancelledAs::Kept(token), Some(lock)) => {
                 let grant = GrantInfo { name: lock.name.clone(), mode: lock.mode, token };
@@ -262,7 +265,7 @@ impl<'a> Ask<'a> {
             LeaseSpec::Session(_) | LeaseSpec::Convert(_) => false,
         };
         if granted.confirm || too_little {
-            match inner.renew(&lease, 0, inner.call_deadline()).await? {
+            match inner.renew(&lease, 0, inner.call_deadline()).await.map_err(unconfirmed)? {
                 Renewal::Alive { deadline: later, ttl: left } => (deadline, ttl) = (later, left),
                 Renewal::Gone(reason) => {
                     tracing::info!(names = self.spec.names(), ?reason, "a grant ended before it was confirmed");
@@ -273,6 +276,25 @@ impl<'a> Ask<'a> {
         let acquired = Acquired::new(grants, lease, ttl, deadline);
         Ok(Obtained::Acquired(Acquired { forced: granted.forced, ..acquired }))
     }
+}
+
+/// The error of an acquire that was granted, and whose renewal failed. The grant is cancelled in the background.
+fn unconfirmed(error: Error) -> Error {
+    match error {
+        Error::Closed => error,
+        _ => failed_step("the lock was granted, but could not be renewed and is being released", &error),
+    }
+}
+
+/// The error of an acquire whose follow-up request failed. A node's message describes only that request.
+fn failed_step(step: &str, error: &Error) -> Error {
+    let message = match error {
+        Error::Refused { reason, .. } => format!("{step} ({reason})"),
+        Error::FateUnknown { message } => format!("{step}: {message}"),
+        Error::Unavailable { .. } => format!("{step}: no node is available"),
+        _ => format!("{step}: {error}"),
+    };
+    Error::FateUnknown { message }
 }
 
 enum Next {

@@ -29,9 +29,8 @@ impl Client {
         self.inner().call_deadline()
     }
 
-    async fn ask(&self, operation: Operation) -> Result<(Answer, bool), Error> {
-        let reply = self.inner().call(operation, self.call_deadline()).await?;
-        Ok((reply.answer, reply.earlier_in_doubt))
+    async fn ask(&self, operation: Operation) -> Result<Answer, Error> {
+        Ok(self.inner().call(operation, self.call_deadline()).await?.answer)
     }
 
     /// Releases a lock by its fencing token. It is not an error if the grant has already ended.
@@ -137,13 +136,11 @@ impl Client {
             reason: reason.to_owned(),
         };
         match self.ask(Operation::ForceRelease(request)).await? {
-            (Answer::ForceRelease(answer), in_doubt) => {
-                // An earlier send of this request ended the grant, and its answer was lost.
-                let by_us = in_doubt && answer.reason() == v1::LossReason::Forced;
-                let released = answer.released || by_us;
+            Answer::ForceRelease(answer) => {
+                let released = answer.released;
                 Ok(Released { released, reason: if released { None } else { remembered(answer.reason()) } })
             }
-            (other, _) => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected(&other)),
         }
     }
 
@@ -203,8 +200,8 @@ impl Client {
 
     async fn ask_for_page(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
         match self.ask(Operation::List(request)).await? {
-            (Answer::List(page), _) => Ok(page),
-            (other, _) => Err(Error::unexpected(&other)),
+            Answer::List(page) => Ok(page),
+            other => Err(Error::unexpected(&other)),
         }
     }
 
@@ -237,8 +234,8 @@ impl Client {
             stale: false,
         };
         match self.ask(Operation::ListSessions(request)).await? {
-            (Answer::ListSessions(page), _) => Ok(page),
-            (other, _) => Err(Error::unexpected(&other)),
+            Answer::ListSessions(page) => Ok(page),
+            other => Err(Error::unexpected(&other)),
         }
     }
 

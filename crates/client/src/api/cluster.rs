@@ -16,6 +16,7 @@ use tonic::Code;
 use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::within;
+use crate::wire::attempts::{Attempts, Rejection};
 use crate::wire::transport;
 
 /// How long to wait for an answer that names a leader, once a node has answered that knows none.
@@ -51,7 +52,7 @@ async fn ask(options: &ClientOptions, address: &str) -> Result<StatusResponse, S
 /// unreachable or does not support the level. Endpoints are tried in turn until one responds.
 pub async fn raise_level(options: &ClientOptions, level: Option<u32>) -> Result<RaiseLevelResponse, Error> {
     let request = RaiseLevelRequest { level: level.unwrap_or(0) };
-    ask_in_turn(options, true, |mut node| async move { node.raise_level(request).await }).await
+    ask_in_turn(options, CallKind::Idempotent, |mut node| async move { node.raise_level(request).await }).await
 }
 
 /// Transfers leadership to `node`, or to the most up-to-date follower. Rejected if the node is unreachable or has not
@@ -59,42 +60,37 @@ pub async fn raise_level(options: &ClientOptions, level: Option<u32>) -> Result<
 pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Result<TransferLeaderResponse, Error> {
     let request = TransferLeaderRequest { node: node.unwrap_or(0) };
     // Without a node, a second transfer would go to a third one.
-    ask_in_turn(options, node.is_some(), |mut client| async move { client.transfer_leader(request).await }).await
+    let kind = if node.is_some() { CallKind::Idempotent } else { CallKind::AtMostOnce };
+    ask_in_turn(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
 }
 
 /// Permanently removes a node from the cluster. Rejected if the remaining live nodes would not form a quorum. Endpoints
 /// are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
     let request = RemoveNodeRequest { node };
-    ask_in_turn(options, true, |mut client| async move { client.remove_node(request).await }).await.map(drop)
+    ask_in_turn(options, CallKind::Idempotent, |mut client| async move { client.remove_node(request).await })
+        .await
+        .map(drop)
 }
 
 /// Returns the contents of a backup file for `leasehold serve --restore`. It contains limits and members, but no locks.
 /// Endpoints are tried in turn until one responds.
 pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
-    let asked = ask_in_turn(options, true, |client| async move {
+    let asked = ask_in_turn(options, CallKind::Read, |client| async move {
         client.max_decoding_message_size(BACKUP_BYTES_MAX).backup(BackupRequest {}).await
     });
-    asked.await.map(|saved| saved.text).map_err(of_a_read)
+    asked.await.map(|saved| saved.text)
 }
 
 /// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all
 /// namespaces and those of the cluster as a whole.
 pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<GetLimitsResponse, Error> {
     let request = GetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), stale: false };
-    let asked = ask_in_turn(options, true, |mut node| {
+    let asked = ask_in_turn(options, CallKind::Read, |mut node| {
         let request = request.clone();
         async move { node.get_limits(request).await }
     });
-    asked.await.map_err(of_a_read)
-}
-
-/// A read has no fate.
-pub(super) fn of_a_read(error: Error) -> Error {
-    match error {
-        Error::FateUnknown { message } => Error::Unavailable { message },
-        other => other,
-    }
+    asked.await
 }
 
 /// Changes limits of a namespace, or those shared by all namespaces. Other limits are unchanged. Requires format level
@@ -105,29 +101,38 @@ pub async fn set_limits(
     changes: Vec<LimitChange>,
 ) -> Result<SetLimitsResponse, Error> {
     let request = SetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), changes };
-    ask_in_turn(options, true, |mut node| {
+    ask_in_turn(options, CallKind::Idempotent, |mut node| {
         let request = request.clone();
         async move { node.set_limits(request).await }
     })
     .await
 }
 
+/// Decides what follows an attempt whose outcome is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallKind {
+    Read,
+    /// A write that is retried.
+    Idempotent,
+    /// A write that is not retried.
+    AtMostOnce,
+}
+
 async fn ask_in_turn<T, F>(
     options: &ClientOptions,
-    repeatable: bool,
+    kind: CallKind,
     ask: impl Fn(ClusterServiceClient<NamedChannel>) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
-    in_turn(options, repeatable, |channel| ask(ClusterServiceClient::new(channel))).await
+    in_turn(options, kind, |channel| ask(ClusterServiceClient::new(channel))).await
 }
 
-/// Asks one endpoint after the other, until one answers. `repeatable` says whether to go on after a call that may have
-/// had its effect.
+/// Asks one endpoint after the other, until one answers.
 pub(super) async fn in_turn<T, F>(
     options: &ClientOptions,
-    repeatable: bool,
+    kind: CallKind,
     ask: impl Fn(NamedChannel) -> F,
 ) -> Result<T, Error>
 where
@@ -135,42 +140,44 @@ where
 {
     options.validate()?;
     let mut problems = Vec::new();
-    let mut in_doubt = false;
+    let mut attempts = Attempts::new(kind != CallKind::Read);
     for address in &options.endpoints {
         let bounds = (options.connect_timeout, options.call_timeout);
         let status = match transport::ask_alone(&options.dialer, address, bounds, &ask).await {
             Ok(response) => return Ok(response),
             Err(status) => status,
         };
-        let message = status.message().to_owned();
-        match status.code() {
-            Code::Unavailable => {}
-            Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::Aborted => in_doubt = true,
+        let (code, message) = (status.code(), status.message().to_owned());
+        let (reason, problem) = (format!("{code:?}"), format!("{address}: {message}"));
+        let error = match code {
+            Code::Unavailable => None,
+            Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::Aborted => {
+                attempts.record_unknown(&problem);
+                None
+            }
             Code::InvalidArgument | Code::OutOfRange => {
                 // The message begins with the field.
                 let field = message.split(": ").next().unwrap_or_default().to_owned();
-                return Err(Error::InvalidArgument { field, message });
+                Some(Error::InvalidArgument { field, message })
             }
             Code::FailedPrecondition
             | Code::NotFound
             | Code::PermissionDenied
             | Code::Unauthenticated
             | Code::ResourceExhausted => {
-                let reason = format!("{:?}", status.code());
-                // It may be refused because it is done: a node that was removed is unknown from then on.
-                let doubt =
-                    if in_doubt { "; an earlier attempt got no response and may have been applied" } else { "" };
-                let message = message + doubt;
-                return Err(Error::Refused { reason, message, over_limit: status.code() == Code::ResourceExhausted });
+                Some(Error::Refused { reason: reason.clone(), message, over_limit: code == Code::ResourceExhausted })
             }
             Code::Ok | Code::AlreadyExists | Code::Unimplemented | Code::Internal | Code::DataLoss => {
-                return Err(Error::Server { message });
+                Some(Error::Server { message })
             }
+        };
+        if let Some(error) = error {
+            return Err(attempts.rejected(Rejection::new(reason, error)));
         }
-        problems.push(format!("{address}: {message}"));
-        if in_doubt && !repeatable {
+        problems.push(problem);
+        if kind == CallKind::AtMostOnce && attempts.is_in_doubt() {
             break;
         }
     }
-    Err(Error::out_of_time(in_doubt, problems.join("; ")))
+    Err(attempts.exhausted(problems.join("; ")))
 }

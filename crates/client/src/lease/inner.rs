@@ -87,7 +87,7 @@ impl Inner {
         let request = v1::ReleaseRequest { namespace, name, token: token.0, ..Default::default() };
         let reply = self.call(Operation::Release(request), deadline).await?;
         let Answer::Release(answer) = &reply.answer else { return Err(Error::unexpected(&reply.answer)) };
-        let (released, reason) = release_found(answer.released, answer.reason(), reply.earlier_in_doubt);
+        let (released, reason) = release_found(answer.released, answer.reason());
         Ok(Released { released, reason })
     }
 
@@ -111,10 +111,8 @@ impl Inner {
         if answer.locks.len() != locks.len() {
             return Err(Error::unexpected(&reply.answer));
         }
-        // If one is still held, no earlier send has released anything.
-        let in_doubt = reply.earlier_in_doubt && !answer.locks.iter().any(|lock| lock.still_held);
         let found = |((name, token), answer): (&(String, Token), &v1::ReleasedLock)| {
-            let (released, reason) = release_found(answer.released, answer.reason(), in_doubt);
+            let (released, reason) = release_found(answer.released, answer.reason());
             ReleasedLock { name: name.clone(), token: *token, released, reason, still_held: answer.still_held }
         };
         Ok(locks.iter().zip(&answer.locks).map(found).collect())
@@ -179,10 +177,7 @@ impl Inner {
         let request = v1::CloseLeaseRequest { lease: lease.0.clone() };
         let reply = self.call(Operation::CloseLease(request), deadline).await?;
         match reply.answer {
-            // An earlier send may have closed it, and its answer was lost.
-            Answer::CloseLease(answer) => {
-                Ok(LeaseClosed { closed: answer.closed || reply.earlier_in_doubt, grants_ended: answer.grants_ended })
-            }
+            Answer::CloseLease(answer) => Ok(LeaseClosed { closed: answer.closed, grants_ended: answer.grants_ended }),
             other => Err(Error::unexpected(&other)),
         }
     }
@@ -274,22 +269,12 @@ impl Inner {
         let request = v1::SetValueRequest { namespace, name, token: token.0, version, value };
         let reply = self.call(Operation::SetValue(request), self.call_deadline()).await?;
         match reply.answer {
-            Answer::SetValue(answer) => match answer.into() {
-                // An earlier send may have set it, and its answer was lost. Others have replaced the value since.
-                ValueSet::Conflict { version: found }
-                    if reply.earlier_in_doubt && found > version.saturating_add(1) =>
-                {
-                    Err(Error::FateUnknown { message: format!("the value has since changed to version {found}") })
-                }
-                set => Ok(set),
-            },
+            Answer::SetValue(answer) => Ok(answer.into()),
             other => Err(Error::unexpected(&other)),
         }
     }
 }
 
-/// If an earlier send got no answer, it is what released the lock.
-fn release_found(released: bool, reason: v1::LossReason, in_doubt: bool) -> (bool, Option<v1::LossReason>) {
-    let by_us = in_doubt && reason == v1::LossReason::Released;
-    (released || by_us, if released || by_us { None } else { remembered(reason) })
+fn release_found(released: bool, reason: v1::LossReason) -> (bool, Option<v1::LossReason>) {
+    (released, if released { None } else { remembered(reason) })
 }

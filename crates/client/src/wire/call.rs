@@ -7,11 +7,13 @@ use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 
 use crate::clock::Moment;
-use crate::error::{Error, Verdict};
+use crate::error::Error;
 use crate::runtime::{sleep, within};
+use crate::wire::attempts::Attempts;
 use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
 use crate::wire::stream::Broken;
+use crate::wire::verdict::{Retry, Verdict};
 
 /// An operation without an answer is sent again to another endpoint after this time. The time doubles with each send,
 /// so that a cluster that is merely slow gets to answer.
@@ -23,17 +25,12 @@ pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// When the send that got the answer went out.
     pub(crate) sent: Moment,
-    /// Whether an earlier send may have had an effect that this client does not know of.
-    pub(crate) earlier_in_doubt: bool,
 }
 
 /// The trouble that one request has met. It decides what the caller hears when the time is up.
 #[derive(Debug)]
 pub(crate) struct Troubles {
-    /// Whether a send without an answer may have changed something.
-    pub(crate) in_doubt: bool,
-    /// Whether the request changes anything. If not, a send without an answer does no harm.
-    writes: bool,
+    pub(crate) attempts: Attempts,
     backoff: Backoff,
     last: Option<String>,
     /// The endpoint that failed last.
@@ -42,18 +39,30 @@ pub(crate) struct Troubles {
 
 impl Troubles {
     pub(crate) fn new(writes: bool) -> Self {
-        Self { in_doubt: false, writes, backoff: Backoff::new(), last: None, avoid: None }
+        Self { attempts: Attempts::new(writes), backoff: Backoff::new(), last: None, avoid: None }
     }
 
     /// Notes a send that failed. Returns how long to wait before the next one.
     pub(crate) fn note(&mut self, endpoint: usize, may_have_happened: bool, message: String) -> Duration {
-        self.in_doubt |= may_have_happened && self.writes;
+        if may_have_happened {
+            self.attempts.record_unknown(&message);
+        }
         let first_here = self.avoid != Some(endpoint);
         let first_of_all = self.last.is_none();
         self.avoid = Some(endpoint);
         self.last = Some(message);
         // The first move to another node needs no pause.
         if first_of_all && first_here { Duration::ZERO } else { self.backoff.step() }
+    }
+
+    /// The same for an error that a node returned.
+    pub(crate) fn note_retry(&mut self, connection: &Connection, endpoint: usize, retry: Retry) -> Duration {
+        if retry.may_have_happened {
+            // The node's message describes only its own attempt.
+            let address = connection.endpoints.address(endpoint);
+            self.attempts.record_unknown(&format!("{address} did not complete the request ({})", retry.reason));
+        }
+        self.note(endpoint, false, retry.message).max(retry.after)
     }
 
     /// Starts anew after a time without trouble.
@@ -64,11 +73,11 @@ impl Troubles {
 
     /// Returns the error for a caller whose time is up.
     pub(crate) fn out_of_time(&self, connection: &Connection) -> Error {
-        if connection.stop.is_cancelled() && !self.in_doubt {
+        if connection.stop.is_cancelled() && !self.attempts.is_in_doubt() {
             return Error::Closed;
         }
         let message = self.last.clone().unwrap_or_else(|| connection.endpoints.problems());
-        Error::out_of_time(self.in_doubt, message)
+        self.attempts.exhausted(message)
     }
 }
 
@@ -101,13 +110,13 @@ impl Connection {
             let answered = within(limit, stream.call(operation.clone(), millis(limit))).await;
             let pause = match answered {
                 Some(Ok(Answer::Error(error))) => match Verdict::from(error) {
-                    Verdict::Final(error) => return Err(error),
-                    Verdict::Again { may_have_happened, after, message } => {
+                    Verdict::Final(rejection) => return Err(troubles.attempts.rejected(rejection)),
+                    Verdict::Again(retry) => {
                         self.endpoints.demote(stream.endpoint);
-                        troubles.note(stream.endpoint, may_have_happened, message).max(after)
+                        troubles.note_retry(self, stream.endpoint, retry)
                     }
                 },
-                Some(Ok(answer)) => return Ok(Reply { answer, sent, earlier_in_doubt: troubles.in_doubt }),
+                Some(Ok(answer)) => return Ok(Reply { answer: troubles.attempts.resolve(&operation, answer)?, sent }),
                 Some(Err(broken)) => {
                     troubles.note(stream.endpoint, broken == Broken::Ended, self.broken_text(stream.endpoint))
                 }

@@ -13,11 +13,13 @@ use leasehold_proto::v1::{self, Revision, WatchEvent};
 use tonic::Code;
 
 use crate::clock::Moment;
-use crate::error::{Error, Verdict};
+use crate::error::Error;
 use crate::runtime::sleep;
+use crate::wire::attempts::Attempts;
 use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
 use crate::wire::subscription::Subscription;
+use crate::wire::verdict::{Retry, Verdict};
 
 /// How long a feed waits for a usable node before it looks again.
 const NODE_WAIT: Duration = Duration::from_secs(60);
@@ -217,12 +219,12 @@ impl Feed {
         // told what is wrong.
         let goes_on = self.started && code == Code::ResourceExhausted;
         match Verdict::from(error) {
-            Verdict::Final(error) if !goes_on => Err(error),
+            Verdict::Final(rejection) if !goes_on => Err(Attempts::new(false).rejected(rejection)),
             Verdict::Final(_) => {
                 self.drop_subscription(Duration::ZERO);
                 Ok(())
             }
-            Verdict::Again { after, .. } => {
+            Verdict::Again(Retry { after, .. }) => {
                 // The node may have been cut off for hours, while the others went on.
                 let no_news_for = self.connection.clock.now().since(self.forgotten_since);
                 if !self.forgotten_by.is_empty() && no_news_for >= NO_NEWS_MAX {

@@ -3,6 +3,7 @@
 //! This folder knows nodes and messages, but not what the client holds. It may use only the small modules next to the
 //! folders, such as `error`, `clock` and `ids`.
 
+pub(crate) mod attempts;
 pub(crate) mod backoff;
 pub(crate) mod call;
 pub(crate) mod connection;
@@ -14,3 +15,4 @@ mod link;
 pub(crate) mod stream;
 pub(crate) mod subscription;
 pub(crate) mod transport;
+pub(crate) mod verdict;

@@ -13,3 +13,4 @@ mod session;
 mod shutdown;
 mod single_losses;
 mod support;
+mod unknown_outcomes;

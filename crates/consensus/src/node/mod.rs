@@ -31,13 +31,14 @@ mod stop;
 mod storage_suite;
 mod submissions;
 mod submit;
+mod submitted;
 mod tasks;
 pub(crate) mod transfer_leader;
 
 pub use self::redis_nodes::RedisNode;
 pub use self::removing::RemoveError;
 pub use self::submissions::{Settled, Submissions};
-pub use self::submit::Submitted;
+pub use self::submitted::Submitted;
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};

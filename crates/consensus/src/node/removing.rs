@@ -21,8 +21,11 @@ pub enum RemoveError {
     /// The leader refused. The text says what to do.
     #[error("{0}")]
     Refused(String),
-    /// No leader has answered in time. The node may have been removed.
-    #[error("timed out waiting for a leader; run `leasehold cluster status` to see whether the node was removed")]
+    /// A leader received the request, and its outcome is unknown.
+    #[error("the outcome is unknown; run `leasehold cluster status` to see whether the node was removed")]
+    OutcomeUnknown,
+    /// There was no leader to send the request to.
+    #[error("timed out waiting for a leader")]
     NoLeader {
         /// When to try again.
         retry_after: Duration,
@@ -34,17 +37,22 @@ impl Node {
     /// without that node. If that node leads, another one leads first.
     pub fn remove(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {
-            let mut was_member = false;
+            let (mut was_member, mut in_doubt) = (false, false);
             loop {
                 was_member |= self.parts().knows(node).await;
+                let has_leader = self.parts().leadership.target().is_some();
                 match self.parts().ask_to_remove(node).await {
                     Outcome::Removed => return Ok(()),
                     // It went with an earlier question, whose answer was lost.
                     Outcome::Unknown(_) if was_member => return Ok(()),
                     Outcome::Unknown(why) | Outcome::Refused(why) => return Err(RemoveError::Refused(why)),
-                    Outcome::NotLeading => {}
+                    // The leader may have failed after it proposed the change.
+                    Outcome::NotLeading => in_doubt |= has_leader,
                 }
                 if time_until(deadline) <= PAUSE {
+                    if in_doubt {
+                        return Err(RemoveError::OutcomeUnknown);
+                    }
                     return Err(RemoveError::NoLeader { retry_after: self.parts.options.tuning.election_max });
                 }
                 tokio::time::sleep(PAUSE).await;

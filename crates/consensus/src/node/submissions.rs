@@ -154,11 +154,8 @@ impl<T: Send + 'static> Submissions<T> {
         for (number, fate) in heard.drain(..) {
             // An operation that is no longer here went on without this answer.
             let Some(sent) = self.take(number) else { continue };
-            match self.node.parts().next_step(fate, sent.deadline, false) {
-                NextStep::Answer(answer) => {
-                    let applied = |outcome| self.node.parts().applied(&sent.command, outcome, false);
-                    settled.push((sent.name, answer.and_then(applied)));
-                }
+            match self.node.parts().next_step(&sent.command, fate, sent.deadline, false) {
+                NextStep::Answer(answer) => settled.push((sent.name, answer)),
                 NextStep::SendAgain { in_doubt } => self.go_on(sent, in_doubt, true),
             }
         }

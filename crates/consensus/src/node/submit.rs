@@ -1,33 +1,23 @@
 //! How an operation gets from this node to the leader's proposer.
 
 use bytes::Bytes;
-use futures_util::TryFutureExt;
+use futures_util::FutureExt;
 use leasehold_state_machine::{
     CALL_MS_MAX, Command, Denied, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::{Node, Parts, RETRY};
+use super::{Node, Parts, RETRY, Submitted};
 use crate::clock::{deadline_after, time_until};
 use crate::lead::queue::{COMMAND_BYTES_MAX, Fate, PENDING_MAX, Proposal, Reply};
 use crate::node::errors::{ReadError, SubmitError};
 use crate::types::Member;
 
-/// What became of a submitted operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Submitted {
-    /// The outcome of its last send.
-    pub outcome: Outcome,
-    /// An earlier send was in doubt, and may have taken effect before this one. So a `Release` that finds its grant
-    /// released may have released it itself.
-    pub repeated: bool,
-}
-
 /// What follows for a caller from the fate of its command.
 pub(super) enum NextStep {
     /// The call is over.
-    Answer(Result<Outcome, SubmitError>),
+    Answer(Result<Submitted, SubmitError>),
     /// The command is sent again, after a pause.
     SendAgain {
         /// This send may still take effect.
@@ -45,10 +35,10 @@ impl Node {
         operation: Operation,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + '_ {
-        self.submit_for(None, operation, deadline).map_ok(|submitted| submitted.outcome)
+        self.submit_for(None, operation, deadline).map(|submitted| submitted?.certain())
     }
 
-    /// As [`Node::submit`], for a client. Also tells whether the outcome may be that of a second send.
+    /// As [`Node::submit`], for a client. An ambiguous outcome is left to the caller.
     ///
     /// `caller` is what the client has proved to be. None: nothing, so it has no more rights than anybody. An
     /// operation that the client is not allowed costs no log entry.
@@ -67,7 +57,7 @@ impl Node {
             if needed > self.parts.shared.level_in_force()
                 && let Some(refused) = Box::pin(self.check_level(needed, deadline)).await?
             {
-                return Ok(Submitted { outcome: Outcome::Refused(refused), repeated: false });
+                return Ok(Submitted::Certain(Outcome::Refused(refused)));
             }
             let command = command?;
             if may_be_denied {
@@ -118,22 +108,17 @@ fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
 }
 
 impl Parts {
-    /// The result of a command that was applied.
-    pub(super) fn applied(&self, command: &Bytes, outcome: Outcome, repeated: bool) -> Result<Submitted, SubmitError> {
-        let Outcome::Refused(Refusal::Denied(why)) = outcome else { return Ok(Submitted { outcome, repeated }) };
-        let (principal, operation) = decode(command);
-        Err(self.denied(principal, &operation, why))
-    }
-
     fn denied(&self, principal: Option<Principal>, operation: &Operation, why: Denied) -> SubmitError {
         SubmitError::Denied(Box::new(self.shared.state.read().operation_denial(principal.as_ref(), why, operation)))
     }
 
     /// Decides what follows from `fate`, for a caller that waits until `deadline`. `maybe_sent` says whether an earlier
     /// send may have taken effect.
-    pub(super) fn next_step(&self, fate: Fate, deadline: Instant, maybe_sent: bool) -> NextStep {
+    pub(super) fn next_step(&self, command: &Bytes, fate: Fate, deadline: Instant, maybe_sent: bool) -> NextStep {
         match fate {
-            Fate::Outcome(outcome) => NextStep::Answer(self.judge(outcome, deadline, maybe_sent)),
+            Fate::Outcome(outcome) => {
+                NextStep::Answer(self.judge(command, Submitted::new(outcome, maybe_sent), deadline))
+            }
             Fate::Busy => NextStep::Answer(Err(SubmitError::Busy { pending: PENDING_MAX })),
             // The command is in no log. If the level was too low there, this node has applied the entry that raised it,
             // and the leader soon will.
@@ -147,20 +132,23 @@ impl Parts {
     /// A command can come too late although its caller still has time. Then this node counted from a moment that was
     /// long past for the other nodes, as after a partition. It must not give the command more time by itself: it may
     /// have been suspended since it took the call, and the caller may have gone on elsewhere.
-    fn judge(&self, outcome: Outcome, deadline: Instant, maybe_sent: bool) -> Result<Outcome, SubmitError> {
-        if maybe_sent && matches!(outcome, Outcome::Refused(Refusal::Denied(_))) {
-            // The earlier send may have been applied before the token was revoked.
-            return Err(SubmitError::FateUnknown);
+    fn judge(&self, command: &Bytes, submitted: Submitted, deadline: Instant) -> Result<Submitted, SubmitError> {
+        if let Submitted::Certain(outcome) | Submitted::Ambiguous(outcome) = &submitted
+            && let Outcome::Refused(Refusal::TooLate { now, .. }) = outcome
+        {
+            self.shared.hear_of_time(*now);
         }
-        let Outcome::Refused(Refusal::TooLate { now, .. }) = outcome else { return Ok(outcome) };
-        self.shared.hear_of_time(now);
-        if maybe_sent {
-            return Err(SubmitError::FateUnknown);
+        match submitted {
+            Submitted::Ambiguous(Outcome::Refused(_)) => Err(SubmitError::FateUnknown),
+            Submitted::Certain(Outcome::Refused(Refusal::TooLate { .. })) if time_until(deadline) > RETRY => {
+                Err(SubmitError::Behind)
+            }
+            Submitted::Certain(Outcome::Refused(Refusal::Denied(why))) => {
+                let (principal, operation) = decode(command);
+                Err(self.denied(principal, &operation, why))
+            }
+            submitted => Ok(submitted),
         }
-        if time_until(deadline) > RETRY {
-            return Err(SubmitError::Behind);
-        }
-        Ok(outcome)
     }
 
     pub(super) fn encode(
@@ -198,15 +186,19 @@ impl Parts {
             self.submit(command, deadline, &mut maybe_sent).await
         };
         match submitted.await {
-            Ok(outcome) => self.applied(command, outcome, maybe_sent),
             Err(_) if maybe_sent => Err(SubmitError::FateUnknown),
-            Err(error) => Err(error),
+            result => result,
         }
     }
 
     /// Tries one leader after the other until an outcome comes back. Every command names what it acts on (request id,
     /// token, lease), so it does no harm to send it again.
-    async fn submit(&self, command: &Bytes, deadline: Instant, maybe_sent: &mut bool) -> Result<Outcome, SubmitError> {
+    async fn submit(
+        &self,
+        command: &Bytes,
+        deadline: Instant,
+        maybe_sent: &mut bool,
+    ) -> Result<Submitted, SubmitError> {
         let mut known = self.leadership.known();
         loop {
             let now = *known.borrow_and_update();
@@ -224,7 +216,7 @@ impl Parts {
             tokio::select! {
                 biased;
                 // A reply that was dropped says nothing about the command.
-                fate = fate => match self.next_step(fate.unwrap_or(Fate::Unknown), deadline, *maybe_sent) {
+                fate = fate => match self.next_step(command, fate.unwrap_or(Fate::Unknown), deadline, *maybe_sent) {
                     NextStep::Answer(answer) => return answer,
                     NextStep::SendAgain { in_doubt } => {
                         *maybe_sent |= in_doubt;
@@ -325,8 +317,10 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let (node, _) = lone_node::start(folder.path()).await;
         let denied = Outcome::Refused(Refusal::Denied(Denied::Unknown));
-        let told = |maybe_sent| node.parts.judge(denied.clone(), deadline_after(SOON), maybe_sent);
-        assert_eq!(told(false), Ok(denied.clone()));
+        let now = deadline_after(SOON);
+        let command = node.parts.encode(None, open(1), now).unwrap();
+        let told = |maybe_sent| node.parts.judge(&command, Submitted::new(denied.clone(), maybe_sent), now);
+        assert!(matches!(told(false), Err(SubmitError::Denied(_))));
         assert_eq!(told(true), Err(SubmitError::FateUnknown));
         node.shutdown().await;
     }
@@ -338,7 +332,8 @@ mod tests {
         let shared = &node.parts.shared;
         let refused = Outcome::Refused(Refusal::TooLate { not_after: LogTime(0), now: LogTime(70_000) });
         let now = deadline_after(std::time::Duration::ZERO);
-        assert_eq!(node.parts.judge(refused.clone(), now, false), Ok(refused), "its call is over");
+        let refused = Submitted::Certain(refused);
+        assert_eq!(node.parts.judge(&Bytes::new(), refused.clone(), now), Ok(refused), "its call is over");
         assert_eq!(shared.known_now(), LogTime(70_000));
         let command = codec::decode_command(&node.parts.encode(None, open(1), now).unwrap()).unwrap();
         assert_eq!(command.not_after, Some(LogTime(70_000 + STEP_MS_MAX)));

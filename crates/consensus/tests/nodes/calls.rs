@@ -88,7 +88,7 @@ async fn many_operations_of_one_caller_are_answered_each_under_its_name_whoever_
     }
     assert_eq!(answers.len(), 200);
     for (name, answer) in answers {
-        let Ok(Submitted { outcome: Outcome::Granted(granted), .. }) = answer else { panic!("{name}: {answer:?}") };
+        let Ok(Submitted::Certain(Outcome::Granted(granted))) = answer else { panic!("{name}: {answer:?}") };
         assert_eq!(granted.grants[0].name, name);
     }
 }

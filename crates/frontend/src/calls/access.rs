@@ -68,11 +68,9 @@ impl Calls {
             self.check_requirement(&change, time).await?;
             let operation = Operation::ChangeAccess(change.clone());
             let submitted = self.node.submit_for(caller.principal, operation, time.deadline()).await?;
-            match submitted.outcome {
+            match submitted.certain()? {
                 Outcome::AccessChanged => Ok(()),
-                Outcome::Refused(refusal) => {
-                    Err(self.explain_refusal(refusal, &change, time, submitted.repeated).await)
-                }
+                Outcome::Refused(refusal) => Err(self.explain_refusal(refusal, &change, time).await),
                 _ => Err(CallError::ForeignOutcome { command: "ChangeAccess" }),
             }
         };
@@ -87,15 +85,8 @@ impl Calls {
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
     }
 
-    /// Tells a change that the present callers do not allow from one that could never be. If it was `repeated`, an
-    /// earlier send may be why: whoever that one has revoked is unknown to this one.
-    async fn explain_refusal(
-        &self,
-        refusal: Refusal,
-        change: &ChangeAccess,
-        time: CallTime,
-        repeated: bool,
-    ) -> CallError {
+    /// Tells a change that the present callers do not allow from one that could never be.
+    async fn explain_refusal(&self, refusal: Refusal, change: &ChangeAccess, time: CallTime) -> CallError {
         let Refusal::Invalid { field, problem } = refusal else { return refusal.into() };
         let _up_to_date = self.barrier(time).await;
         let is_known = name_of(change).is_some_and(|name| self.node.state().access_entries().any(|it| it.name == name));
@@ -103,15 +94,8 @@ impl Calls {
             ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
                 if !is_known =>
             {
-                let done = if repeated {
-                    "an earlier attempt got no response and may have been applied"
-                } else {
-                    "nothing was done"
-                };
-                CallError::NoCaller(format!("{problem}; {done}"))
+                CallError::NoCaller(format!("{problem}; nothing was done"))
             }
-            // The conflict may be with the earlier send, which this node may not have applied yet.
-            _ if repeated => SubmitError::FateUnknown.into(),
             ("token", _) => CallError::CallerConflict(problem),
             ("name", _) if is_known => CallError::CallerConflict(problem),
             _ => CallError::Invalid { field, problem },

@@ -339,7 +339,7 @@ impl Calls {
             caller.check_known(&self.node.state())?;
         }
         let cancel = Operation::CancelAcquire(cancel);
-        match self.node.submit_for(caller.principal, cancel, time.deadline()).await?.outcome {
+        match self.node.submit_for(caller.principal, cancel, time.deadline()).await?.certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancelled(cancelled)),
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "CancelAcquire" }),

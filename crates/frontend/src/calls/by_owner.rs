@@ -8,12 +8,14 @@
 //! Where no command follows (the lock is not held, or held by another owner), the call looks again after a read
 //! barrier. If a token is no longer current, it looks again, too.
 
+use leasehold_consensus::{SubmitError, Submitted};
 use leasehold_state_machine::{
-    HeldLock, Holding, LogTime, LossReason, Occupant, Operation, Outcome, Release, Renew, RenewLease, Renewed, Role,
+    HeldLock, Holding, LogTime, Occupant, Operation, Outcome, Release, Renew, RenewLease, Renewed, Role,
 };
 
+use super::lease::renewals;
 use super::read::passed;
-use super::release::GrantsToEnd;
+use super::release::{GrantsToEnd, resolve_release};
 use super::{CallTime, Calls};
 use crate::caller::Caller;
 use crate::{CallError, validate};
@@ -28,6 +30,16 @@ pub(crate) enum CompareOutcome {
     Done,
     /// It acted on none, because one of them is no longer current. Look again.
     Changed,
+}
+
+/// The new TTL of a renewal by owner, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewTtl {
+    /// Independent of the remaining time, so the renewal can be repeated.
+    Fixed(u64),
+    /// Depends on the remaining time. Repeating the renewal could undo a concurrent one, and computing the TTL again
+    /// could add to it twice.
+    Derived(u64),
 }
 
 /// What an unlock by owner came to.
@@ -77,13 +89,12 @@ impl Calls {
         let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing };
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_for(caller.principal, release, time.deadline()).await?;
-        if submitted.repeated {
+        if matches!(submitted, Submitted::Ambiguous(_)) {
             submitted = Box::pin(self.explain(&grants, Ok(submitted), time)).await?;
         }
-        match submitted.outcome {
+        match resolve_release(submitted)? {
             Outcome::Released(released) => {
-                let by_first_send = |reason| submitted.repeated && reason == Some(LossReason::Released);
-                let done = released.iter().all(|one| one.released || by_first_send(one.reason));
+                let done = released.iter().all(|one| one.released);
                 Ok(if done { CompareOutcome::Done } else { CompareOutcome::Changed })
             }
             Outcome::Refused(refusal) => Err(refusal.into()),
@@ -91,20 +102,31 @@ impl Calls {
         }
     }
 
-    /// Sets the time left of the leases of these grants to exactly `ttl_ms`. Changes none if a grant is no longer
+    /// Sets the time left of the leases of these grants to exactly `ttl`. Changes none if a grant is no longer
     /// current, or was renewed since. A time below the least that a lease may have becomes that least.
     pub(crate) async fn renew_if_current(
         &self,
         holdings: &[&Holding],
-        ttl_ms: u64,
+        ttl: NewTtl,
         time: CallTime,
         caller: Caller,
     ) -> Result<CompareOutcome, CallError> {
         self.check_health()?;
+        let (NewTtl::Fixed(ttl_ms) | NewTtl::Derived(ttl_ms)) = ttl;
         let renewal = |held: &&Holding| RenewLease { lease: held.lease, ttl_ms: Some(ttl_ms), exact: Some(held.token) };
-        let renew = Renew { leases: holdings.iter().map(renewal).collect(), all_or_nothing: holdings.len() > 1 };
+        let renew = || Renew { leases: holdings.iter().map(renewal).collect(), all_or_nothing: holdings.len() > 1 };
         let seen = holdings.iter().map(|held| held.renewals).collect();
-        let renewed = self.renew_seen(caller, renew, seen, time.deadline()).await?;
+        let renewed = match (self.renew_seen(caller, renew(), seen, time.deadline()).await?, ttl) {
+            // Never `Changed`: the caller would evaluate its script again, although the first result may be applied.
+            (Submitted::Ambiguous(_), NewTtl::Fixed(_)) => {
+                let renewed = Box::pin(self.repeat_renewal(&renew(), time, caller)).await?;
+                if renewed.iter().any(|one| matches!(one, Renewed::Gone { .. })) {
+                    return Err(SubmitError::FateUnknown.into());
+                }
+                renewed
+            }
+            (submitted, _) => renewals(submitted.certain()?, holdings.len())?,
+        };
         if let Some(at) = renewed.iter().position(|one| *one == Renewed::Denied) {
             return Err(self.not_owner(&caller, holdings[at].lease));
         }
@@ -113,7 +135,11 @@ impl Calls {
                 if ttl_ms < *min_ms {
                     // Such a client is nearly done with the lock. A refusal would keep the lock until its lease runs
                     // out.
-                    return Box::pin(self.renew_if_current(holdings, *min_ms, time, caller)).await;
+                    let least = match ttl {
+                        NewTtl::Fixed(_) => NewTtl::Fixed(*min_ms),
+                        NewTtl::Derived(_) => NewTtl::Derived(*min_ms),
+                    };
+                    return Box::pin(self.renew_if_current(holdings, least, time, caller)).await;
                 }
                 let problem = format!("{ttl_ms} is not between {min_ms} and {max_ms}");
                 return Err(CallError::invalid("ttl_ms", problem));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::{ReadError, Readiness, RemoveError};
+use leasehold_consensus::{ReadError, Readiness, RemoveError, SubmitError};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Refusal, Role};
@@ -138,6 +138,7 @@ impl Calls {
             match self.node.remove(message.node, time.deadline()).await {
                 Ok(()) => Ok(v1::RemoveNodeResponse {}),
                 Err(RemoveError::Refused(why)) => Err(CallError::NotRemoved(why)),
+                Err(RemoveError::OutcomeUnknown) => Err(SubmitError::FateUnknown.into()),
                 Err(RemoveError::NoLeader { retry_after }) => {
                     Err(ReadError::NoLeader { retry_after, why: None }.into())
                 }

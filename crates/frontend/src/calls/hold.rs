@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use leasehold_consensus::Submitted;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::hold_refused::Reason;
@@ -99,7 +100,7 @@ impl Calls {
         let namespace = hold.acquire.namespace.clone();
         let waiting = waiting.map(|follower| (follower, hold.clone()));
         let operation = Operation::Hold(hold);
-        match self.node.submit_for(caller.principal, operation, time.deadline()).await?.outcome {
+        match self.node.submit_for(caller.principal, operation, time.deadline()).await?.certain()? {
             Outcome::Granted(granted) if has_it && !patience.is_zero() => {
                 let follower = self.followers.follow(Followed::Lease(granted.lease));
                 // From here on nothing is missed, and what came before stands in the tables.
@@ -155,8 +156,8 @@ impl Calls {
         // The wait may have used up the time of the call.
         let time = CallTime::begin(None, self.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
-        match self.node.submit_for(caller.principal, renewal, time.deadline()).await.map(|done| done.outcome) {
-            Ok(Outcome::Granted(extended)) => extended,
+        match self.node.submit_for(caller.principal, renewal, time.deadline()).await {
+            Ok(Submitted::Certain(Outcome::Granted(extended))) => extended,
             _ => granted,
         }
     }
@@ -193,7 +194,12 @@ impl Calls {
             caller.check_known(&self.node.state())?;
         }
         let end = Operation::EndHold(EndHold { request });
-        match self.node.submit_for(caller.principal, end, time.deadline()).await?.outcome {
+        let outcome = match self.node.submit_for(caller.principal, end, time.deadline()).await? {
+            // Every attempt of `EndHold` reports how the hold ended, even if an earlier attempt ended it.
+            Submitted::Ambiguous(outcome @ Outcome::Released(_)) => outcome,
+            submitted => submitted.certain()?,
+        };
+        match outcome {
             Outcome::Released(released) => {
                 let one = released.first();
                 let reason = convert::loss_reason(one.and_then(|one| one.reason)).into();

@@ -29,9 +29,11 @@ impl Calls {
         let exact = leases.iter().any(|lease| lease.exact.is_some());
         let count = leases.len();
         let renewed = if exact {
-            self.renew_exactly(Renew { leases, all_or_nothing }, time, caller).await
+            self.renew_exactly(&Renew { leases, all_or_nothing }, time, caller).await
         } else if all_or_nothing {
-            self.renew_alone(caller, Operation::Renew(Renew { leases, all_or_nothing }), count, time.deadline()).await
+            let renew = Operation::Renew(Renew { leases, all_or_nothing });
+            let submitted = self.node.submit_for(caller.principal, renew, time.deadline()).await;
+            submitted.and_then(Submitted::certain).map_err(CallError::from).and_then(|outcome| renewals(outcome, count))
         } else {
             self.renewals.renew(caller.principal, leases, time.deadline()).await
         };
@@ -81,21 +83,6 @@ impl Calls {
         self.node.state().lease_denial(caller.principal.as_ref(), Denied::NotOwner, lease).into()
     }
 
-    /// Renews so many leases with a command of their own.
-    async fn renew_alone(
-        &self,
-        caller: Caller,
-        operation: Operation,
-        count: usize,
-        deadline: Instant,
-    ) -> Result<Vec<Renewed>, CallError> {
-        match self.node.submit_for(caller.principal, operation, deadline).await?.outcome {
-            Outcome::Renewed(renewed) if renewed.len() == count => Ok(renewed),
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Err(CallError::ForeignOutcome { command: "Renew" }),
-        }
-    }
-
     /// Carries out exact renewals, unless their leases were renewed since they were `seen`. So a copy that comes late
     /// does nothing: the first one, or what others were promised since, counts as a renewal.
     pub(super) async fn renew_seen(
@@ -104,33 +91,55 @@ impl Calls {
         renew: Renew,
         seen: Vec<u32>,
         deadline: Instant,
-    ) -> Result<Vec<Renewed>, CallError> {
-        let (count, counted) = (renew.leases.len(), self.node.state().level() >= LEVEL_RENEWALS);
+    ) -> Result<Submitted, SubmitError> {
+        let counted = self.node.state().level() >= LEVEL_RENEWALS;
         let operation = if counted { Operation::RenewSeen(RenewSeen { renew, seen }) } else { Operation::Renew(renew) };
-        self.renew_alone(caller, operation, count, deadline).await
+        self.node.submit_for(caller.principal, operation, deadline).await
     }
 
-    /// Carries out renewals of which some are exact. If others renew the same leases meanwhile, it looks again, as long
-    /// as its caller waits.
-    async fn renew_exactly(&self, renew: Renew, time: CallTime, caller: Caller) -> Result<Vec<Renewed>, CallError> {
-        for look in 0..=LOOKS_MAX {
-            // After the first time something may have been done, so an error must not say that nothing was.
-            let told = |error| if look == 0 { error } else { CallError::from(SubmitError::FateUnknown) };
-            if look > 0 {
-                self.barrier(time).await.map_err(told)?;
-            }
-            let seen = {
-                let state = self.node.state();
-                renew.leases.iter().map(|renewal| state.renewals(renewal.lease)).collect()
-            };
-            let renewed = self.renew_seen(caller, renew.clone(), seen, time.deadline()).await.map_err(told)?;
-            let fails =
-                |one: &Renewed| matches!(one, Renewed::Gone { .. } | Renewed::TtlOutOfRange { .. } | Renewed::Denied);
-            if !renewed.contains(&Renewed::Untouched) || renew.all_or_nothing && renewed.iter().any(fails) {
+    /// Submits exact renewals on the condition that their leases have the renewal counts of this node's state.
+    async fn renew_unchanged(&self, renew: &Renew, time: CallTime, caller: Caller) -> Result<Submitted, SubmitError> {
+        let seen = {
+            let state = self.node.state();
+            renew.leases.iter().map(|renewal| state.renewals(renewal.lease)).collect()
+        };
+        self.renew_seen(caller, renew.clone(), seen, time.deadline()).await
+    }
+
+    /// Carries out renewals of which some are exact. Retries if other calls renew the same leases meanwhile.
+    async fn renew_exactly(&self, renew: &Renew, time: CallTime, caller: Caller) -> Result<Vec<Renewed>, CallError> {
+        if let Submitted::Certain(outcome) = self.renew_unchanged(renew, time, caller).await? {
+            let renewed = renewals(outcome, renew.leases.len())?;
+            if !needs_retry(renew, &renewed) {
                 return Ok(renewed);
             }
         }
-        Err(SubmitError::FateUnknown.into())
+        Ok(Box::pin(self.repeat_renewal(renew, time, caller)).await?)
+    }
+
+    /// Repeats exact renewals that may have been applied already, so every failure is an unknown outcome.
+    pub(super) async fn repeat_renewal(
+        &self,
+        renew: &Renew,
+        time: CallTime,
+        caller: Caller,
+    ) -> Result<Vec<Renewed>, SubmitError> {
+        for _ in 0..LOOKS_MAX {
+            if self.barrier(time).await.is_err() {
+                break;
+            }
+            let submitted = self.renew_unchanged(renew, time, caller).await;
+            let Ok(Submitted::Certain(outcome) | Submitted::Ambiguous(outcome)) = submitted else { break };
+            let Ok(renewed) = renewals(outcome, renew.leases.len()) else { break };
+            if needs_retry(renew, &renewed) {
+                continue;
+            }
+            if renewed.iter().any(|lease| matches!(lease, Renewed::Denied | Renewed::Untouched)) {
+                break;
+            }
+            return Ok(renewed);
+        }
+        Err(SubmitError::FateUnknown)
     }
 
     /// Whether a lease ended by being closed.
@@ -150,17 +159,32 @@ impl Calls {
         self.check_health()?;
         let lease = validate::lease_id("lease", &message.lease)?;
         let close = Operation::CloseLease(CloseLease { lease });
-        let submitted = self.node.submit_for(caller.principal, close, time.deadline());
-        let Submitted { outcome, repeated } = submitted.await?;
-        match outcome {
-            Outcome::Closed(Closed { closed, grants_ended }) => {
-                // A leader went away before it answered, and the command was sent again. The first send may have closed
-                // the lease. How many grants that ended is not known.
-                let closed = closed || repeated && self.was_closed(lease, time).await?;
-                Ok(v1::CloseLeaseResponse { closed, grants_ended })
+        let outcome = match self.node.submit_for(caller.principal, close, time.deadline()).await? {
+            // An earlier attempt may have closed the lease. How many grants that ended is not known.
+            Submitted::Ambiguous(Outcome::Closed(closed)) => {
+                Outcome::Closed(Closed { closed: self.was_closed(lease, time).await?, ..closed })
             }
+            submitted => submitted.certain()?,
+        };
+        match outcome {
+            Outcome::Closed(Closed { closed, grants_ended }) => Ok(v1::CloseLeaseResponse { closed, grants_ended }),
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "CloseLease" }),
         }
     }
+}
+
+/// The results of a command that renews `count` leases.
+pub(super) fn renewals(outcome: Outcome, count: usize) -> Result<Vec<Renewed>, CallError> {
+    match outcome {
+        Outcome::Renewed(renewed) if renewed.len() == count => Ok(renewed),
+        Outcome::Refused(refusal) => Err(refusal.into()),
+        _ => Err(CallError::ForeignOutcome { command: "Renew" }),
+    }
+}
+
+/// Whether a lease was skipped only because its renewal count had changed.
+fn needs_retry(renew: &Renew, renewed: &[Renewed]) -> bool {
+    let fails = |one: &Renewed| matches!(one, Renewed::Gone { .. } | Renewed::TtlOutOfRange { .. } | Renewed::Denied);
+    renewed.contains(&Renewed::Untouched) && !(renew.all_or_nothing && renewed.iter().any(fails))
 }

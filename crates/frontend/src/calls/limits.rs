@@ -48,7 +48,7 @@ impl Calls {
                 .node
                 .submit_for(caller.principal, Operation::ChangeLimits(change), time.deadline())
                 .await?
-                .outcome
+                .certain()?
             {
                 Outcome::LimitsChanged(changed) if changed.len() == changes.len() => Ok(changed),
                 Outcome::Refused(refusal) => Err(refusal.into()),

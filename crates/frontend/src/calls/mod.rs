@@ -48,7 +48,7 @@ use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acquire::{AcquireAnswer, acquire_name};
-pub(crate) use self::by_owner::{CompareOutcome, Unlocked};
+pub(crate) use self::by_owner::{CompareOutcome, NewTtl, Unlocked};
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::Cancels;
 pub(crate) use self::followers::{Followers, News};

@@ -58,7 +58,7 @@ impl GrantsToEnd {
 
     /// Whether the outcome does not say how one of the grants ended.
     fn lacks_reason(submitted: &Result<Submitted, SubmitError>) -> bool {
-        let Ok(Submitted { outcome, .. }) = submitted else { return false };
+        let Ok(Submitted::Certain(outcome) | Submitted::Ambiguous(outcome)) = submitted else { return false };
         match outcome {
             Outcome::Released(released) => released.iter().any(ended_unexplained),
             Outcome::ForceReleased(released) => ended_unexplained(released),
@@ -87,18 +87,31 @@ impl PendingRelease {
 
     /// The answer to the caller.
     pub(crate) fn answer(self, submitted: Result<Submitted, SubmitError>) -> Result<v1::ReleaseResponse, CallError> {
-        let Submitted { outcome, repeated } = submitted?;
-        match outcome {
-            Outcome::Released(mut released) if released.len() == self.grants.tokens.as_slice().len() => {
-                // If one is still held, neither of the two sends released anything.
-                if repeated && !released.iter().any(|lock| lock.still_held) {
-                    released.iter_mut().for_each(|lock| credit_first_send(lock, LossReason::Released));
-                }
+        match resolve_release(submitted?)? {
+            Outcome::Released(released) if released.len() == self.grants.tokens.as_slice().len() => {
                 Ok(convert::released(&released, self.listed))
             }
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "Release" }),
         }
+    }
+}
+
+/// Determines what an earlier attempt of a release did, from the reasons for which its grants ended.
+pub(super) fn resolve_release(submitted: Submitted) -> Result<Outcome, SubmitError> {
+    match submitted {
+        Submitted::Ambiguous(Outcome::Released(mut locks)) => {
+            // If one is still held, no attempt released anything.
+            if !locks.iter().any(|lock| lock.still_held) {
+                locks.iter_mut().for_each(|lock| credit_first_send(lock, LossReason::Released));
+            }
+            Ok(Outcome::Released(locks))
+        }
+        Submitted::Ambiguous(Outcome::ForceReleased(mut lock)) => {
+            credit_first_send(&mut lock, LossReason::Forced);
+            Ok(Outcome::ForceReleased(lock))
+        }
+        submitted => submitted.certain(),
     }
 }
 
@@ -139,11 +152,15 @@ impl Calls {
         // This node may not have applied yet what the leader has.
         let applied = self.barrier(time).await.is_ok();
         let LossReasons { reasons, after } = self.hub.loss_reasons(grants.tokens.as_slice()).await;
-        let not_by_first_send = grants.remembered && matches!(submitted.outcome, Outcome::Released(_));
-        if submitted.repeated && !not_by_first_send && !(applied && after.index <= grants.since) {
-            return Err(SubmitError::FateUnknown);
-        }
-        let released = match &mut submitted.outcome {
+        let outcome = match &mut submitted {
+            Submitted::Certain(outcome) => outcome,
+            // The state would remember a release by the earlier attempt.
+            Submitted::Ambiguous(outcome @ Outcome::Released(_)) if grants.remembered => outcome,
+            // The events cover everything since the first attempt.
+            Submitted::Ambiguous(outcome) if applied && after.index <= grants.since => outcome,
+            Submitted::Ambiguous(_) => return Err(SubmitError::FateUnknown),
+        };
+        let released = match outcome {
             Outcome::Released(released) => released.as_mut_slice(),
             Outcome::ForceReleased(released) => std::slice::from_mut(released),
             _ => &mut [],
@@ -210,13 +227,8 @@ impl Calls {
     ) -> Result<v1::ForceReleaseResponse, CallError> {
         let submitted = self.node.submit_for(caller.principal, Operation::ForceRelease(force), time.deadline()).await;
         let submitted = Box::pin(self.explain(grants, submitted, time)).await?;
-        match submitted.outcome {
-            Outcome::ForceReleased(mut released) => {
-                if submitted.repeated {
-                    credit_first_send(&mut released, LossReason::Forced);
-                }
-                Ok(convert::force_released(released))
-            }
+        match resolve_release(submitted)? {
+            Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "ForceRelease" }),
         }

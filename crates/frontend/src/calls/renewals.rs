@@ -61,9 +61,8 @@ impl Renewals {
         }
         match tokio::time::timeout_at(deadline, answered).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(CallError::Stopping),
-            // It may be in a command that is on its way. Renewing again does no harm.
-            Err(_) => Err(CallError::Submit(SubmitError::FateUnknown)),
+            // The node is stopping, or the time is up. The renewal may be in a command that was sent.
+            Ok(Err(_)) | Err(_) => Err(CallError::Submit(SubmitError::FateUnknown)),
         }
     }
 }

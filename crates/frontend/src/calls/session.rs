@@ -28,7 +28,7 @@ impl Calls {
         let open: OpenSession = validate::open_session(message, namespace, &limits)?;
         let session = open.session;
         let open = Operation::OpenSession(open);
-        match self.node.submit_for(caller.principal, open, time.deadline()).await?.outcome {
+        match self.node.submit_for(caller.principal, open, time.deadline()).await?.certain()? {
             Outcome::Opened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
             Outcome::Refused(Refusal::BodyMismatch) => Err(CallError::SessionMismatch { session }),
             Outcome::Refused(refusal) => Err(refusal.into()),

@@ -1,7 +1,7 @@
 //! The part of the node that background tasks need, so that their tests can do without a node.
 
-use leasehold_consensus::{Node, SubmitError};
-use leasehold_state_machine::{Operation, Outcome, Principal};
+use leasehold_consensus::{Node, SubmitError, Submitted};
+use leasehold_state_machine::{Operation, Outcome, Principal, Renewed};
 use tokio::time::Instant;
 
 /// Submits operations.
@@ -22,6 +22,14 @@ impl Submit for Node {
         operation: Operation,
         deadline: Instant,
     ) -> Result<Outcome, SubmitError> {
-        Ok(self.submit_for(caller, operation, deadline).await?.outcome)
+        match self.submit_for(caller, operation, deadline).await? {
+            // A lease that has ended is gone whatever an earlier attempt did. It must not fail the whole batch.
+            Submitted::Ambiguous(Outcome::Renewed(leases))
+                if leases.iter().all(|lease| matches!(lease, Renewed::Alive { .. } | Renewed::Gone { .. })) =>
+            {
+                Ok(Outcome::Renewed(leases))
+            }
+            submitted => submitted.certain(),
+        }
     }
 }

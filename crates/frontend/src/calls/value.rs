@@ -1,6 +1,6 @@
 //! Sets the value of a grant.
 
-use leasehold_consensus::{SubmitError, Submitted};
+use leasehold_consensus::Submitted;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Operation, Outcome, SetValue, ValueSet};
 
@@ -25,15 +25,17 @@ impl Calls {
         let (name, version, value) = (message.name, message.version, message.value.into());
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_for(caller.principal, Operation::SetValue(set), time.deadline()).await?;
-        let Submitted { outcome, repeated } = submitted;
-        match outcome {
-            // An earlier send may have set the value, and a later call may have replaced it. At the next version,
-            // `apply` would have recognised the value.
-            Outcome::ValueSet(ValueSet::Conflict { version: found })
-                if repeated && found > version.saturating_add(1) =>
+        let outcome = match submitted {
+            // At the next version, `apply` would have recognized the value of an earlier attempt. At a later one,
+            // another call may have replaced it.
+            Submitted::Ambiguous(outcome @ Outcome::ValueSet(ValueSet::Conflict { version: found }))
+                if found <= version.saturating_add(1) =>
             {
-                Err(SubmitError::FateUnknown.into())
+                outcome
             }
+            submitted => submitted.certain()?,
+        };
+        match outcome {
             Outcome::ValueSet(set) => Ok(convert::value_set(set)),
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(CallError::ForeignOutcome { command: "SetValue" }),

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use leasehold_consensus::SubmitError;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::{dapr, v1};
 use leasehold_state_machine::{Limit, Principal};
@@ -116,7 +117,9 @@ impl Locks {
         match response.result {
             Some(AcquireResult::Granted(_)) => Ok(TryLocked { success: true, guard }),
             Some(AcquireResult::Held(_)) => Ok(TryLocked { success: false, guard }),
-            // The others answer waits and repeated requests, and this is a try under a new id.
+            // The command was resent, and the grant of its first attempt has ended since.
+            Some(AcquireResult::Ended(_)) => Err(failed(SubmitError::FateUnknown.into())),
+            // The others end waits, and this is a try-lock.
             _ => Err(failed(CallError::ForeignOutcome { command: "Acquire" })),
         }
     }

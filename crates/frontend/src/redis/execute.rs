@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
+use leasehold_consensus::SubmitError;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_redis::{Budget, Effect, Entry, Evaluated, Holding, KeyCommand, Refused, Reply, Script};
@@ -25,7 +26,7 @@ use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
 use super::{names, policy};
-use crate::calls::{CallTime, CancelGuard, CompareOutcome};
+use crate::calls::{CallTime, CancelGuard, CompareOutcome, NewTtl};
 use crate::{CallError, caller, validate};
 
 /// A command gives up after so many looks with a read barrier, because its locks go from hand to hand.
@@ -185,7 +186,7 @@ pub(super) async fn execute(
                  until the reply arrives",
             ));
         }
-        match execution.carry_out(&locks, &evaluated.effect, fresh).await? {
+        match execution.carry_out(&locks, &evaluated, fresh).await? {
             Outcome::Done(guard) => return Ok(Executed { reply: evaluated.reply, guard }),
             Outcome::Changed => reserved = None,
             Outcome::Reserved(name) => reserved = Some(name),
@@ -297,8 +298,9 @@ struct Execution<'a> {
 
 impl Execution<'_> {
     /// Submits the command of an effect. Refuses nothing unless the look was fresh.
-    async fn carry_out(&self, locks: &LockStates, effect: &Effect, fresh: bool) -> Result<Outcome, Failure> {
-        let (effect, without_ttl) = match self.with_time(locks, effect) {
+    async fn carry_out(&self, locks: &LockStates, evaluated: &Evaluated, fresh: bool) -> Result<Outcome, Failure> {
+        let new_ttl = if evaluated.time_observed { NewTtl::Derived } else { NewTtl::Fixed };
+        let (effect, without_ttl) = match self.with_time(locks, &evaluated.effect) {
             Err(_) if !fresh => return Ok(Outcome::Changed),
             effect => effect?,
         };
@@ -311,7 +313,7 @@ impl Execution<'_> {
             Effect::Acquire { keys, value, ttl_ms } => {
                 return Box::pin(self.acquire(keys, &names::owner(value), *ttl_ms, fresh)).await;
             }
-            Effect::Extend { keys, ttl_ms, .. } => match self.extend(locks, keys, *ttl_ms).await {
+            Effect::Extend { keys, ttl_ms, .. } => match self.extend(locks, keys, new_ttl(*ttl_ms)).await {
                 Err(Failure::Refused(_)) if !fresh => Outcome::Changed,
                 outcome => outcome?,
             },
@@ -381,6 +383,8 @@ impl Execution<'_> {
                 Ok(Outcome::Reserved(held.name))
             }
             Some(AcquireResult::Held(_)) => Ok(Outcome::Changed),
+            // The command was resent, and the grant of its first attempt has ended since.
+            Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::FateUnknown).into()),
             _ => Err(CallError::ForeignOutcome { command: "Acquire" }.into()),
         }
     }
@@ -401,7 +405,7 @@ impl Execution<'_> {
         Ok(outcome(acted))
     }
 
-    async fn extend(&self, locks: &LockStates, keys: &[usize], ttl_ms: u64) -> Result<Outcome, Failure> {
+    async fn extend(&self, locks: &LockStates, keys: &[usize], ttl: NewTtl) -> Result<Outcome, Failure> {
         let holdings = keys.iter().map(|key| locks.holding(*key)).collect::<Result<Vec<_>, _>>()?;
         for (key, holding) in keys.iter().zip(&holdings) {
             let name = &self.names[*key];
@@ -422,7 +426,7 @@ impl Execution<'_> {
                 return Err(Failure::refused("partial_extend", problem));
             }
         }
-        Ok(outcome(self.server.calls().renew_if_current(&holdings, ttl_ms, self.time, self.caller.who).await?))
+        Ok(outcome(self.server.calls().renew_if_current(&holdings, ttl, self.time, self.caller.who).await?))
     }
 
     /// The client, as `leasehold get` shows it.

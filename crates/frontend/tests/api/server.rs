@@ -74,18 +74,29 @@ impl Setup {
     }
 
     async fn launch(self) -> Server {
+        let peer_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peers: BTreeMap<u64, String> = self.others.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
+        peers.insert(1, peer_listener.local_addr().unwrap().to_string());
+        self.launch_member(1, peer_listener, peers).await
+    }
+
+    /// Launches one member of the cluster of `peers`.
+    pub(crate) async fn launch_member(
+        self,
+        node_id: u64,
+        peer_listener: TcpListener,
+        peers: BTreeMap<u64, String>,
+    ) -> Server {
         let bind = || TcpListener::bind("127.0.0.1:0");
-        let (listener, peer_listener) = (bind().await.unwrap(), bind().await.unwrap());
+        let listener = bind().await.unwrap();
         let (http_listener, redis_listener) = (bind().await.unwrap(), bind().await.unwrap());
         let address = |listener: &TcpListener| listener.local_addr().unwrap();
         let (client, peer, http) = (address(&listener), address(&peer_listener), address(&http_listener));
         let redis = address(&redis_listener);
-        let mut peers: BTreeMap<u64, String> = self.others.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
-        peers.insert(1, peer.to_string());
         let node_options = NodeOptions {
-            node_id: 1,
+            node_id,
             data_dir: self.folder.path().join("node"),
-            peer_address: peer.to_string(),
+            peer_address: peers[&node_id].clone(),
             client_address: client.to_string(),
             peers,
             bootstrap: true,
@@ -192,7 +203,7 @@ impl Server {
     pub(crate) async fn change_access(&self, change: ChangeAccess) {
         let (secret, change) = (Some(Principal::Secret), Operation::ChangeAccess(change));
         let changed = self.node.submit_for(secret, change, deadline_after(SOON)).await.unwrap();
-        assert_eq!(changed.outcome, Outcome::AccessChanged);
+        assert_eq!(changed.certain(), Ok(Outcome::AccessChanged));
         self.node.read_barrier(deadline_after(SOON)).await.unwrap();
     }
 

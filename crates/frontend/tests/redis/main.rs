@@ -6,6 +6,7 @@ mod bounds;
 mod broken;
 mod comparisons;
 mod databases;
+mod forwarding;
 mod handshake;
 mod keys;
 mod no_leader;
@@ -21,5 +22,7 @@ mod shapes;
 #[path = "../../../consensus/tests/nodes/slow_disk.rs"]
 mod slow_disk;
 mod subscriptions;
+#[path = "../api/three_nodes.rs"]
+mod three_nodes;
 mod transactions;
 mod wire;

@@ -26,7 +26,13 @@ impl ClusterService for Says {
     }
 
     async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        // A node that knows a leader removes the node, and its response is lost. The others no longer find that node.
+        let has_leader = self.0.lock().unwrap().leader.is_some();
+        Err(if has_leader {
+            Status::deadline_exceeded("timed out")
+        } else {
+            Status::failed_precondition("no such node")
+        })
     }
 
     async fn get_limits(&self, _: Request<v1::GetLimitsRequest>) -> Result<Response<v1::GetLimitsResponse>, Status> {

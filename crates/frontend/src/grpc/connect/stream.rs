@@ -8,7 +8,7 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
-use leasehold_consensus::{Settled, Submissions};
+use leasehold_consensus::{Settled, Submissions, Submitted};
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
@@ -148,7 +148,7 @@ impl StreamTask {
             submissions.settle(&mut settled).await;
             for (OneCommand { kind, .. }, submitted) in settled.drain(..) {
                 if let CommandKind::Acquire(mut guard) = kind {
-                    guard.note_outcome(&submitted.map(|submitted| submitted.outcome));
+                    guard.note_outcome(&submitted.and_then(Submitted::certain));
                 }
             }
         }
@@ -276,7 +276,7 @@ impl StreamTask {
         for (OneCommand { id, call, kind }, submitted) in settled.drain(..) {
             match kind {
                 CommandKind::Acquire(guard) => {
-                    let outcome = submitted.map(|submitted| submitted.outcome);
+                    let outcome = submitted.and_then(Submitted::certain);
                     let acquired = self.calls.answer_outcome(outcome, guard, &self.caller);
                     self.unsent.push(acquire_answer(id, call, &self.caller, acquired));
                 }

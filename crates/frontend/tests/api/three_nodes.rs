@@ -1,0 +1,97 @@
+//! A cluster of three nodes, each behind a proxy on its peer port.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use leasehold_consensus::{Readiness, Tuning};
+use leasehold_frontend::FrontendOptions;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::server::{Server, Setup, eventually};
+
+/// What a proxy does to the connections that other nodes open to its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    Healthy,
+    /// Requests are delayed. A follower then lags behind the outcomes of the commands that it forwards.
+    Slow,
+    /// Forwarded commands arrive, and their outcomes do not. Their connection closes when the link is healthy again.
+    LosesOutcomes,
+}
+
+const DELAY: Duration = Duration::from_millis(20);
+
+pub(crate) struct Member {
+    pub(crate) server: Server,
+    pub(crate) link: watch::Sender<Link>,
+}
+
+pub(crate) struct ThreeNodes {
+    pub(crate) leader: Member,
+    pub(crate) follower: Member,
+    _other: Member,
+}
+
+impl ThreeNodes {
+    pub(crate) async fn start(options: FrontendOptions) -> Self {
+        let (mut peers, mut ports) = (BTreeMap::new(), Vec::new());
+        for id in 1..=3 {
+            let bind = || TcpListener::bind("127.0.0.1:0");
+            let (front, back) = (bind().await.unwrap(), bind().await.unwrap());
+            let link = watch::Sender::new(Link::Healthy);
+            peers.insert(id, front.local_addr().unwrap().to_string());
+            tokio::spawn(proxy(front, back.local_addr().unwrap(), link.subscribe()));
+            ports.push((id, back, link));
+        }
+        let mut members = Vec::new();
+        for (id, listener, link) in ports {
+            // A busy machine must not cause an election.
+            let (election_min, election_max) = (Duration::from_secs(1), Duration::from_secs(2));
+            let tuning = Tuning { election_min, election_max, ..Tuning::default() };
+            let setup = Setup { options: options.clone(), tuning, ..Setup::default() };
+            members.push(Member { server: setup.launch_member(id, listener, peers.clone()).await, link });
+        }
+        eventually("ready", || members.iter().all(|member| member.server.node.readiness() == Readiness::Ready)).await;
+        members.sort_by_key(|member| *member.server.node.leader().borrow() != Some(member.server.node.id()));
+        let Ok([leader, follower, other]) = <[Member; 3]>::try_from(members) else { unreachable!() };
+        Self { leader, follower, _other: other }
+    }
+}
+
+async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<Link>) {
+    while let Ok((from, _)) = listener.accept().await {
+        link.mark_unchanged();
+        tokio::spawn(relay(from, TcpStream::connect(target).await.unwrap(), link.clone()));
+    }
+}
+
+async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver<Link>) -> std::io::Result<()> {
+    from.set_nodelay(true).and(to.set_nodelay(true))?;
+    let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    // Forwarded commands have their own connection, which is recognized by the namespace in an acquire.
+    let mut forwards = false;
+    loop {
+        tokio::select! {
+            read = from.read(&mut request) => {
+                let bytes @ [_, ..] = &request[..read?] else { return Ok(()) };
+                forwards |= bytes.windows(7).any(|word| word == b"default");
+                if *link.borrow() == Link::Slow {
+                    tokio::time::sleep(DELAY).await;
+                }
+                to.write_all(bytes).await?;
+            }
+            read = to.read(&mut response), if !(forwards && *link.borrow() == Link::LosesOutcomes) => {
+                let bytes @ [_, ..] = &response[..read?] else { return Ok(()) };
+                from.write_all(bytes).await?;
+            }
+            Ok(()) = link.changed() => {
+                if forwards && *link.borrow() == Link::Healthy {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Commands through a follower.
+
+use leasehold_frontend::FrontendOptions;
+use leasehold_state_machine::Occupant;
+
+use crate::resp::{Resp, Value, ok, request};
+use crate::server::eventually;
+use crate::three_nodes::{Link, ThreeNodes};
+
+const EXTEND: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
+    return redis.call('pexpire', KEYS[1], ARGV[2])";
+const ADD_TIME: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
+    return redis.call('pexpire', KEYS[1], redis.call('pttl', KEYS[1]) + ARGV[2])";
+
+fn renewals(nodes: &ThreeNodes, key: &str) -> u32 {
+    let Occupant::One(holding) = nodes.leader.server.node.state().occupant("default", key) else { panic!("not held") };
+    holding.renewals
+}
+
+/// Runs a script whose command the leader applies, and whose outcome does not reach the follower.
+async fn eval_with_lost_outcome(nodes: &ThreeNodes, key: &str, script: &str) -> Value {
+    let mut client = Resp::to(&nodes.follower.server).await;
+    assert_eq!(client.call(&format!("SET {key} me NX PX 60000")).await, ok());
+    nodes.leader.link.send_replace(Link::LosesOutcomes);
+    client.send(&request(&["EVAL", script, "1", key, "me", "60000"].map(str::as_bytes))).await;
+    eventually("applied", || renewals(nodes, key) > 0).await;
+    nodes.leader.link.send_replace(Link::Healthy);
+    client.reply().await
+}
+
+#[tokio::test]
+async fn resent_extension_does_not_run_its_script_twice() {
+    let nodes = ThreeNodes::start(FrontendOptions::default()).await;
+    let reply = eval_with_lost_outcome(&nodes, "added", ADD_TIME).await;
+    assert_eq!(renewals(&nodes, "added"), 1, "{reply:?}");
+    assert!(reply.error().contains("may have been applied"), "{reply:?}");
+    // A fixed TTL can be set again, so the client sees no error.
+    assert_eq!(eval_with_lost_outcome(&nodes, "fixed", EXTEND).await, Value::Integer(1));
+}
