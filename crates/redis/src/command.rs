@@ -228,6 +228,13 @@ impl KeyCommand {
         matches!(self.call.operation, Operation::Get | Operation::Mget)
     }
 
+    /// Whether it has no effect, whatever the state of its keys.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        use Operation::{Exists, Get, GetRange, Mget, Strlen, TimeLeft};
+        matches!(self.call.operation, Get | Mget | GetRange { .. } | Strlen | Exists | TimeLeft { .. })
+    }
+
     pub(crate) fn call(&self) -> &Call {
         &self.call
     }

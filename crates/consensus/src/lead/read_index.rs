@@ -3,6 +3,7 @@
 //! Reads that arrive while a round is under way share the next round. No read joins a round that began before it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_proto::peer as pb;
@@ -39,6 +40,7 @@ pub(crate) struct ReadPoint {
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     waiting: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
+    requests: Arc<AtomicU64>,
 }
 
 impl ReadIndex {
@@ -66,11 +68,16 @@ impl ReadIndex {
                 }
             }
         });
-        Self { waiting: send }
+        Self { waiting: send, requests: Arc::default() }
+    }
+
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
     }
 
     /// What must be applied before a read that begins now. None if no leader confirmed it.
     pub(crate) async fn get(&self) -> Option<ReadPoint> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let (send, receive) = oneshot::channel();
         self.waiting.try_send(send).ok()?;
         receive.await.ok().flatten()

@@ -16,6 +16,7 @@ mod marker;
 mod memory;
 mod no_leader;
 pub(crate) mod options;
+mod own_writes;
 mod raft_config;
 pub(crate) mod raise_level;
 pub(crate) mod readings;

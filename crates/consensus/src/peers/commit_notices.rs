@@ -31,6 +31,10 @@ impl Awaited {
         });
     }
 
+    pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.0.subscribe()
+    }
+
     /// The requests to one follower, without the notices that an entry made needless.
     pub(crate) fn gather<S>(
         &self,
@@ -43,7 +47,7 @@ impl Awaited {
         let requests = Requests {
             input: input.fuse(),
             wait: heartbeat / WAITS_PER_HEARTBEAT,
-            awaited: self.0.subscribe(),
+            awaited: self.subscribe(),
             told: None,
             _sender: self.clone(),
         };

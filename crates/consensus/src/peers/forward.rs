@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use leasehold_failpoints::failpoint;
@@ -14,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::lead::queue::{COMMAND_BYTES_MAX, Fate, PENDING_MAX, Proposal, ProposerHandle, Reply};
 use crate::membership::slot::slot_of;
+use crate::peers::commit_notices::Awaited;
 use crate::peers::transport::{Purpose, Transport};
 use crate::runtime::spawn;
 use crate::types::Member;
@@ -32,6 +34,14 @@ pub(crate) struct Forwarded {
 pub(crate) struct Forwarder {
     transport: Arc<Transport>,
     current: Mutex<Option<Current>>,
+    progress: Arc<Progress>,
+}
+
+/// Log indexes that calls and the stream exchange.
+#[derive(Default)]
+struct Progress {
+    acknowledged: AtomicU64,
+    awaited: Awaited,
 }
 
 struct Current {
@@ -42,7 +52,17 @@ struct Current {
 
 impl Forwarder {
     pub(crate) fn new(transport: Arc<Transport>) -> Self {
-        Self { transport, current: Mutex::new(None) }
+        Self { transport, current: Mutex::new(None), progress: Arc::default() }
+    }
+
+    /// A committed log index that includes the commands whose outcomes have arrived. 0 if the leader does not report it.
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.progress.acknowledged.load(Ordering::Acquire)
+    }
+
+    /// Requests the commit notice for `index` now. The leader would delay it, in case another entry follows.
+    pub(crate) fn request_commit_notice(&self, index: u64) {
+        self.progress.awaited.raise(index);
     }
 
     /// Sends one command to the leader. If the reply is dropped, the stream broke, and the fate of the command is
@@ -55,7 +75,7 @@ impl Forwarder {
             // Dropping the old sender ends the task of the old stream, and with it every reply that it owed.
             *current = None;
             let (commands, receive) = mpsc::channel(PENDING_MAX);
-            spawn(run_stream(Arc::clone(&self.transport), leader, member.clone(), receive));
+            spawn(run_stream(Arc::clone(&self.transport), leader, member.clone(), receive, Arc::clone(&self.progress)));
             *current = Some(Current { leader, member: member.clone(), commands });
         }
         if let Some(current) = current.as_ref()
@@ -76,7 +96,14 @@ impl Forwarder {
 pub(crate) type Owed = BTreeMap<u64, Reply>;
 
 /// Runs one stream to one leader, until it breaks or there is no more sender.
-async fn run_stream(transport: Arc<Transport>, leader: u64, member: Member, mut commands: mpsc::Receiver<Forwarded>) {
+async fn run_stream(
+    transport: Arc<Transport>,
+    leader: u64,
+    member: Member,
+    mut commands: mpsc::Receiver<Forwarded>,
+    progress: Arc<Progress>,
+) {
+    let mut awaited = progress.awaited.subscribe();
     let (send, receive) = mpsc::channel(MESSAGES_IN_FLIGHT_MAX);
     let request = transport.request(leader, &member, ReceiverStream::new(receive));
     let Ok(mut client) = transport.client_of(leader, &member, Purpose::Forward) else { return };
@@ -109,9 +136,17 @@ async fn run_stream(transport: Arc<Transport>, leader: u64, member: Member, mut 
                     }
                 }
             }
+            Ok(()) = awaited.changed() => {
+                let awaited_index = *awaited.borrow_and_update();
+                if send.send(pb::ForwardRequest { commands: Vec::new(), awaited_index }).await.is_err() {
+                    return;
+                }
+            }
             answer = outcomes.message() => match answer {
                 Ok(Some(message)) => {
                     failpoint!("peer_forward::answer::after", pass);
+                    // Before the outcomes are delivered, because a client may send its next call at once.
+                    progress.acknowledged.store(message.applied_index, Ordering::Release);
                     settle(message, &mut owed);
                 }
                 Ok(None) => return,
@@ -202,7 +237,7 @@ pub(crate) fn receive(
 /// Packs the fates of forwarded commands into messages of bounded size. A refusal may list many holders.
 pub(crate) fn pack_fates(settled: &mut Vec<(u64, Fate)>) -> Vec<pb::ForwardResponse> {
     let mut messages = Vec::with_capacity(1);
-    let mut message = pb::ForwardResponse { outcomes: Vec::with_capacity(settled.len()) };
+    let mut message = pb::ForwardResponse { outcomes: Vec::with_capacity(settled.len()), applied_index: 0 };
     let mut bytes = 0;
     for (id, fate) in settled.drain(..) {
         let outcome = fate_to_pb(id, fate);

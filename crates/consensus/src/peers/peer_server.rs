@@ -383,18 +383,24 @@ impl Peer for PeerService {
         // This task ends with the stream. Commands that were proposed go on, and their outcomes are dropped.
         spawn(async move {
             while let Ok(Some(message)) = commands.message().await {
+                if message.awaited_index > 0 {
+                    let applied = *shared.applied.borrow();
+                    shared.awaited.raise(message.awaited_index.min(applied));
+                }
                 if let Err(bytes) = forward::receive(message, || shared.level_in_force(), &proposer, &to) {
                     tracing::error!(bytes, "a forwarded command is malformed or too large");
                     return;
                 }
             }
         });
+        let applied = self.shared.applied.subscribe();
         let answers = async_stream::stream! {
             let mut settled = Vec::new();
             while fates.recv_many(&mut settled, OUTCOMES_PER_MESSAGE_MAX).await > 0 {
                 failpoint!("peer_forward::answer::before", pass);
+                let applied_index = *applied.borrow();
                 for message in forward::pack_fates(&mut settled) {
-                    yield Ok(message);
+                    yield Ok(pb::ForwardResponse { applied_index, ..message });
                 }
             }
         };

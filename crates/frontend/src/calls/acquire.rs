@@ -162,7 +162,7 @@ impl Calls {
         if let WaitMode::For { .. } = acquire.wait {
             return Box::pin(self.acquire_waiting(acquire, time, caller, guard)).await;
         }
-        if may_be_busy {
+        if may_be_busy && Box::pin(self.stays_busy(&acquire, time)).await {
             match Box::pin(self.busy(&acquire, time, &caller)).await {
                 Ok(None) => {}
                 Ok(Some(held)) => return Ok(settled(self.mask_acquired(&caller, convert::held(held)), guard)),
@@ -175,6 +175,13 @@ impl Calls {
         let acquire = Operation::Acquire(acquire);
         let outcome = guard.submit(&self.node, caller.principal, acquire, time.deadline()).await;
         self.answer_outcome(outcome, guard, &caller)
+    }
+
+    /// Whether the locks are still held once this node has applied its own writes. The client may just have released
+    /// them through this node.
+    pub(super) async fn stays_busy(&self, acquire: &Acquire, time: CallTime) -> bool {
+        self.await_own_writes(time).await;
+        self.node.state().busy(acquire, LogTime(0)).is_some()
     }
 
     /// Answers a try on a held lock without a log entry, where "held" is all that the log could say.

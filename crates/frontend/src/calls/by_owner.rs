@@ -6,7 +6,8 @@
 //!
 //! That is why a look before such a command needs no round to the leader, and an unlock costs as much as one by token.
 //! Where no command follows (the lock is not held, or held by another owner), the call looks again after a read
-//! barrier. If a token is no longer current, it looks again, too.
+//! barrier. If a token is no longer current, it looks again, too. A follower that has not applied its own writes yet
+//! waits for those first, which usually saves the barrier.
 
 use leasehold_consensus::{SubmitError, Submitted};
 use leasehold_state_machine::{
@@ -72,6 +73,16 @@ impl Calls {
             biased;
             reached = self.node.read_barrier(time.deadline()) => Ok(reached?),
             refused = self.health.refused() => Err(refused),
+        }
+    }
+
+    /// Waits until this node has applied the writes that it has acknowledged. Reads after it are not linearizable.
+    pub(crate) async fn await_own_writes(&self, time: CallTime) {
+        tokio::select! {
+            biased;
+            () = self.node.await_own_writes(time.deadline()) => {}
+            // The next step of the call reports this.
+            _ = self.health.refused() => {}
         }
     }
 
@@ -165,6 +176,10 @@ impl Calls {
             self.authorize(&caller, Role::Read, namespace, time).await.map_err(|error| error.for_lock(Some(name)))?;
         }
         let names = [name.to_owned()];
+        let is_owner = |occupant: &Occupant| matches!(occupant, Occupant::One(holding) if holding.owner == owner);
+        if self.node.lags_own_writes() && !self.occupants(namespace, &names, None).iter().any(is_owner) {
+            Box::pin(self.await_own_writes(time)).await;
+        }
         for look in 0..=LOOKS_MAX {
             if look > 0 {
                 self.barrier(time).await?;

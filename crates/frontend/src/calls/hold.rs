@@ -75,7 +75,7 @@ impl Calls {
         let may_be_busy = hold.token.is_none()
             && hold.acquire.wait == Wait::Try
             && self.node.state().busy(&hold.acquire, LogTime(0)).is_some();
-        if !may_be_busy {
+        if !may_be_busy || !Box::pin(self.stays_busy(&hold.acquire, time)).await {
             return Ok(None);
         }
         let held = self.busy(&hold.acquire, time, caller).await?;

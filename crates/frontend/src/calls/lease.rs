@@ -108,6 +108,7 @@ impl Calls {
 
     /// Carries out renewals of which some are exact. Retries if other calls renew the same leases meanwhile.
     async fn renew_exactly(&self, renew: &Renew, time: CallTime, caller: Caller) -> Result<Vec<Renewed>, CallError> {
+        self.await_own_writes(time).await;
         if let Submitted::Certain(outcome) = self.renew_unchanged(renew, time, caller).await? {
             let renewed = renewals(outcome, renew.leases.len())?;
             if !needs_retry(renew, &renewed) {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::client::{AboutKeys, Answer, Client};
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, Turn};
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use crate::accept::header_deadline::HEADERS_MAX;
@@ -205,7 +205,8 @@ impl Connection {
             let (mut pipeline, mut command, mut permit) = (Pipeline::default(), first, None);
             let next = loop {
                 take_turns(command.words()).await;
-                let (keys, turn) = (command.keys().to_vec(), pipeline.next_turn());
+                let is_alone = pipeline.is_empty() && self.input.is_empty();
+                let (keys, turn) = (command.keys().to_vec(), if is_alone { Turn::COME } else { pipeline.next_turn() });
                 pipeline.begin(keys, client.answer_about_keys(&server, command, turn, permit)).await;
                 let next = self.decoder.next(&mut self.input);
                 let Ok(Some(request)) = &next else { break next };

@@ -120,12 +120,18 @@ pub(super) async fn execute(
     let mut fresh = matches!(program, Program::Transaction(prepared) if prepared.watches());
     let mut reserved = None;
     let mut is_expensive = false;
+    // The client's previous command may not be applied here yet. Waiting for it can save a write its read barrier.
+    let is_read = matches!(program, Program::Command(command) if command.is_read_only());
+    let mut lags = !fresh && !is_read && server.calls().node().lags_own_writes();
     for _ in 0..=LOOKS_MAX {
         if fresh || is_expensive {
             turn.come().await;
         }
         if is_expensive {
             server.queue_expensive_script(time).await?;
+        } else if fresh && std::mem::take(&mut lags) {
+            Box::pin(server.calls().await_own_writes(time)).await;
+            fresh = false;
         }
         let clock = if fresh { server.calls().barrier(time).await? } else { None };
         let locks = LockStates::look(&execution, clock, reserved.as_deref());
@@ -175,6 +181,11 @@ pub(super) async fn execute(
         }
         if !fresh && !verifies_itself(&evaluated) {
             fresh = true;
+            continue;
+        }
+        // An extension fails if this node has not applied the previous one. In a pipeline, waiting would reorder commands.
+        if std::mem::take(&mut lags) && matches!(evaluated.effect, Effect::Extend { .. }) && turn.is_alone() {
+            Box::pin(server.calls().await_own_writes(time)).await;
             continue;
         }
         let acts_on_holds = matches!(evaluated.effect, Effect::Extend { .. } | Effect::Release { .. });

@@ -48,6 +48,10 @@ impl Turn {
     /// The turn of a command that is under way alone.
     pub(super) const COME: Self = Self(None);
 
+    pub(super) fn is_alone(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Waits for the turn. From now on no later command begins before this one is answered.
     pub(super) async fn come(&self) {
         let Some((number, turns)) = &self.0 else { return };
@@ -70,6 +74,10 @@ impl<F: Future> Pipeline<F> {
         self.begun < TOGETHER_MAX
             && !self.turns.is_taken.load(Ordering::Relaxed)
             && !keys.iter().any(|key| self.keys.contains(key))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.under_way.is_empty()
     }
 
     /// The turn of the command that begins next.

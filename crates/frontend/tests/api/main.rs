@@ -8,6 +8,7 @@ mod connect;
 mod converts;
 mod dapr;
 mod encryption;
+mod forwarding;
 mod health;
 mod history;
 mod holds;
@@ -26,6 +27,8 @@ mod repeated_sends;
 mod server;
 mod sessions;
 mod stream;
+#[allow(dead_code, reason = "another suite uses the rest")]
+mod three_nodes;
 mod tokens;
 mod waits;
 mod watch;

@@ -59,6 +59,14 @@ impl ThreeNodes {
         let Ok([leader, follower, other]) = <[Member; 3]>::try_from(members) else { unreachable!() };
         Self { leader, follower, _other: other }
     }
+
+    /// Asserts that `calls` need no read barrier on a follower that applies each write after it has acknowledged it.
+    pub(crate) async fn assert_no_read_barriers(&self, what: &str, calls: impl Future<Output = ()>) {
+        self.follower.link.send_replace(Link::Slow);
+        let before = self.follower.server.node.read_index_requests();
+        calls.await;
+        assert_eq!(self.follower.server.node.read_index_requests() - before, 0, "read barriers of {what}");
+    }
 }
 
 async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<Link>) {

@@ -37,3 +37,19 @@ async fn resent_extension_does_not_run_its_script_twice() {
     // A fixed TTL can be set again, so the client sees no error.
     assert_eq!(eval_with_lost_outcome(&nodes, "fixed", EXTEND).await, Value::Integer(1));
 }
+
+#[tokio::test]
+async fn command_after_own_write_needs_no_read_barrier() {
+    let nodes = ThreeNodes::start(FrontendOptions::default()).await;
+    let mut client = Resp::to(&nodes.follower.server).await;
+    let commands = async {
+        for extensions in [0, 2, 0] {
+            assert_eq!(client.call("SET k me NX PX 60000").await, ok());
+            for _ in 0..extensions {
+                assert_eq!(client.eval(EXTEND, &["k"], &["me", "60000"]).await, Value::Integer(1));
+            }
+            assert_eq!(client.call("DELEX k IFEQ me").await, Value::Integer(1));
+        }
+    };
+    nodes.assert_no_read_barriers("Redis", commands).await;
+}

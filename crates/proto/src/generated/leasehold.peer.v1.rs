@@ -205,6 +205,8 @@ pub struct TransferLeaderResponse {}
 pub struct ForwardRequest {
     #[prost(message, repeated, tag = "1")]
     pub commands: ::prost::alloc::vec::Vec<ForwardedCommand>,
+    #[prost(uint64, tag = "2")]
+    pub awaited_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardedCommand {
@@ -217,6 +219,8 @@ pub struct ForwardedCommand {
 pub struct ForwardResponse {
     #[prost(message, repeated, tag = "1")]
     pub outcomes: ::prost::alloc::vec::Vec<ForwardedOutcome>,
+    #[prost(uint64, tag = "2")]
+    pub applied_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardedOutcome {

@@ -1,0 +1,58 @@
+//! Calls through a follower that follow the client's own write. Each must cost one forwarded command, and no read.
+
+use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
+use leasehold_proto::dapr::dapr_client::DaprClient;
+use leasehold_proto::dapr::{TryLockRequest, UnlockRequest, unlock_response};
+use leasehold_proto::v1;
+use leasehold_proto::v1::hold_response::State;
+use leasehold_proto::v1::hold_service_client::HoldServiceClient;
+
+use crate::server::{Server, acquire, renewal};
+use crate::three_nodes::ThreeNodes;
+
+const ROUNDS: u64 = 3;
+
+async fn locks(follower: &Server) {
+    for _ in 0..ROUNDS {
+        let (grant, lease) = follower.hold("lock").await;
+        let exact = v1::RenewLease { lease, ttl_ms: 30_000, exact_for_token: grant.token };
+        for _ in 0..2 {
+            let renewed = follower.locks().renew(renewal(vec![exact.clone()])).await.unwrap().into_inner();
+            assert_eq!(renewed.leases[0].ttl_ms, 30_000);
+        }
+        follower.release("lock", grant.token).await;
+    }
+}
+
+async fn holds(follower: &Server) {
+    let mut client = HoldServiceClient::new(follower.channel());
+    for round in 1..=ROUNDS {
+        let (id, locks) = (format!("{round:032x}"), acquire("hold", None).locks);
+        let hold = v1::HoldRequest { id: id.clone(), locks, ttl_ms: 60_000, ..Default::default() };
+        let state = client.hold(hold).await.unwrap().into_inner().state;
+        assert!(matches!(state, Some(State::Held(_))), "{state:?}");
+        assert!(client.end_hold(v1::EndHoldRequest { id }).await.unwrap().into_inner().released);
+    }
+}
+
+async fn dapr(follower: &Server) {
+    let mut client = DaprClient::new(follower.channel());
+    let unlock = UnlockRequest { store_name: "store".into(), resource_id: "dapr".into(), lock_owner: "me".into() };
+    for _ in 0..ROUNDS {
+        let UnlockRequest { store_name, resource_id, lock_owner } = unlock.clone();
+        let lock = TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds: 60 };
+        assert!(client.try_lock_alpha1(lock).await.unwrap().into_inner().success);
+        let unlocked = client.unlock_alpha1(unlock.clone()).await.unwrap().into_inner();
+        assert_eq!(unlocked.status(), unlock_response::Status::Success);
+    }
+}
+
+#[tokio::test]
+async fn call_after_own_write_needs_no_read_barrier() {
+    let stores = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
+    let nodes = ThreeNodes::start(FrontendOptions { dapr: stores, ..FrontendOptions::default() }).await;
+    let follower = &nodes.follower.server;
+    nodes.assert_no_read_barriers("locks", Box::pin(locks(follower))).await;
+    nodes.assert_no_read_barriers("holds", Box::pin(holds(follower))).await;
+    nodes.assert_no_read_barriers("Dapr", Box::pin(dapr(follower))).await;
+}
