@@ -15,7 +15,7 @@ use crate::lease::inner::{Inner, Renewal};
 use crate::mode::GrantInfo;
 use crate::runtime::{sleep, within};
 use crate::types::Acquired;
-use crate::wire::call::{RESEND_AFTER, Troubles, millis};
+use crate::wire::call::{RESEND_AFTER, Troubles, millis, timeout_after_error};
 use crate::wire::stream::{Broken, Stream};
 use crate::wire::verdict::Verdict;
 
@@ -26,8 +26,8 @@ const REARM_AFTER: Duration = Duration::from_secs(20);
 /// How long a node may take, beyond the caller's time, to say that the wait has ended. After that the client cancels.
 const WAIT_END_GRACE: Duration = Duration::from_millis(100);
 /// How long to wait for the answer to that cancel. After that, the caller hears that the fate of its request is
-/// unknown.
-const CANCEL_BOUND: Duration = Duration::from_secs(1);
+/// unknown. A commit between distant sites takes up to a second, and the cancel may need two attempts.
+const CANCEL_BOUND: Duration = Duration::from_secs(3);
 /// If an attempt was under way for this long before its stream broke, earlier trouble is over: pings were answered.
 const ALIVE_AFTER: Duration = Duration::from_secs(3);
 /// The same for an attempt that a node answered "unavailable". It is longer than nodes hold a call without a leader.
@@ -99,7 +99,10 @@ impl<'a> Ask<'a> {
             let pause = match within(limit, stream.call(operation, timeout_ms)).await {
                 Some(Ok(answer)) => match self.answered(answer, stream.endpoint, sent)? {
                     Next::Done(asked) => return Ok(asked),
-                    Next::After(pause) => pause,
+                    Next::After(pause) => {
+                        patience = timeout_after_error(patience, self.inner.clock.now().since(sent));
+                        pause
+                    }
                 },
                 Some(Err(broken)) => {
                     self.failed(sent, ALIVE_AFTER);

@@ -170,7 +170,7 @@ impl Draft {
 }
 
 /// The least time to give to the opening of a session.
-const SESSION_WAIT_MIN: Duration = Duration::from_secs(1);
+const SESSION_WAIT_MIN: Duration = Duration::from_secs(3);
 
 fn taken(obtained: Obtained, hold: impl FnOnce(Acquired) -> Hold) -> Result<Taken, Error> {
     match obtained {

@@ -14,7 +14,7 @@ use crate::runtime::within;
 
 /// How long to wait until locks and requests that were dropped are given back. Only after that, a deadlock or a held
 /// lock is believed.
-const DROPPED_MAX: Duration = Duration::from_secs(1);
+const DROPPED_MAX: Duration = Duration::from_secs(3);
 
 /// Returns when the caller gives up, counted from now.
 pub(crate) fn give_up_at(inner: &Inner, wait: Wait) -> Option<Moment> {

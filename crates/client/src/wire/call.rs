@@ -19,6 +19,12 @@ use crate::wire::verdict::{Retry, Verdict};
 /// so that a cluster that is merely slow gets to answer.
 pub(crate) const RESEND_AFTER: Duration = Duration::from_secs(1);
 
+/// Returns the timeout of the attempt after one that a node failed after `elapsed`. A node gives up just before the
+/// timeout of an attempt, so between distant sites every attempt with the first timeout could fail.
+pub(crate) fn timeout_after_error(timeout: Duration, elapsed: Duration) -> Duration {
+    if elapsed >= RESEND_AFTER / 2 { timeout.max(2 * RESEND_AFTER) } else { timeout }
+}
+
 /// An answer, with the time from which its spans count.
 #[derive(Debug)]
 pub(crate) struct Reply {
@@ -113,6 +119,7 @@ impl Connection {
                     Verdict::Final(rejection) => return Err(troubles.attempts.rejected(rejection)),
                     Verdict::Again(retry) => {
                         self.endpoints.demote(stream.endpoint);
+                        patience = timeout_after_error(patience, self.clock.now().since(sent));
                         troubles.note_retry(self, stream.endpoint, retry)
                     }
                 },

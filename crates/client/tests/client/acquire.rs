@@ -310,3 +310,23 @@ async fn after_close_nothing_is_asked() {
     client.close();
     assert!(matches!(client.lock("a").own_lease().acquire_raw(Wait::Try).await, Err(Error::Closed)));
 }
+
+#[tokio::test]
+async fn retry_gets_more_time_after_the_node_timed_out() {
+    let mut cluster = FakeCluster::start(1).await;
+    let (clock, hand) = Hand::clock();
+    let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
+    let _calls = tokio::spawn(async move {
+        let _rejected = client.lock("a").own_lease().acquire_raw(Wait::Try).await;
+        client.get("a").await
+    });
+    for _ in ["acquire", "get"] {
+        let first = cluster.next().await;
+        let timeout_ms = first.timeout_ms;
+        hand.advance(Duration::from_millis(900));
+        first.fail(Code::Unavailable, "NO_LEADER").await;
+        let second = cluster.next().await;
+        assert!(second.timeout_ms > timeout_ms, "{second:?}");
+        second.fail(Code::InvalidArgument, "INVALID_FIELD").await;
+    }
+}

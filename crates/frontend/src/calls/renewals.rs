@@ -21,8 +21,8 @@ use crate::CallError;
 
 /// Calls that wait for the next command.
 const QUEUED_MAX: usize = 16_384;
-/// Commands that are on their way at the same time.
-const IN_FLIGHT_MAX: usize = 4;
+/// Commands that are on their way at the same time. One per [`PATIENCE`] covers a commit that takes a second.
+const IN_FLIGHT_MAX: usize = 20;
 /// A command that takes longer does not hold up the next one. Its leader may have died.
 const PATIENCE: Duration = Duration::from_millis(50);
 

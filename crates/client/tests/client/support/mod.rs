@@ -102,6 +102,7 @@ impl Watched {
 pub(crate) struct Asked {
     pub(crate) node: usize,
     pub(crate) operation: Operation,
+    pub(crate) timeout_ms: u64,
     /// The token of the stream, if it has one.
     pub(crate) token: Option<String>,
     id: u64,
@@ -453,10 +454,10 @@ impl FakeNode {
         let (node, muted, tell, ledger) = (self.node, self.muted.clone(), self.tell.clone(), self.ledger.clone());
         tokio::spawn(async move {
             while let Ok(Some(frame)) = frames.message().await {
-                for v1::Operation { id, operation, .. } in frame.operations {
+                for v1::Operation { id, operation, timeout_ms } in frame.operations {
                     let Some(operation) = operation else { continue };
                     let (token, replies, ledger) = (token.clone(), replies.clone(), ledger.clone());
-                    let asked = Asked { node, operation, token, id, replies, ledger };
+                    let asked = Asked { node, operation, timeout_ms, token, id, replies, ledger };
                     if muted.load(Ordering::Relaxed) {
                         continue;
                     }
