@@ -37,7 +37,7 @@ fn seeds_repeat_themselves_and_hold_what_is_promised() {
 #[test]
 fn clocks_beyond_the_bound_are_found() {
     let (output, summary) =
-        sim(&["--seeds", "8", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
+        sim(&["--seeds", "8", "--seed", "3", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
             .unwrap();
     assert!(!output.status.success());
     let problems = problems(&summary);
