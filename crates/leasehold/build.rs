@@ -1,9 +1,46 @@
-//! Compiles what has to run before the runtime of Rust does.
+//! Compiles what has to run before the runtime of Rust does, and derives the build id.
 
-fn main() {
-    println!("cargo:rerun-if-changed=src/startup.c");
+use std::path::Path;
+use std::{fs, io};
+
+/// The sources of a node. This crate is rebuilt after a change to any of them, so the build id costs no extra rebuild.
+const SOURCES: [&str; 9] = [
+    "../../Cargo.lock",
+    "../consensus/src",
+    "../frontend/src",
+    "../json/src",
+    "../platform/src",
+    "../proto/src",
+    "../redis/src",
+    "../state-machine/src",
+    "src",
+];
+const FNV_OFFSET: u32 = 0x811c_9dc5;
+const FNV_PRIME: u32 = 0x0100_0193;
+
+fn main() -> io::Result<()> {
     // As an object, because a linker leaves out a library that nothing calls.
     for object in cc::Build::new().file("src/startup.c").compile_intermediates() {
         println!("cargo:rustc-link-arg-bins={}", object.display());
+    }
+    let mut hash = FNV_OFFSET;
+    for source in SOURCES {
+        println!("cargo:rerun-if-changed={source}");
+        hash = hash_sources(hash, Path::new(source))?;
+    }
+    println!("cargo:rustc-env=SOURCE_HASH={hash:08x}");
+    Ok(())
+}
+
+/// FNV-1a over the file contents, so that the same sources have the same id with every compiler, target and path.
+fn hash_sources(hash: u32, path: &Path) -> io::Result<u32> {
+    if path.is_dir() {
+        let mut paths = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.sort();
+        paths.iter().try_fold(hash, |hash, path| hash_sources(hash, path))
+    } else if path.is_file() && path.extension().is_some_and(|extension| extension == "rs" || extension == "lock") {
+        Ok(fs::read(path)?.into_iter().fold(hash, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV_PRIME)))
+    } else {
+        Ok(hash)
     }
 }

@@ -14,6 +14,7 @@
 mod apply;
 mod audit;
 mod backup;
+pub mod build_id;
 pub mod clock;
 #[cfg(feature = "counted")]
 #[doc(hidden)]

@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use leasehold_consensus::{Distribution, Node, Readings};
+use leasehold_consensus::{Distribution, Node, Readings, build_id};
 use leasehold_platform::memory;
 use leasehold_platform::net::Security;
 use leasehold_state_machine::{Tally, WAIT_BOUNDS_MS};
@@ -74,10 +74,13 @@ impl Page {
         self.gauge("leasehold_voters", "Voting members", node.voters);
         let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
         self.metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
-        let help = "Always 1, labeled with this node's version and the cluster's format level";
+        let help = "Always 1, labeled with this node's version and build id, and the cluster's format level";
         self.head("leasehold_build_info", "gauge", help);
-        let labels = format!("{{version=\"{}\",level=\"{}\"}}", env!("CARGO_PKG_VERSION"), node.level);
+        let (version, build) = (env!("CARGO_PKG_VERSION"), build_id::get());
+        let labels = format!("{{version=\"{version}\",level=\"{}\",build=\"{build}\"}}", node.level);
         self.line("leasehold_build_info", &labels, 1);
+        self.gauge("leasehold_format_level", "The cluster's current format level", node.level);
+        self.gauge("leasehold_format_level_max", "The highest format level that this node supports", node.level_max);
         self.tell_log(node);
         self.tell_tables(node);
         self.tell_machine(node);

@@ -39,6 +39,8 @@ struct NodeJson<'a> {
     differs_at: Option<u64>,
     /// The version of its build. Absent if the node does not answer or does not tell it.
     version: Option<&'a str>,
+    /// Distinguishes builds of one version. Absent if the node is unreachable, or too old to report it.
+    build: Option<&'a str>,
     /// Its id in Raft. Absent if the answering node is of an older build.
     member_id: Option<u64>,
     /// How much of the log it has, in percent, while it joins.
@@ -53,6 +55,7 @@ struct NodeJson<'a> {
 
 impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
     fn from(node: &'a NodeStatus) -> Self {
+        let (version, build) = node.version.split_once('+').unwrap_or((&node.version, ""));
         Self {
             id: node.id,
             address: &node.address,
@@ -63,7 +66,8 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
             level_max: (node.level_max != 0).then_some(node.level_max),
             agreed_at: node.agreed_at,
             differs_at: node.differs_at,
-            version: some_text(&node.version),
+            version: some_text(version),
+            build: some_text(build),
             member_id: (node.member_id != 0).then_some(node.member_id),
             catching_up: node.catching_up,
             encryption: some_text(&node.encryption),

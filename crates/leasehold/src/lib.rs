@@ -32,6 +32,7 @@ use command_line::{CommandLine, Refusal};
 /// Reads the command line and runs its verb.
 #[must_use]
 pub fn main() -> ExitCode {
+    leasehold_consensus::build_id::set(env!("SOURCE_HASH"));
     let CommandLine { verb, remarks } = match command_line::read() {
         Ok(line) => line,
         Err(Refusal::Variable(failure)) => return exit::report(Err(failure)),

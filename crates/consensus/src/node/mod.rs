@@ -417,7 +417,7 @@ impl Parts {
             level_max: self.options.level_max,
             agreement: None,
             up: true,
-            version: status::VERSION.to_owned(),
+            version: crate::build_id::full_version(),
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
         };

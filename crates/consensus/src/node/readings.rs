@@ -34,6 +34,8 @@ pub struct Readings {
     pub apply_lag: u64,
     /// The format level in force.
     pub level: u32,
+    /// The highest format level that this node supports.
+    pub level_max: u32,
     /// What is in the tables.
     pub sizes: Sizes,
     /// What the entries did that this node has committed as the leader.
@@ -72,6 +74,7 @@ impl Node {
             applied: *parts.shared.applied.borrow(),
             apply_lag: parts.leadership.apply_lag(),
             level,
+            level_max: parts.options.level_max,
             sizes,
             tally,
             log_time_dropped: self.log_time_dropped(),

@@ -16,9 +16,6 @@ use crate::peers::transport::Transport;
 use crate::remedy::ASK_OTHERS;
 use crate::types::Member;
 
-/// The version of this build.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// The cluster as one node sees it.
 #[derive(Debug, Clone)]
 pub struct ClusterStatus {

@@ -30,7 +30,6 @@ use crate::membership::departure::{Departure, Outcome};
 use crate::membership::slot::slot_of;
 use crate::membership::{opening, retirement};
 use crate::node::identity::{Identity, IdentityFile};
-use crate::node::status::VERSION;
 use crate::peers::commit_bound::CommitBound;
 use crate::peers::contradiction::Contradictions;
 use crate::peers::convert::{self, Malformed};
@@ -254,7 +253,7 @@ impl Peer for PeerService {
             applied: *self.shared.applied.borrow(),
             role: convert::role_to_pb(role).into(),
             level_max: self.shared.level.level_max(),
-            version: VERSION.to_owned(),
+            version: crate::build_id::full_version(),
             leader,
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().collect(),
