@@ -86,8 +86,8 @@ pub(crate) fn routes(locks: Arc<Locks>, health: NodeHealth, listener_app: Option
         .route("/v1.0-alpha1/lock/{store}", post(lock))
         .route("/v1.0-alpha1/unlock/{store}", post(unlock))
         .route("/v1.0/metadata", get(metadata))
-        .route("/v1.0/healthz", get(healthz))
-        .route("/v1.0/healthz/outbound", get(outbound))
+        .route("/v1.0/healthz", get(healthz).options(healthz))
+        .route("/v1.0/healthz/outbound", get(outbound).options(outbound))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, request_max))
         .with_state(Port { locks, health, listener_app });

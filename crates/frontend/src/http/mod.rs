@@ -16,7 +16,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
-use leasehold_consensus::{Node, Readiness};
+use leasehold_consensus::{Node, Readiness, build_id};
 use leasehold_platform::net::Security;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
@@ -35,6 +35,7 @@ const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 struct Version {
     name: &'static str,
     version: &'static str,
+    build: &'static str,
     node_id: u64,
 }
 
@@ -50,13 +51,18 @@ struct Shared {
 pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) -> Router {
     let (security, open_in_plaintext) = (options.security.clone(), options.open_in_plaintext);
     Router::new()
-        .route("/livez", get(|| async { "ok\n" }))
-        .route("/readyz", get(readyz))
+        // `get` includes HEAD. HAProxy checks with OPTIONS by default.
+        .route("/livez", get(livez).options(livez))
+        .route("/readyz", get(readyz).options(readyz))
         .route("/version", get(version))
         .route("/metrics", get(tell_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_MAX))
         .with_state(Shared { health, node, security, open_in_plaintext })
+}
+
+async fn livez() -> &'static str {
+    "ok\n"
 }
 
 async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
@@ -79,5 +85,10 @@ async fn tell_metrics(State(shared): State<Shared>) -> impl IntoResponse {
 }
 
 async fn version(State(shared): State<Shared>) -> Json<Version> {
-    Json(Version { name: "leasehold", version: env!("CARGO_PKG_VERSION"), node_id: shared.node.id() })
+    Json(Version {
+        name: "leasehold",
+        version: env!("CARGO_PKG_VERSION"),
+        build: build_id::get(),
+        node_id: shared.node.id(),
+    })
 }

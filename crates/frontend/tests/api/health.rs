@@ -15,8 +15,11 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::server::{Server, eventually, soon};
 
 pub(crate) async fn http_get(at: SocketAddr, path: &str) -> String {
+    send(at, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
+}
+
+async fn send(at: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(at).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     soon(stream.read_to_string(&mut answer)).await.unwrap();
@@ -57,6 +60,18 @@ async fn a_node_without_leader_lives_but_is_not_ready() {
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
     let readyz = http_get(server.http, "/readyz").await;
     assert!(readyz.starts_with("HTTP/1.1 503") && readyz.contains("not ready"), "{readyz}");
+}
+
+/// HAProxy's default check is `OPTIONS` over HTTP/1.0, without a host header.
+#[tokio::test]
+async fn health_endpoints_accept_the_default_methods_of_load_balancers() {
+    let server = Server::start_without_quorum(FrontendOptions::default()).await;
+    for method in ["GET", "HEAD", "OPTIONS"] {
+        for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/v1.0/healthz", "500")] {
+            let response = send(server.http, &format!("{method} {path} HTTP/1.0\r\n\r\n")).await;
+            assert_eq!(response.split(' ').nth(1), Some(status), "{method} {path}: {response}");
+        }
+    }
 }
 
 #[tokio::test]
