@@ -43,7 +43,10 @@ pub(super) fn secrets(nodes: &[NodeStatus]) -> Option<String> {
     let advice = match SecretRound::of(nodes) {
         None => "",
         Some(SecretRound::Open) => ". Give all nodes the same secret file before the next rotation step",
-        Some(SecretRound::Done) => ". Start the next rotation step once all clients also have this secret file",
+        Some(SecretRound::Done) => {
+            ". Start the next rotation step once all clients have the ca.pem that `leasehold secret ca` prints for \
+             both secrets"
+        }
     };
     Some(told.join("; ") + advice)
 }
@@ -84,8 +87,8 @@ mod tests {
         assert_eq!(told(&["own", "own"]), "");
         assert_eq!(told(&["?", "?"]), "");
         assert_eq!(told(&["a", "a"]), "nodes 1, 2: secret a");
-        let done = "nodes 1, 2: secret a, also trusts b. Start the next rotation step once all clients also have this \
-             secret file";
+        let done = "nodes 1, 2: secret a, also trusts b. Start the next rotation step once all clients have the \
+             ca.pem that `leasehold secret ca` prints for both secrets";
         assert_eq!(told(&["a b", "a b"]), done);
         let open = told(&["a b", "a", "?"]);
         assert!(
