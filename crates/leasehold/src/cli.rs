@@ -13,11 +13,11 @@ use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
 use crate::serve::ServeArgs;
 use crate::verbs::{
-    AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CheckArgs, CompletionsArgs,
-    ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs, HistoryArgs, KeepAliveArgs,
-    LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs, ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs,
-    RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs, SessionArgs, SessionLsArgs, SessionOpenArgs,
-    SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
+    AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CAN_STOP_HELP, CanStopArgs,
+    CheckArgs, CompletionsArgs, ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs,
+    HEALTH_HELP, HealthArgs, HistoryArgs, KeepAliveArgs, LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs,
+    ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs, RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs,
+    SessionArgs, SessionLsArgs, SessionOpenArgs, SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
 };
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
@@ -123,6 +123,12 @@ pub(crate) enum Verb {
 pub(crate) enum ClusterVerb {
     /// Show the members, the leader and each member's applied index
     Status(StatusArgs),
+    /// Check that all nodes are up and have caught up; the exit code is the result
+    #[command(after_help = HEALTH_HELP)]
+    Health(HealthArgs),
+    /// Check that a node can stop without a loss of quorum; the exit code is the result
+    #[command(after_help = CAN_STOP_HELP)]
+    CanStop(CanStopArgs),
     /// Raise the format level, once every member runs a build that supports it
     RaiseLevel(RaiseLevelArgs),
     /// Transfer leadership to another node, for example before stopping the leader

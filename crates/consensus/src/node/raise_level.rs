@@ -18,13 +18,13 @@ pub struct RaisedLevel {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaiseLevelError {
     /// Some members did not answer. They might not be able to follow.
-    #[error("cannot verify that all nodes support this level: no response from {}; nothing was done", named(.silent))]
+    #[error("cannot verify that all nodes support this level: no response from {}: retry once all nodes are up; nothing was done", named(.silent))]
     Silent {
         /// Their ids.
         silent: Vec<u64>,
     },
     /// Some members could not follow.
-    #[error("format level {level} is not supported by {}; nothing was done", supported(.by))]
+    #[error("format level {level} is not supported by {}: upgrade or unset level-max, then retry; nothing was done", supported(.by))]
     Unsupported {
         /// The level that was asked for.
         level: u32,

@@ -1,6 +1,11 @@
 //! `leasehold cluster …`.
 
+pub(super) mod can_stop;
 mod encryption;
+pub(super) mod health;
+mod level;
+mod quorum;
+mod stop_queue;
 
 use std::collections::BTreeMap;
 
@@ -8,7 +13,7 @@ use leasehold_cli::args::{OutputArgs, ReachArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format};
 use leasehold_cli::reaching;
-use leasehold_client::{NodeStatus, cluster_status};
+use leasehold_client::{NodeStatus, StatusResponse, cluster_status};
 use leasehold_json::{StatusJson, role_name, some_text};
 use serde::Serialize;
 
@@ -24,7 +29,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RaiseLevelArgs {
-    /// Target format level (default: the highest that all members support)
+    /// Target format level; exit 65 if a member does not support it (default: the highest that all members support)
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
     #[command(flatten)]
@@ -58,7 +63,9 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
                 status.nodes.iter().map(row),
             );
             output::note(&format!("leasehold: format level {}", status.level));
-            for told in [encryption(&status.nodes), secrets(&status.nodes)].into_iter().flatten() {
+            for told in
+                [encryption(&status.nodes), secrets(&status.nodes), level::advice(&status)].into_iter().flatten()
+            {
                 output::note(&format!("leasehold: {told}"));
             }
             if let Some(failures) = status.failures_tolerated {
@@ -91,6 +98,14 @@ pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
             output::json(&LevelJson { level, level_before })?;
         }
         Format::Table => output::table(["LEVEL", "BEFORE"], [[level.to_string(), level_before.to_string()]]),
+    }
+    // The exit code stays 0: scripts run this after each node of an upgrade. With --level, an older node is an error.
+    if args.level.is_none()
+        && let Ok(status) = cluster_status(&options).await
+        // The responding node may not have applied the new level yet.
+        && let Some(advice) = level::advice(&StatusResponse { level, ..status })
+    {
+        output::note(&format!("leasehold: {advice}"));
     }
     Ok(Exit::Ok)
 }

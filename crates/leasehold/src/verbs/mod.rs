@@ -45,6 +45,8 @@ pub(crate) use acquire::AcquireArgs;
 pub(crate) use backup::BackupArgs;
 pub(crate) use bundle::{BundleArgs, HELP as BUNDLE_HELP};
 pub(crate) use check::CheckArgs;
+pub(crate) use cluster::can_stop::{CanStopArgs, HELP as CAN_STOP_HELP};
+pub(crate) use cluster::health::{HELP as HEALTH_HELP, HealthArgs};
 pub(crate) use cluster::{RaiseLevelArgs, StatusArgs};
 pub(crate) use convert::ConvertArgs;
 pub(crate) use debug::DebugLogArgs;
@@ -119,6 +121,8 @@ async fn run_to_its_end(verb: Verb) -> Result<Exit, Failure> {
         Verb::Session(SessionVerb::Ls(args)) => session::ls(args).await,
         Verb::Session(SessionVerb::Get(args)) => session::get(args).await,
         Verb::Cluster(ClusterVerb::Status(args)) | Verb::Status(args) => cluster::status(args).await,
+        Verb::Cluster(ClusterVerb::Health(args)) => cluster::health::run(args).await,
+        Verb::Cluster(ClusterVerb::CanStop(args)) => Box::pin(cluster::can_stop::run(args)).await,
         Verb::Cluster(ClusterVerb::RaiseLevel(args)) => cluster::raise_level(args).await,
         Verb::Cluster(ClusterVerb::TransferLeader(args)) => transfer_leader::run(args).await,
         Verb::Cluster(ClusterVerb::Remove(args)) => remove::run(args).await,

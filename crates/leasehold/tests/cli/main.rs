@@ -4,6 +4,7 @@
 mod access;
 mod bench;
 mod bundle;
+mod cluster_health;
 mod credentials;
 mod demo;
 mod encryption;

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::serve::http_get;
 use crate::support::{Server, eventually, keys, leasehold, run};
 
 #[test]
@@ -72,6 +73,42 @@ fn the_level_is_raised_by_one_command_and_not_above_what_all_support() {
     assert_eq!(old.run(["acquire", "a"]).code, 0, "what every build can do goes on");
     assert_eq!(old.run(["lock", "b", "--", "true"]).code, 0, "a command can be run under a lock at every level");
     assert_eq!(old.run(["cluster", "raise-level", "--level", "2"]).code, 65);
+}
+
+#[test]
+fn status_and_raise_level_report_the_next_step_of_an_upgrade() {
+    let mut server = Server::start_some_of(3, 3, &["--level-max", "3"]);
+    let wait_until_healthy = |server: &Server| assert_eq!(server.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    wait_until_healthy(&server);
+    assert!(!server.run(["cluster", "status"]).stderr.contains("raise-level"));
+    for id in [1, 2] {
+        server.restart_node(id, &[]);
+        wait_until_healthy(&server);
+    }
+    for command in ["status", "raise-level"] {
+        let blocked = server.run(["cluster", command]);
+        assert!(blocked.code == 0 && blocked.stderr.contains("by node 3 (up to level 3): upgrade"), "{blocked:?}");
+    }
+    server.restart_node(3, &[]);
+    wait_until_healthy(&server);
+    let status = server.run(["cluster", "status"]);
+    assert!(status.stderr.contains("run `leasehold cluster raise-level` to finish"), "{status:?}");
+    let metrics = http_get(server.ports()[2], "/metrics");
+    let level_max = format!("\nleasehold_format_level_max {}\n", leasehold_state_machine::LEVEL_MAX);
+    assert!(metrics.contains("\nleasehold_format_level 3\n") && metrics.contains(&level_max), "{metrics}");
+    let raised = server.run(["cluster", "raise-level"]);
+    assert_eq!((raised.code, raised.stderr.as_str()), (0, ""));
+}
+
+#[test]
+fn status_metrics_and_version_page_report_the_build_id() {
+    let server = Server::start();
+    let node = &server.run(["cluster", "status", "-o", "json"]).json()["nodes"][0];
+    let (version, build) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_HASH"));
+    assert_eq!((&node["version"], &node["build"]), (&json!(version), &json!(build)));
+    assert!(server.run(["cluster", "status"]).stdout.contains(&format!("{version}+{build}")));
+    assert!(http_get(server.ports()[2], "/metrics").contains(&format!(r#"build="{build}"}} 1"#)));
+    assert!(http_get(server.ports()[2], "/version").contains(&format!(r#""build":"{build}""#)));
 }
 
 #[test]
