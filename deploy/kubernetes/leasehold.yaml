@@ -102,9 +102,11 @@ spec:
       # Service link variables would begin with LEASEHOLD_, and collide with the settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      # The wait of the preStop hook, plus 30 s for the shutdown.
+      terminationGracePeriodSeconds: 3630
       securityContext:
         runAsNonRoot: true
+        # Remove these three ids where the platform assigns them, as OpenShift does.
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
@@ -150,9 +152,15 @@ spec:
         - {name: peer, containerPort: 7401}
         - {name: http, containerPort: 7402}
         - {name: redis, containerPort: 7403}
+        # A rolling update deletes a pod even if another one is down, and ignores the disruption budget.
+        # This keeps the node running for as long as the quorum needs it.
+        lifecycle:
+          preStop:
+            exec:
+              command: [leasehold, cluster, can-stop, "--endpoints=127.0.0.1:7400", --wait=3600s]
         # /livez does not depend on other nodes: a node that waits for them must not be restarted.
-        startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
-        livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+        startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300, terminationGracePeriodSeconds: 30}
+        livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30}
         # A rolling update continues with the next node once this one is a member and has caught up.
         readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
         resources:

@@ -14,7 +14,7 @@ EPOCH = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
 
 @dataclass(frozen=True)
 class File:
-    """A file or, without content, a folder. `owner` is a numeric user and group."""
+    """A file or, without content, a folder. `owner` is a numeric user; the group is 0."""
 
     path: str
     content: bytes | None
@@ -39,7 +39,7 @@ def tar(files: list[File], prefix: str = "") -> bytes:
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for file in with_folders(files):
             entry = tarfile.TarInfo(prefix + file.path)
-            entry.mode, entry.uid, entry.gid, entry.mtime = file.mode, file.owner, file.owner, EPOCH
+            entry.mode, entry.uid, entry.gid, entry.mtime = file.mode, file.owner, 0, EPOCH
             if file.content is None:
                 entry.type = tarfile.DIRTYPE
                 archive.addfile(entry)

@@ -22,7 +22,8 @@ def build(binary: Binary) -> tuple[str, bytes]:
         File("etc/group", f"root:x:0:\nleasehold:x:{USER}:\n".encode()),
         # Names that the container runtime writes down count before those of a name server.
         File("etc/nsswitch.conf", b"hosts: files dns\n"),
-        File(DATA, None, 0o750, USER),
+        # Platforms that assign user ids, such as OpenShift, run the process in group 0.
+        File(DATA, None, 0o770, USER),
         # For `leasehold dev` and `leasehold demo`, which keep their data there.
         File("tmp", None, 0o1777),
     ]

@@ -60,6 +60,13 @@ podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
+# How long a deleted pod keeps running while the quorum needs it, as in an upgrade with another pod down. 0 disables this.
+# Deleting the namespace while pods run can take half this time: uninstall first.
+quorumWaitSeconds: 3600
+
+# `true` omits the user and group ids, for platforms that assign them. `auto` detects OpenShift.
+platformAssignsIds: auto
+
 # `hard`: nodes never share a machine. `soft`: they share one only if necessary. Empty: no anti-affinity.
 podAntiAffinityPreset: hard
 # Overrides the preset.

@@ -21,6 +21,8 @@ extraEnv: [{name: LEASEHOLD_LOG, value: "warn,audit=info"}]
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 networkPolicy: {from: [{namespaceSelector: {matchLabels: {team: shop}}}]}
 podDisruptionBudget: {maxUnavailable: 2}
+quorumWaitSeconds: 1000000
+platformAssignsIds: true
 podAntiAffinityPreset: soft
 nodeSelector: {disk: fast}
 tolerations: [{key: dedicated, operator: Exists}]

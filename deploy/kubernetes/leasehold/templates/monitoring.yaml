@@ -37,6 +37,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- $.Files.Get "alerts.yaml" | nindent 2 }}
+  {{- $rules := $.Files.Get "alerts.yaml" }}
+  {{- if $.Values.metrics.serviceMonitor.enabled }}
+  {{- /* The cluster label is known, so the pods of another release cannot hide the absence of these. */}}
+  {{- $absent := printf `absent_over_time(up{job="leasehold",cluster="%s/%s"}` $.Release.Namespace (include "leasehold.fullname" $) }}
+  {{- $rules = replace `absent_over_time(up{job="leasehold"}` $absent $rules }}
+  {{- end }}
+  {{- $rules | nindent 2 }}
 {{- end }}
 {{- end }}

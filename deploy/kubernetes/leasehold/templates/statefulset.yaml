@@ -3,6 +3,11 @@
 {{- $own := include "leasehold.fullname" . }}
 {{- $has_secret := or $secret.value $secret.existingSecret }}
 {{- $selector := include "leasehold.selector" . | fromYaml }}
+{{- /* `helm upgrade --reuse-values` does not apply the defaults of values that are newer than the release. */}}
+{{- $quorum_wait := ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds") | int }}
+{{- if lt (int .Values.replicaCount) 3 }}{{ $quorum_wait = 0 }}{{ end }}
+{{- $assigned_ids := ternary .Values.platformAssignsIds "auto" (hasKey .Values "platformAssignsIds") }}
+{{- if eq (toString $assigned_ids) "auto" }}{{ $assigned_ids = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -38,7 +43,8 @@ spec:
       # Service link variables would begin with LEASEHOLD_, and collide with the settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      # The wait of the preStop hook, plus 30 s for the shutdown.
+      terminationGracePeriodSeconds: {{ add $quorum_wait 30 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
       {{- toYaml . | nindent 6 }}
@@ -48,9 +54,12 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
+        {{- if not $assigned_ids }}
+        # Remove these three ids where the platform assigns them, as OpenShift does.
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        {{- end }}
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       {{- if .Values.affinity }}
@@ -144,9 +153,17 @@ spec:
         - {name: peer, containerPort: 7401}
         - {name: http, containerPort: 7402}
         - {name: redis, containerPort: 7403}
+        {{- if $quorum_wait }}
+        # A rolling update deletes a pod even if another one is down, and ignores the disruption budget.
+        # This keeps the node running for as long as the quorum needs it.
+        lifecycle:
+          preStop:
+            exec:
+              command: [leasehold, cluster, can-stop, "--endpoints=127.0.0.1:7400", --wait={{ $quorum_wait }}s]
+        {{- end }}
         # /livez does not depend on other nodes: a node that waits for them must not be restarted.
-        startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
-        livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+        startupProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300, terminationGracePeriodSeconds: 30}
+        livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30}
         # A rolling update continues with the next node once this one is a member and has caught up.
         readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
         resources:
