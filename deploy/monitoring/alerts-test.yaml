@@ -31,6 +31,42 @@ tests:
         alertname: LeaseholdNoLeader
         exp_alerts:
           - {exp_labels: {severity: page, cluster: c}, exp_annotations: *no_leader}
+  - name: all pods of one cluster disappear, and those of another restart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasehold",cluster="gone",instance="1"}', values: '1x9 stale'}
+      - {series: 'up{job="leasehold",cluster="restarted",instance="1"}', values: '1x9 stale 1x60'}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: LeaseholdAllNodesMissing}
+      - eval_time: 1h
+        alertname: LeaseholdAllNodesMissing
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: gone}
+            exp_annotations:
+              summary: "Prometheus finds no node of gone"
+              action: "Check `kubectl get pods` and the scrape configuration. Silence this if the cluster was removed."
+              runbook: docs/runbook.md#missing-nodes
+  - name: no pod has ever started
+    interval: 1m
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LeaseholdAllNodesMissing",alertstate="firing",severity="page"}', value: 1}
+  - name: one of three pods is Pending
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasehold",cluster="c",instance="1"}', values: '1x30'}
+      - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x30'}
+      - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x9 stale'}
+      - {series: 'leasehold_voters{cluster="c",instance="1"}', values: '3x30'}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: LeaseholdNodeMissing}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="LeaseholdNodeMissing"}', value: 1}
   - name: one of three nodes is dead, and the leader says what that means
     interval: 15s
     input_series:
@@ -59,6 +95,8 @@ tests:
     interval: 15s
     input_series:
       - {series: 'leasehold_has_leader{cluster="c",instance="1"}', values: '1x60'}
+      - {series: 'up{job="leasehold",cluster="c",instance="1"}', values: '1x60'}
+      - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x60'}
       - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x8 0x7 1 0x7 1 0x7 1 0x7 1 0x7 1 0x7 1 0x7'}
       - {series: 'leasehold_failures_tolerated{cluster="c",instance="1"}', values: '1x8 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2'}
       - {series: 'leasehold_voters{cluster="c",instance="1"}', values: '3x60'}
@@ -147,11 +185,27 @@ tests:
     input_series:
       - {series: 'leasehold_build_info{cluster="c",instance="1",version="1"}', values: '1x450'}
       - {series: 'leasehold_build_info{cluster="c",instance="2",version="2"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="builds",instance="1",version="1",build="a"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="builds",instance="2",version="1",build="b"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="unlabeled",instance="1",version="1"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="unlabeled",instance="2",version="1",build="b"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="done",instance="1",version="1",build="b"}', values: '1x450'}
+      - {series: 'leasehold_build_info{cluster="done",instance="2",version="1",build="b"}', values: '1x450'}
+      - {series: 'leasehold_voters{cluster="done",instance="1"}', values: '1x450'}
+      - {series: 'leasehold_format_level{cluster="done",instance="1"}', values: '3x450'}
+      - {series: 'leasehold_format_level_max{cluster="done",instance="1"}', values: '4x450'}
+      - {series: 'leasehold_voters{cluster="unlabeled",instance="2"}', values: '2x450'}
+      - {series: 'leasehold_format_level{cluster="unlabeled",instance="2"}', values: '3x450'}
+      - {series: 'leasehold_format_level_max{cluster="unlabeled",instance="2"}', values: '4x450'}
+      - {series: 'up{job="leasehold",cluster="done",instance="1"}', values: '1x450'}
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 25h
         exp_samples:
-          - {labels: '{alertname="LeaseholdVersionsMixed"}', value: 1}
+          - {labels: '{alertname="LeaseholdVersionsMixed",cluster="c"}', value: 1}
+          - {labels: '{alertname="LeaseholdVersionsMixed",cluster="builds"}', value: 1}
+          - {labels: '{alertname="LeaseholdVersionsMixed",cluster="unlabeled"}', value: 1}
+          - {labels: '{alertname="LeaseholdFormatLevelNotRaised",cluster="done"}', value: 1}
   - name: a node that is open in plaintext, and one that is being converted
     interval: 4m
     input_series:
@@ -170,15 +224,15 @@ tests:
   - name: a certificate that nobody renews, and one that is always new
     interval: 4m
     input_series:
-      - {series: 'leasehold_certificate_expires_seconds{instance="1"}', values: '691200-240x800'}
-      - {series: 'leasehold_certificate_expires_seconds{instance="2"}', values: '63072000x800'}
+      - {series: 'leasehold_certificate_expires_seconds{instance="1"}', values: '608400-240x50'}
+      - {series: 'leasehold_certificate_expires_seconds{instance="2"}', values: '63072000x50'}
     alert_rule_test:
-      - {eval_time: 24h, alertname: LeaseholdCertificateEnds}
-      - eval_time: 48h
+      - {eval_time: 90m, alertname: LeaseholdCertificateEnds}
+      - eval_time: 3h
         alertname: LeaseholdCertificateEnds
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "1"}
             exp_annotations:
-              summary: "The certificate of 1 expires in 6d 0h 0m 0s"
+              summary: "The certificate of 1 expires in 6d 22h 0m 0s"
               action: "Replace the certificate and its key. No restart is needed."
               runbook: docs/runbook.md#certificate-about-to-expire

@@ -14,6 +14,18 @@ groups:
           summary: "{{ $labels.cluster }} has no leader: locks cannot be acquired, renewed or released"
           action: "Start the nodes that are down: `leasehold cluster status` lists them."
           runbook: docs/runbook.md#loss-of-quorum
+      - alert: LeaseholdAllNodesMissing
+        # A pod that is deleted or Pending is no scrape target: its `up` series ends instead of turning 0.
+        # The first part finds a cluster that disappeared beside others, the second one an absence of any length.
+        expr: |
+          (max by (cluster) (max_over_time(up{job="leasehold"}[1d])) unless max by (cluster) (up{job="leasehold"}))
+            or max by (cluster) (absent_over_time(up{job="leasehold"}[1d]))
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: 'Prometheus finds no node of {{ or $labels.cluster "any Leasehold cluster" }}'
+          action: "Check `kubectl get pods` and the scrape configuration. Silence this if the cluster was removed."
+          runbook: docs/runbook.md#missing-nodes
       - alert: LeaseholdNoFailureTolerated
         # A node in a crash loop looks healthy for moments, so use the worst value of each minute.
         expr: |
@@ -52,6 +64,14 @@ groups:
           summary: "{{ $labels.instance }} is down or in a crash loop"
           action: "Check why it stopped: `journalctl -u leasehold -n 50`. Then start the node, or its machine."
           runbook: docs/runbook.md#a-node-is-down-or-not-ready
+      - alert: LeaseholdNodeMissing
+        expr: max by (cluster) (leasehold_voters) - count by (cluster) (up{job="leasehold"}) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Prometheus does not find {{ $value }} of the nodes of {{ $labels.cluster }}"
+          action: "Check `kubectl get pods` for a deleted or Pending pod, and the scrape configuration."
+          runbook: docs/runbook.md#missing-nodes
       - alert: LeaseholdNotReady
         # A partitioned node reports no leader, so check whether any node in the cluster has one.
         expr: |
@@ -103,12 +123,23 @@ groups:
           action: "Raise the limit named in the log, or have clients share connections."
           runbook: docs/runbook.md#connection-limit-reached
       - alert: LeaseholdVersionsMixed
-        expr: count by (cluster) (count by (cluster, version) (leasehold_build_info)) > 1
+        # Builds of one version differ in the label `build`, or in lacking it.
+        expr: count by (cluster) (count by (cluster, version, build) (leasehold_build_info)) > 1
         for: 1d
         labels: {severity: ticket}
         annotations:
-          summary: "The nodes of {{ $labels.cluster }} have been running different versions for a day"
+          summary: "The nodes of {{ $labels.cluster }} have been running different builds for a day"
           action: "Finish the upgrade: install the new version on the remaining nodes."
+          runbook: docs/runbook.md#mixed-versions
+      - alert: LeaseholdFormatLevelNotRaised
+        # Only if every voter supports a higher level. Older builds do not report these metrics.
+        expr: |
+          count by (cluster) (leasehold_format_level_max > leasehold_format_level) >= max by (cluster) (leasehold_voters)
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: "All nodes of {{ $labels.cluster }} have supported a higher format level for a day"
+          action: "Run `leasehold cluster raise-level` to finish the upgrade. This rules out a rollback."
           runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdPlaintext
         # Expected during a migration to TLS, so alert only if the migration is left unfinished.
