@@ -193,10 +193,10 @@ tests:
       - {series: 'leasehold_build_info{cluster="done",instance="2",version="1",build="b"}', values: '1x450'}
       - {series: 'leasehold_voters{cluster="done",instance="1"}', values: '1x450'}
       - {series: 'leasehold_format_level{cluster="done",instance="1"}', values: '3x450'}
-      - {series: 'leasehold_format_level_max{cluster="done",instance="1"}', values: '4x450'}
+      - {series: 'leasehold_format_level_supported{cluster="done",instance="1"}', values: '4x450'}
       - {series: 'leasehold_voters{cluster="unlabeled",instance="2"}', values: '2x450'}
       - {series: 'leasehold_format_level{cluster="unlabeled",instance="2"}', values: '3x450'}
-      - {series: 'leasehold_format_level_max{cluster="unlabeled",instance="2"}', values: '4x450'}
+      - {series: 'leasehold_format_level_supported{cluster="unlabeled",instance="2"}', values: '4x450'}
       - {series: 'up{job="leasehold",cluster="done",instance="1"}', values: '1x450'}
     promql_expr_test:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})

@@ -134,7 +134,7 @@ groups:
       - alert: LeaseholdFormatLevelNotRaised
         # Only if every voter supports a higher level. Older builds do not report these metrics.
         expr: |
-          count by (cluster) (leasehold_format_level_max > leasehold_format_level) >= max by (cluster) (leasehold_voters)
+          count by (cluster) (leasehold_format_level_supported > leasehold_format_level) >= max by (cluster) (leasehold_voters)
         for: 1d
         labels: {severity: ticket}
         annotations:

@@ -80,7 +80,11 @@ impl Page {
         let labels = format!("{{version=\"{version}\",level=\"{}\",build=\"{build}\"}}", node.level);
         self.line("leasehold_build_info", &labels, 1);
         self.gauge("leasehold_format_level", "The cluster's current format level", node.level);
-        self.gauge("leasehold_format_level_max", "The highest format level that this node supports", node.level_max);
+        self.gauge(
+            "leasehold_format_level_supported",
+            "The highest format level that this node supports",
+            node.level_max,
+        );
         self.tell_log(node);
         self.tell_tables(node);
         self.tell_machine(node);

@@ -94,7 +94,7 @@ fn status_and_raise_level_report_the_next_step_of_an_upgrade() {
     let status = server.run(["cluster", "status"]);
     assert!(status.stderr.contains("run `leasehold cluster raise-level` to finish"), "{status:?}");
     let metrics = http_get(server.ports()[2], "/metrics");
-    let level_max = format!("\nleasehold_format_level_max {}\n", leasehold_state_machine::LEVEL_MAX);
+    let level_max = format!("\nleasehold_format_level_supported {}\n", leasehold_state_machine::LEVEL_MAX);
     assert!(metrics.contains("\nleasehold_format_level 3\n") && metrics.contains(&level_max), "{metrics}");
     let raised = server.run(["cluster", "raise-level"]);
     assert_eq!((raised.code, raised.stderr.as_str()), (0, ""));
