@@ -161,6 +161,28 @@ tests:
               summary: "The data disk of 1 has 10% free"
               action: "Enlarge the file system, or delete files outside the data directory. Check the other nodes, too."
               runbook: docs/runbook.md#disk-full
+  - name: clocks that are ahead, behind, slightly off, and wrong for a moment
+    interval: 1m
+    input_series:
+      - {series: 'leasehold_clock_skew_seconds{instance="1"}', values: '3x10'}
+      - {series: 'leasehold_clock_skew_seconds{instance="2"}', values: '-3x10'}
+      - {series: 'leasehold_clock_skew_seconds{instance="3"}', values: '1.5x10'}
+      - {series: 'leasehold_clock_skew_seconds{instance="4"}', values: '60x3 0x6'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LeaseholdClockSkew}
+      - eval_time: 6m
+        alertname: LeaseholdClockSkew
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: "1"}
+            exp_annotations:
+              summary: "The clock of 1 is 3s off the median of all voters"
+              action: "Check time synchronization on this machine: `timedatectl`."
+              runbook: docs/runbook.md#clock-skew
+          - exp_labels: {severity: ticket, instance: "2"}
+            exp_annotations:
+              summary: "The clock of 2 is 3s off the median of all voters"
+              action: "Check time synchronization on this machine: `timedatectl`."
+              runbook: docs/runbook.md#clock-skew
   - name: the other alerts
     interval: 1m
     input_series:

@@ -107,6 +107,14 @@ groups:
           summary: "The leader {{ $labels.instance }} stalled: leases are extended by {{ $value | humanizeDuration }}"
           action: "Check this machine's disk and CPU, and look for VM pauses."
           runbook: docs/runbook.md#frequent-elections-or-slow-writes
+      - alert: LeaseholdClockSkew
+        expr: abs(leasehold_clock_skew_seconds) > 2
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off the median of all voters"
+          action: "Check time synchronization on this machine: `timedatectl`."
+          runbook: docs/runbook.md#clock-skew
       - alert: LeaseholdDiskFills
         # Uses a range, because a node with a full disk is in a crash loop and answers few scrapes.
         expr: max_over_time(leasehold_disk_free_bytes[10m]) / max_over_time(leasehold_disk_bytes[10m]) < 0.2
