@@ -13,8 +13,9 @@ const REMOVED: i32 = 65;
 pub(crate) async fn upgrade(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
     let stop = runbook.next("systemctl stop")?;
     let transfer = runbook.next("leasehold cluster transfer-leader")?;
+    let can_stop = runbook.next("leasehold cluster can-stop")?;
     let restart = runbook.next("systemctl restart")?;
-    let status = runbook.next("leasehold cluster status")?;
+    let health = runbook.next("leasehold cluster health")?;
     let raise = runbook.next("leasehold cluster raise-level")?;
     let load = site.load().await?;
     let leader = site.whole().await?;
@@ -23,10 +24,14 @@ pub(crate) async fn upgrade(site: &mut Site, runbook: &mut Runbook) -> Result<()
         if site.whole().await? == id {
             site.run(id, &transfer).await?;
         }
+        // Without the wait, which keeps each node queued for 15 s.
+        let can_stop = can_stop.replace("--wait 10m", "");
+        let is_safe = || async { site.run_in_shell(id, &can_stop).await.ok() };
+        eventually(PATIENCE, "the node can stop", is_safe).await?;
         site.run(id, &restart).await?;
         site.ready(id).await?;
         site.whole().await?;
-        site.run(id, &status).await?;
+        site.run(id, &health).await?;
     }
     load.finish("an upgrade").await?;
     site.run(1, &raise).await?;
