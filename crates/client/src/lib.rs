@@ -103,8 +103,8 @@ pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
     GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange, LimitChanged, LimitInfo,
     LimitUnit, ListAccessResponse, LockInfo, LossReason, Mode, NodeStatus, PrincipalLock, RaiseLevelResponse,
-    RequireAccess, Revision, RevokeAccess, Role, RotateAccess, SessionInfo, SetLimitsResponse, StatusResponse,
-    TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    RequireAccess, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
+    StatusResponse, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

@@ -218,7 +218,7 @@ fn seeds_of_peer_messages() -> Vec<Vec<u8>> {
         (5, pb::ForwardResponse { outcomes: vec![outcome, busy], applied_index: 0 }.encode_to_vec()),
         (6, pb::SnapshotChunk { part: Some(head) }.encode_to_vec()),
         (6, pb::SnapshotChunk { part: Some(data) }.encode_to_vec()),
-        (7, pb::TransferLeaderRequest { from, to: 2, last }.encode_to_vec()),
+        (7, pb::TransferLeaderRequest { from, to: 2, last, automatic: false }.encode_to_vec()),
         (8, pb::StateHashesResponse { hashes: vec![hash] }.encode_to_vec()),
     ];
     let answers =

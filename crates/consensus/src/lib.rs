@@ -33,6 +33,7 @@ mod remedy;
 pub mod runtime;
 pub mod storage;
 mod times;
+mod timing;
 mod types;
 
 pub use apply::observer::ApplyObserver;
@@ -49,4 +50,5 @@ pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{TransferLeaderError, TransferredLeader};
 pub use node::{Node, RedisNode, RemoveError, Settled, Submissions, Submitted};
 pub use peers::divergence::{Agreement, Comparisons};
+pub use peers::links::Measurements;
 pub use times::Distribution;

@@ -12,6 +12,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_platform::{random, simulation};
@@ -20,6 +21,7 @@ use openraft_rt_tokio::TokioRuntime;
 use tokio::task::JoinHandle;
 
 use crate::lead::term;
+use crate::timing::{RaftInstant, Timing};
 
 /// Spawns a task. The only place of the server that does.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
@@ -43,7 +45,8 @@ where
     tokio::task::spawn_blocking(work)
 }
 
-/// The runtime that openraft is given: tokio, with the randomness of the process or of its simulation.
+/// The runtime that openraft is given: tokio, with the randomness of the process or of its simulation, and with
+/// timeouts that follow the round trip between nodes.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -72,7 +75,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
-    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
+    type Instant = RaftInstant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Random;
@@ -86,26 +89,27 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match term::clock() {
-            Some(clock) => TokioRuntime::spawn(term::with_clock(clock, future)),
+        match term::clock().zip(Timing::with_current(Arc::clone)) {
+            Some((clock, timing)) => TokioRuntime::spawn(term::with_clock(clock, timing.scope(future))),
             None => TokioRuntime::spawn(future),
         }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        TokioRuntime::sleep(duration)
+        TokioRuntime::sleep(Timing::with_current(|timing| timing.scaled(duration)).unwrap_or(duration))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        tokio::time::sleep_until(deadline.deadline())
     }
 
+    /// openraft's tasks use this only for calls to peers: votes, heartbeats and leadership transfers.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(Timing::with_current(|timing| timing.call_timeout(duration)).unwrap_or(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        tokio::time::timeout_at(deadline.deadline(), future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -86,6 +86,7 @@ impl Page {
             node.level_max,
         );
         self.tell_log(node);
+        self.write_links(node);
         self.tell_tables(node);
         self.tell_machine(node);
     }
@@ -108,6 +109,17 @@ impl Page {
         self.counter("leasehold_states_differ_total", help, node.comparisons.differing);
         let help = "Total time added to leases since startup because this node stalled while it was the leader";
         self.gauge("leasehold_log_time_dropped_seconds", help, node.log_time_dropped.as_secs_f64());
+    }
+
+    fn write_links(&mut self, node: &Readings) {
+        let round_trip = "leasehold_peer_round_trip_seconds";
+        self.head(round_trip, "gauge", "Median round-trip time of the last five probes, for each reachable peer");
+        for (peer, time) in &node.measurements.round_trips {
+            self.line(round_trip, &format!("{{peer=\"{peer}\"}}"), time.as_secs_f64());
+        }
+        let help = "This node's wall clock minus the median of the voters' wall clocks";
+        let skew = node.measurements.clock_skew_ms.map(|ms| ms as f64 / 1e3);
+        self.metric("leasehold_clock_skew_seconds", "gauge", help, skew);
     }
 
     fn tell_tables(&mut self, node: &Readings) {

@@ -182,6 +182,7 @@ impl Settings {
             join: args.join.or(file.join).unwrap_or_default(),
             anew,
             level_max: args.level_max.or(file.level_max).unwrap_or(LEVEL_MAX),
+            leader_priority: args.leader_priority.or(file.leader_priority).unwrap_or_default(),
             tuning: file.tuning.resolve()?,
             clock: match &args.test_clock {
                 Some(file) => {

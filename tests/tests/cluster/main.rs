@@ -15,3 +15,4 @@ mod input;
 mod membership;
 mod restoring;
 mod sessions;
+mod sites;

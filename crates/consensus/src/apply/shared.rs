@@ -14,12 +14,15 @@ use crate::apply::positions::{Positions, StateHash};
 use crate::clock::Clock;
 use crate::lead::leader_clock::LeaderClock;
 use crate::lead::present_time::PeerClocks;
+use crate::lead::priority::ManualTransfers;
 use crate::lead::unwritten_time::UnwrittenTime;
 use crate::peers::commit_notices::Awaited;
+use crate::peers::links::Links;
 use crate::peers::memory::Memory;
 use crate::peers::promises::Promises;
 use crate::peers::transfers::Transfers;
 use crate::times::LeaderTimes;
+use crate::timing::Timing;
 use crate::types::{LeaderId, LogId};
 
 /// State that the applier writes and other tasks read.
@@ -54,6 +57,9 @@ pub(crate) struct Shared {
     pub(crate) memory: Memory,
     pub(crate) peer_clocks: PeerClocks,
     pub(crate) promises: Promises,
+    pub(crate) links: Links,
+    pub(crate) timing: Arc<Timing>,
+    pub(crate) manual_transfers: ManualTransfers,
     /// The earliest pending deadline after the last applied entry. `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
     /// Applied log time, for readers that need nothing else of the tables.
@@ -98,6 +104,9 @@ impl Shared {
             memory: Memory::default(),
             peer_clocks: PeerClocks::default(),
             promises: Promises::default(),
+            links: Links::default(),
+            timing: Arc::default(),
+            manual_transfers: ManualTransfers::default(),
             earliest_deadline: AtomicU64::new(u64::MAX),
             now: AtomicU64::new(0),
             level_in_force: AtomicU32::new(0),

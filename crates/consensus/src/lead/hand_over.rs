@@ -13,17 +13,27 @@ use crate::apply::shared::Shared;
 use crate::membership::slot::slot_of;
 use crate::types::NodeId;
 
-/// How long an election takes on a busy machine. If it takes longer, the node stops all the same.
+/// How long an election takes on a busy machine and a fast network. If it takes longer, the node stops all the same.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 /// How long new entries are held back while the next leader takes those before them.
 const LAST_ENTRY_MAX: Duration = Duration::from_millis(500);
 /// If the next leader is not elected, the others elect one after an election time-out or two.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
+/// What caused a transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Initiator {
+    /// `cluster transfer-leader`. The new leader then ignores leader priorities.
+    Operator,
+    /// The leader is stopping, is being removed, or has a lower priority than another voter.
+    Node,
+}
+
 /// Returns once another node leads, or after [`HAND_OVER_MAX`]. Does nothing on a node that does not lead.
-pub(crate) async fn hand_over(raft: &Raft) {
+pub(crate) async fn hand_over(raft: &Raft, shared: &Shared) {
     let Some(successor) = successor(raft) else { return };
-    let transferred = tokio::time::timeout(HAND_OVER_MAX, transfer(raft, successor)).await;
+    let timeout = shared.timing.call_timeout(HAND_OVER_MAX);
+    let transferred = tokio::time::timeout(timeout, transfer(raft, shared, successor, Initiator::Node)).await;
     let successor = slot_of(successor);
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
@@ -35,14 +45,21 @@ pub(crate) async fn hand_over(raft: &Raft) {
 ///
 /// A leader that transfers its leadership takes no entries until there is another one. So first it holds new entries
 /// back, until the successor has everything. If that takes too long, this node goes on leading.
-pub(crate) async fn hand_over_to(raft: &Raft, shared: &Shared, to: Option<NodeId>) -> Option<NodeId> {
+pub(crate) async fn hand_over_to(
+    raft: &Raft,
+    shared: &Shared,
+    to: Option<NodeId>,
+    initiator: Initiator,
+) -> Option<NodeId> {
     if raft.as_leader().is_ok()
         && let Some(successor) = to.or_else(|| successor(raft))
         && successor != *raft.node_id()
     {
         let _held = Held::new(shared);
-        if tokio::time::timeout(LAST_ENTRY_MAX, has_everything(raft, successor)).await.is_ok() {
-            let _in_time = tokio::time::timeout(ELECTION_MAX, transfer(raft, successor)).await;
+        let timeout = |base| shared.timing.call_timeout(base);
+        if tokio::time::timeout(timeout(LAST_ENTRY_MAX), has_everything(raft, successor)).await.is_ok() {
+            let _in_time =
+                tokio::time::timeout(timeout(ELECTION_MAX), transfer(raft, shared, successor, initiator)).await;
         } else {
             let successor = slot_of(successor);
             tracing::warn!(
@@ -92,7 +109,8 @@ async fn has_everything(raft: &Raft, successor: NodeId) {
 }
 
 /// Returns once another node leads.
-async fn transfer(raft: &Raft, successor: NodeId) {
+async fn transfer(raft: &Raft, shared: &Shared, successor: NodeId, initiator: Initiator) {
+    shared.manual_transfers.start(initiator);
     let own = *raft.node_id();
     let mut changes = raft.server_metrics();
     if raft.trigger().transfer_leader(successor).await.is_err() {

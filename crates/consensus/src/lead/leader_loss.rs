@@ -40,8 +40,8 @@ const PROBE_PAUSE: Duration = Duration::from_millis(10);
 const PROBE_MAX: Duration = Duration::from_millis(100);
 /// How many heartbeats a leader may miss before a follower checks on it.
 const SILENT_HEARTBEATS: u32 = 3;
-/// How long an election takes on a busy machine, with two votes synced. A longer one may run into the turn of the next
-/// follower.
+/// How long an election takes on a busy machine, with two votes synced and without its round trips. A longer one may run
+/// into the turn of the next follower.
 const TURN: Duration = Duration::from_millis(40);
 /// When a follower campaigns in its turn. The others may notice the loss a little later, and refuse until then. That
 /// costs nothing.
@@ -96,7 +96,7 @@ pub(crate) struct Watch {
 impl Watch {
     /// Waits until the leader has missed some heartbeats. Each further call waits for as many again.
     async fn silence(&self) {
-        let long = self.heartbeat * SILENT_HEARTBEATS;
+        let long = self.shared.timing.scaled(self.heartbeat * SILENT_HEARTBEATS);
         let mut rest = long;
         while !rest.is_zero() {
             tokio::time::sleep(rest).await;
@@ -113,7 +113,8 @@ impl Watch {
         }
         // At an address where it never answered, a refusal says nothing.
         let Some(address) = self.transport.book.worked(leader) else { return };
-        if !is_refused(&self.dialer, &address, probes_max).await || self::vote(&self.raft) != vote {
+        let round_trip = self.shared.timing.round_trip();
+        if !is_refused(&self.dialer, &address, probes_max, round_trip).await || self::vote(&self.raft) != vote {
             return;
         }
         tracing::info!(leader = slot_of(leader), "the leader's process has exited");
@@ -131,10 +132,14 @@ impl Watch {
         if !self.is_voter() || self.leadership.apply_lag() > APPLY_LAG_MAX {
             return;
         }
+        // A turn has room for two pre-votes and a vote. A pre-vote that started earlier would cancel the previous one.
+        let round_trip = self.shared.timing.round_trip();
+        let turn = TURN + 3 * round_trip;
+        let campaigns = [CAMPAIGNS[0], CAMPAIGNS[1] + round_trip * 5 / 4];
         let mut waited = Duration::ZERO;
         for round in 0..ROUNDS_MAX {
-            for pause in CAMPAIGNS {
-                let until = TURN * (round * followers + place) + pause;
+            for pause in campaigns {
+                let until = turn * (round * followers + place) + pause;
                 tokio::time::sleep(until - waited).await;
                 waited = until;
                 if self::vote(&self.raft) != vote || self.raft.trigger().elect(true).await.is_err() {
@@ -162,9 +167,9 @@ fn vote(raft: &Raft) -> Vote {
 
 /// Whether the host refuses the connection because no process listens there. Neither silence nor a connection says
 /// anything.
-pub(crate) async fn is_refused(dialer: &Dialer, address: &str, probes_max: u32) -> bool {
+pub(crate) async fn is_refused(dialer: &Dialer, address: &str, probes_max: u32, round_trip: Duration) -> bool {
     let Ok(endpoint) = Endpoint::from_shared(format!("http://{address}")) else { return false };
-    let endpoint = endpoint.connect_timeout(PROBE_MAX);
+    let endpoint = endpoint.connect_timeout(PROBE_MAX + 2 * round_trip);
     for _ in 0..probes_max {
         match dialer.connect(&endpoint).await {
             Err(error) if says_refused(&error) => return true,

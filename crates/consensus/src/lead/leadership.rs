@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -15,6 +14,7 @@ use crate::apply::shared::Shared;
 use crate::lead::lag::Commits;
 use crate::membership::slot::slot_of;
 use crate::runtime::spawn;
+use crate::timing::RaftInstant;
 use crate::types::Member;
 
 /// How often the age of the last contact is checked.
@@ -37,7 +37,7 @@ pub enum Role {
 pub(crate) struct Leadership {
     raft: Raft,
     shared: Arc<Shared>,
-    /// After this long without contact, no leader counts as known.
+    /// After this long without contact, no leader counts as known. It grows with the election timeout.
     contact_max: Duration,
     known: KnownLeader,
     commits: Mutex<Commits>,
@@ -125,21 +125,22 @@ impl Leadership {
 
     /// Whether this node, as the leader, has heard from a quorum lately, or as a follower from its leader.
     fn in_contact(&self, unheard: &mut Option<Unheard>) -> bool {
+        let contact_max = self.shared.timing.scaled(self.contact_max);
         if let Ok(leader) = self.raft.as_leader() {
             // In a quorum of one there is no other node to answer, so the last answer ages while the node is idle.
             if is_only_voter(&self.raft) {
                 self.shared.note_alone(false);
                 return true;
             }
-            let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
+            let age = leader.last_quorum_acked().map(RaftInstant::real_elapsed);
             let age = age.unwrap_or_else(|| Unheard::since(unheard, self.term(), self.shared.clock.monotonic()));
             // The followers that still hear from this node are told so, too.
-            self.shared.note_alone(age > self.contact_max);
-            return age <= self.contact_max;
+            self.shared.note_alone(age > contact_max);
+            return age <= contact_max;
         }
         self.shared.note_alone(false);
         self.shared.transfers.forget();
-        self.shared.since_leader_contact().is_some_and(|age| age <= self.contact_max)
+        self.shared.since_leader_contact().is_some_and(|age| age <= contact_max)
     }
 
     /// The Raft id of the leader that this node knows, while it is in contact with it.

@@ -12,6 +12,7 @@ pub(crate) mod leader_clock;
 pub(crate) mod leader_loss;
 pub(crate) mod leadership;
 pub(crate) mod present_time;
+pub(crate) mod priority;
 pub(crate) mod proposer;
 pub(crate) mod queue;
 pub(crate) mod quorum;

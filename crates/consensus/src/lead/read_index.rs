@@ -20,7 +20,7 @@ use crate::lead::quorum::Quorum;
 use crate::peers::transport::{Purpose, Transport};
 use crate::runtime::spawn;
 
-/// A round that takes longer than this has failed.
+/// On a fast network, a round that takes longer than this has failed.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pause after a round that has failed.
@@ -60,7 +60,7 @@ impl ReadIndex {
                     break;
                 }
                 let ask = ask(&raft, &shared, &leadership, &transport, &quorum);
-                let asked = tokio::time::timeout(ROUND_TIMEOUT, ask).await;
+                let asked = tokio::time::timeout(shared.timing.call_timeout(ROUND_TIMEOUT), ask).await;
                 let point = asked.ok().flatten();
                 for waiting in round.drain(..) {
                     // A reader may have gone away.

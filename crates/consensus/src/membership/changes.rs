@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
-use crate::lead::hand_over::hand_over_to;
+use crate::lead::hand_over::{Initiator, hand_over_to};
 use crate::membership::slot::slot_of;
 use crate::types::{Member, Membership, NodeId, StoredMembership, Vote};
 
@@ -60,7 +60,7 @@ impl Changes {
 
     /// Lets another node lead, if this one does.
     pub(crate) async fn hand_over(&self) {
-        hand_over_to(&self.raft, &self.shared, None).await;
+        hand_over_to(&self.raft, &self.shared, None, Initiator::Node).await;
     }
 
     /// Makes a change, unless the membership is no longer `basis`. Look at the membership for what came of it.

@@ -13,11 +13,12 @@ use tokio::sync::watch;
 
 use crate::apply::shared::Shared;
 use crate::peers::transport::{Purpose, Transport};
+use crate::timing::{ROUND_TRIP_MAX, call_timeout};
 
 /// How often the addresses are told. Until then a lost majority that comes back may serve.
 const TELL_EVERY: Duration = Duration::from_secs(3);
-/// The longest that an address may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The longest that an address may take to respond. The round trip to these addresses is not measured.
+const ANSWER_MAX: Duration = call_timeout(Duration::from_millis(500), ROUND_TRIP_MAX);
 
 /// Tells the nodes of lost clusters until the future is dropped. Returns if there are none.
 pub(crate) async fn tell(shared: Arc<Shared>, transport: Arc<Transport>) {

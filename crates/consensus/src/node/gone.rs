@@ -19,7 +19,7 @@ impl Node {
         let looked = members.into_iter().filter(|id| slot_of(*id) != self.id()).map(|id| async move {
             // Where it never answered, a refusal says nothing.
             let refused = match book.worked(id) {
-                Some(address) => is_refused(dialer, &address, 1).await,
+                Some(address) => is_refused(dialer, &address, 1, self.parts.shared.timing.round_trip()).await,
                 None => false,
             };
             (slot_of(id), refused)

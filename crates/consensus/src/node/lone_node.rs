@@ -43,6 +43,7 @@ pub(crate) async fn start_with(folder: &Path, tuning: Tuning, storage: Storage) 
         join: false,
         anew: None,
         level_max: LEVEL_MAX,
+        leader_priority: 0,
         tuning,
         clock: Clock::system(),
         storage,

@@ -420,6 +420,9 @@ impl Parts {
             version: crate::build_id::full_version(),
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
+            measurements: self.shared.links.measurements(),
+            leader_priority: self.options.leader_priority,
+            suspends_priorities: self.shared.manual_transfers.suspend_priorities(&self.leadership),
         };
         let mut states = status::ask_members(&self.transport, own, members).await;
         let comparisons = self.comparisons.lock();

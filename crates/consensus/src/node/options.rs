@@ -33,6 +33,8 @@ pub struct NodeOptions {
     /// The highest format level that this node claims to support, at most [`LEVEL_MAX`]. Lower ones are for tests and
     /// for rehearsing an upgrade.
     pub level_max: u32,
+    /// Leadership returns to the healthy voter with the highest priority.
+    pub leader_priority: u32,
     /// Timing and sizes.
     pub tuning: Tuning,
     /// Real time.
@@ -53,7 +55,7 @@ pub struct Anew {
     pub quiet: Option<Duration>,
 }
 
-/// Timing and sizes of a node. The defaults suit a local network and one disk.
+/// Timing and sizes of a node. The heartbeat and election timeouts are minimums: they grow with the round trip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuning {
     /// How often a leader without other messages shows that it lives.

@@ -13,7 +13,7 @@ use crate::lead::leadership::Role;
 use crate::membership::current;
 use crate::membership::slot::slot_of;
 use crate::types::NodeId;
-use crate::{Comparisons, Distribution};
+use crate::{Comparisons, Distribution, Measurements};
 
 /// One look at a node.
 #[derive(Debug, Clone)]
@@ -50,6 +50,8 @@ pub struct Readings {
     pub commits: Distribution,
     /// Heartbeats that this node, as the leader, has sent, until their answers. By the number of the peer.
     pub peers: BTreeMap<u64, Distribution>,
+    /// Round trips and clock skew.
+    pub measurements: Measurements,
     /// None until the disk has answered once.
     pub disk: Option<DiskUse>,
 }
@@ -82,6 +84,7 @@ impl Node {
             log_syncs: parts.log.sync_times(),
             commits: times.commits.read(),
             peers: times.by_node(),
+            measurements: parts.shared.links.measurements(),
             disk,
         }
     }
@@ -101,7 +104,7 @@ impl Parts {
         }
         let matching = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         let answers = self.shared.times.peers();
-        let silence_max = self.options.tuning.election_max * 2;
+        let silence_max = self.shared.timing.scaled(self.options.tuning.election_max * 2);
         let needed = self.leadership.needed();
         let serves = |id: &NodeId| {
             let keeps_up = || matching.get(id).copied().flatten().map(|last| last.index) >= needed;

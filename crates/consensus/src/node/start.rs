@@ -89,7 +89,7 @@ impl Node {
         let parts = Parts::assemble(Common {
             checkpointer: Checkpointer::new(Arc::clone(&shared), found.checkpoint),
             snapshots: Arc::new(Snapshots { dir: data_dir.snapshots(), newest: Mutex::new(found.snapshot) }),
-            transport: Transport::new(Arc::clone(&identity), options.dialer.clone(), book),
+            transport: Transport::new(Arc::clone(&identity), options.dialer.clone(), book, Arc::clone(&shared.timing)),
             shared,
             identity,
             head_start: Arc::new(found.head_start),
@@ -131,6 +131,7 @@ impl Parts {
         let network = Network::new(Arc::clone(transport), Arc::clone(shared), tuning.heartbeat);
         let config = raft_config::config(tuning)?;
         let starting = Raft::new(id, config, network.clone(), common.log.clone(), applier);
+        let starting = Arc::clone(&shared.timing).scope(starting);
         let raft = term::with_clock(term::clock_of(Arc::clone(shared)), starting).await.map_err(|error| {
             // openraft applies the entries after the checkpoint here. One of them may need a higher level than this
             // node supports.

@@ -12,6 +12,7 @@ use crate::node::formation::Standing;
 use crate::node::joining::percent;
 use crate::peers::convert::role_from_pb;
 use crate::peers::divergence::Agreement;
+use crate::peers::links::Measurements;
 use crate::peers::transport::Transport;
 use crate::remedy::ASK_OTHERS;
 use crate::types::Member;
@@ -70,6 +71,12 @@ pub struct NodeState {
     pub encryption: String,
     /// The secrets that it trusts, by their public names; it uses the first. Empty if it has none or did not tell them.
     pub secrets: Vec<String>,
+    /// Its round trips and clock skew. Empty if it did not report them.
+    pub measurements: Measurements,
+    /// Leadership returns to the healthy voter with the highest priority.
+    pub leader_priority: u32,
+    /// It leads because of a manual transfer, and therefore ignores leader priorities.
+    pub suspends_priorities: bool,
 }
 
 /// Whether a node takes calls.
@@ -107,8 +114,28 @@ pub(crate) fn failures_tolerated(members: &[NodeState], needed: u64) -> Option<u
 pub(crate) fn advice(members: &[NodeState], access_required: bool, strangers: Option<String>) -> Option<String> {
     let open = access_required.then(|| open_nodes(members)).flatten();
     let strangers = strangers.map(|named| format!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"));
-    let told: Vec<String> = number_of_nodes(members).into_iter().chain(open).chain(strangers).collect();
+    let all = [number_of_nodes(members), open, strangers, wrong_clocks(members), suspended_priorities(members)];
+    let told: Vec<String> = all.into_iter().flatten().collect();
     (!told.is_empty()).then(|| told.join("; "))
+}
+
+fn wrong_clocks(members: &[NodeState]) -> Option<String> {
+    let describe =
+        |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.measurements.wrong_clock()?));
+    let wrong: Vec<String> = members.iter().filter_map(describe).collect();
+    (!wrong.is_empty()).then(|| format!("{}: see \"Clock skew\" in docs/runbook.md", wrong.join(", and ")))
+}
+
+fn suspended_priorities(members: &[NodeState]) -> Option<String> {
+    let leader = members.iter().find(|node| node.suspends_priorities)?;
+    let preferred = members.iter().filter(|node| node.is_voter).max_by_key(|node| node.leader_priority)?;
+    (preferred.leader_priority > leader.leader_priority).then(|| {
+        format!(
+            "leader priorities are suspended after a manual transfer: run `leasehold cluster transfer-leader {}` to \
+             resume",
+            preferred.id
+        )
+    })
 }
 
 /// Names the nodes that take plaintext although callers need a token, which others could read on its way.
@@ -197,6 +224,9 @@ async fn ask(transport: &Transport, id: u64, member: Member) -> NodeState {
             member_id: id,
             is_voter: false,
             role: role_from_pb(answer.role()),
+            measurements: Measurements::of(&answer),
+            leader_priority: answer.leader_priority,
+            suspends_priorities: answer.suspends_priorities,
             address: answer.address,
             peer_address,
             applied: answer.applied,
@@ -222,6 +252,9 @@ async fn ask(transport: &Transport, id: u64, member: Member) -> NodeState {
             version: String::new(),
             encryption: String::new(),
             secrets: Vec::new(),
+            measurements: Measurements::default(),
+            leader_priority: 0,
+            suspends_priorities: false,
         },
     }
 }
@@ -243,6 +276,9 @@ pub(crate) fn node(id: u64, up: bool) -> NodeState {
         version: String::new(),
         encryption: String::new(),
         secrets: Vec::new(),
+        measurements: Measurements::default(),
+        leader_priority: 0,
+        suspends_priorities: false,
     }
 }
 

@@ -25,7 +25,8 @@ impl Node {
     /// Makes another node the leader if this one leads. Call it before [`Node::shutdown`], while this node still
     /// serves. It returns after a short time even if no other node leads.
     pub async fn hand_over(&self) {
-        hand_over(&self.parts().raft).await;
+        let parts = self.parts();
+        hand_over(&parts.raft, &parts.shared).await;
     }
 
     /// Stops taking calls, writes a last checkpoint and closes the log. Each step takes a bounded time.

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use super::Parts;
 use crate::lead::debt::Recall;
 use crate::lead::leader_loss::{LeaderLoss, Watch};
+use crate::lead::priority;
 use crate::membership::admission::Admission;
 use crate::membership::departure::Departure;
 use crate::membership::opening::Opening;
@@ -22,6 +23,7 @@ use crate::node::marker::{self, Mark};
 use crate::peers::contradiction::Contradictions;
 use crate::peers::divergence::Detector;
 use crate::peers::peer_server::PeerService;
+use crate::peers::probe::Prober;
 use crate::runtime::{spawn, spawn_blocking};
 
 impl Parts {
@@ -83,6 +85,7 @@ impl Parts {
                 self.outrun.clone(),
             ),
             client_address: self.options.client_address.clone(),
+            leader_priority: self.options.leader_priority,
             stop: self.stop.clone(),
         }
     }
@@ -90,6 +93,7 @@ impl Parts {
     /// Starts the tasks that find the cluster and its changes, write checkpoints and snapshots, bound the log, compare
     /// tables, and notice when openraft has stopped.
     pub(super) fn watch_over(self: &Arc<Self>) {
+        let links = [self.probe_peers(), self.follow_leader_priorities()];
         let parts = Arc::clone(self);
         let fatal = move |error| parts.stop_with(StopReason::Fatal(error));
         let checkpoints = self.checkpointer.run(self.options.tuning.checkpoint_interval, self.stop.clone(), fatal);
@@ -180,7 +184,7 @@ impl Parts {
         let membership = [forming, noticing, searching, tending, explaining, opening, telling];
         let others = [self.look_for_strangers(), self.heed_successor(), self.heed_majority(), self.recall()];
         let data = [checkpoints, watching, renewing, shortening, self.compare_states()];
-        self.tasks.lock().extend(membership.into_iter().chain(others).chain(data));
+        self.tasks.lock().extend(links.into_iter().chain(membership).chain(others).chain(data));
     }
 
     /// Spawns a task that is cancelled when these parts stop.
@@ -189,6 +193,22 @@ impl Parts {
         spawn(async move {
             stop.run_until_cancelled(task).await;
         })
+    }
+
+    fn probe_peers(&self) -> JoinHandle<()> {
+        let prober = Prober {
+            raft: self.raft.clone(),
+            shared: Arc::clone(&self.shared),
+            leadership: Arc::clone(&self.leadership),
+            transport: Arc::clone(&self.transport),
+            tuning: self.options.tuning.clone(),
+        };
+        self.spawn_until_stopped(async move { prober.run().await })
+    }
+
+    fn follow_leader_priorities(&self) -> JoinHandle<()> {
+        let (shared, leadership) = (Arc::clone(&self.shared), Arc::clone(&self.leadership));
+        self.spawn_until_stopped(priority::run(self.raft.clone(), shared, leadership, self.options.leader_priority))
     }
 
     /// Finds nodes of other clusters where this one is expected, or the cluster that took its place.

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{Node, Parts};
-use crate::lead::hand_over::hand_over_to;
+use crate::lead::hand_over::{Initiator, hand_over_to};
 use crate::membership::slot::{named, slot_of};
 use crate::node::errors::ReadError;
 use crate::node::status::{NodeState, by_node};
@@ -153,7 +153,7 @@ impl Parts {
         to: NodeId,
     ) -> Result<Option<NodeId>, TransferLeaderError> {
         if leader == *self.raft.node_id() {
-            return Ok(hand_over_to(&self.raft, &self.shared, Some(to)).await);
+            return Ok(hand_over_to(&self.raft, &self.shared, Some(to), Initiator::Operator).await);
         }
         let Ok(mut client) = self.transport.client_of(leader, member, Purpose::Control) else { return Ok(None) };
         let request = self.transport.request(leader, member, pb::HandOverRequest { to });
@@ -196,7 +196,7 @@ mod tests {
     async fn a_leader_whose_successor_does_not_take_the_last_entry_goes_on() {
         let folder = tempfile::tempdir().unwrap();
         let (node, _) = lone_node::start(folder.path()).await;
-        assert_eq!(hand_over_to(&node.parts.raft, &node.parts.shared, Some(2)).await, Some(1));
+        assert_eq!(hand_over_to(&node.parts.raft, &node.parts.shared, Some(2), Initiator::Operator).await, Some(1));
         let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
         let outcome = node.submit(Operation::CancelAcquire(cancel), deadline_after(SOON)).await;
         assert_eq!(outcome, Ok(Outcome::Cancelled(Cancelled::NotFound)));

@@ -84,6 +84,11 @@ impl AddressBook {
         self.listed.keys().copied().collect()
     }
 
+    /// The same, with their addresses.
+    pub(crate) fn listed_peers(&self) -> impl Iterator<Item = (u64, String)> {
+        self.listed.clone().into_iter()
+    }
+
     /// Whether this node's settings have this address.
     pub(crate) fn lists(&self, address: &str) -> bool {
         self.listed.values().any(|listed| listed == address)

@@ -171,7 +171,8 @@ impl Detector {
         let mut client = self.transport.client_of(id, member, Purpose::Control).ok()?;
         let request = self.transport.request(id, member, pb::StateHashesRequest { after });
         // A member that is silent, of an older build, or of another cluster is not compared.
-        let answer = tokio::time::timeout(ASK_TIMEOUT, client.state_hashes(request)).await.ok()?.ok()?;
+        let timeout = self.transport.timing.call_timeout(ASK_TIMEOUT);
+        let answer = tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?;
         Some(from_pb(answer.into_inner()))
     }
 

@@ -34,8 +34,7 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Opens the stream with the first heartbeat already on it. So both answers take one round trip. openraft gives up
-    /// a heartbeat after one interval.
+    /// Opens the stream with the first heartbeat already on it. So both answers take one round trip.
     pub(crate) async fn open(link: &PeerLink, first: AppendEntriesRequest<TypeConfig>) -> Rpc<Self> {
         let sent = times::now();
         let (requests, receive) = mpsc::channel(1);

@@ -194,7 +194,7 @@ impl PeerLink {
         if self.purpose == Purpose::Control {
             request.metadata_mut().insert(HEARTBEATS_HEADER, MetadataValue::from_static("1"));
         }
-        match tokio::time::timeout(APPEND_TIMEOUT, client.append(request)).await {
+        match tokio::time::timeout(self.shared.timing.call_timeout(APPEND_TIMEOUT), client.append(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.refused(&status)),
             Err(_) => {
@@ -235,6 +235,10 @@ impl PeerLink {
         Ok(results)
     }
 
+    fn vote_timeout(&self, option: &RPCOption) -> Duration {
+        self.shared.timing.call_timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN))
+    }
+
     async fn send_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -244,7 +248,7 @@ impl PeerLink {
         let mut client = self.client().map_err(|status| unreachable(&status))?;
         let message = convert::vote_request_to_pb(&request, pre_vote);
         let message = self.transport.request(self.target, &self.member, message);
-        let within = option.soft_ttl().max(VOTE_TIMEOUT_MIN);
+        let within = self.vote_timeout(&option);
         failpoint!("peer_vote::send::before", pass);
         match tokio::time::timeout(within, client.vote(message)).await {
             Ok(Ok(response)) => {
@@ -344,9 +348,10 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
             from: Some(convert::vote_to_pb(*request.from_leader())),
             to: *request.to_node_id(),
             last: request.last_log_id().copied().map(convert::log_id_to_pb),
+            automatic: !self.shared.manual_transfers.is_outgoing(),
         };
         let message = self.transport.request(self.target, &self.member, message);
-        match tokio::time::timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN), client.transfer_leader(message)).await {
+        match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(status)) => Err(unreachable(&status)),
             Err(_) => Err(broken(format!("leadership transfer request to node {} timed out", slot_of(self.target)))),

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::apply::applier::{self, Raft, Snapshots};
 use crate::apply::shared::Shared;
 use crate::lead::debt::Debt;
-use crate::lead::hand_over::hand_over_to;
+use crate::lead::hand_over::{Initiator, hand_over_to};
 use crate::lead::leader_loss::LeaderLoss;
 use crate::lead::leadership::Leadership;
 use crate::lead::queue::ProposerHandle;
@@ -66,6 +66,7 @@ pub(crate) struct PeerService {
     pub(crate) debt: Arc<Debt>,
     pub(crate) contradictions: Contradictions,
     pub(crate) client_address: String,
+    pub(crate) leader_priority: u32,
     pub(crate) stop: CancellationToken,
 }
 
@@ -228,6 +229,8 @@ impl Peer for PeerService {
         // This comes before the metrics are borrowed. A task that borrows them twice can wait for a writer that waits
         // for the task.
         let role = self.leadership.role();
+        let suspends_priorities = self.shared.manual_transfers.suspend_priorities(&self.leadership);
+        let measurements = self.shared.links.measurements();
         let leader = *self.leadership.known().borrow();
         let (is_quiet, replaced) = {
             let state = self.shared.state.read();
@@ -267,6 +270,11 @@ impl Peer for PeerService {
             promise,
             last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
             followers: self.followers(),
+            unix_ms: u64::try_from(self.shared.clock.unix().as_millis()).ok(),
+            round_trips: measurements.round_trips_to_pb(),
+            clock_skew_ms: measurements.clock_skew_ms,
+            leader_priority: self.leader_priority,
+            suspends_priorities,
         }))
     }
 
@@ -365,6 +373,9 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let from = convert::vote_from_pb(message.from).map_err(malformed)?;
         let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed)?;
+        if !message.automatic && message.to == *self.raft.node_id() {
+            self.shared.manual_transfers.receive(from);
+        }
         let transfer = TransferLeaderRequest::new(from, message.to, last);
         let answer = self.raft.handle_transfer_leader(transfer).await.map_err(fatal)?;
         answer.map_err(|error| Status::failed_precondition(error.to_string()))?;
@@ -416,7 +427,7 @@ impl Peer for PeerService {
 
     async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> Result<Response<pb::HandOverResponse>, Status> {
         self.check(request.metadata())?;
-        let leader = hand_over_to(&self.raft, &self.shared, Some(request.into_inner().to)).await;
+        let leader = hand_over_to(&self.raft, &self.shared, Some(request.into_inner().to), Initiator::Operator).await;
         Ok(Response::new(pb::HandOverResponse { leader }))
     }
 

@@ -17,12 +17,14 @@ use tonic::{Request, Status};
 
 use crate::node::identity::IdentityFile;
 use crate::peers::address_book::AddressBook;
+use crate::timing::{ROUND_TRIP_MAX, Timing};
 use crate::types::Member;
 
 /// The largest message between peers. It is larger than the largest batch of entries.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A node that does not say within this who it is counts as silent.
+/// TCP and TLS at the longest round trip. On a faster network, a call times out first and replaces the connection.
+const CONNECT_TIMEOUT: Duration = ROUND_TRIP_MAX.saturating_mul(4);
+/// On a fast network, a node that does not respond within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,6 +72,7 @@ impl PeerName {
 /// Keeps one connection per peer and purpose.
 pub(crate) struct Transport {
     pub(crate) book: AddressBook,
+    pub(crate) timing: Arc<Timing>,
     identity: Arc<IdentityFile>,
     dialer: Dialer,
     channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
@@ -78,8 +81,13 @@ pub(crate) struct Transport {
 pub(crate) type Client = PeerClient<Channel>;
 
 impl Transport {
-    pub(crate) fn new(identity: Arc<IdentityFile>, dialer: Dialer, book: AddressBook) -> Arc<Self> {
-        Arc::new(Self { book, identity, dialer, channels: Mutex::new(BTreeMap::new()) })
+    pub(crate) fn new(
+        identity: Arc<IdentityFile>,
+        dialer: Dialer,
+        book: AddressBook,
+        timing: Arc<Timing>,
+    ) -> Arc<Self> {
+        Arc::new(Self { book, timing, identity, dialer, channels: Mutex::new(BTreeMap::new()) })
     }
 
     /// Whether this node takes TLS: `none`, `optional` or `required`.
@@ -132,7 +140,8 @@ impl Transport {
     /// Asks who answers at an address.
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, Status> {
         let mut client = self.client(address, Purpose::Control)?;
-        match tokio::time::timeout(IDENTIFY_TIMEOUT, client.identify(self.with_sender(pb::IdentifyRequest {}))).await {
+        let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
+        match tokio::time::timeout(timeout, client.identify(self.with_sender(pb::IdentifyRequest {}))).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => {
                 self.forget(address, Purpose::Control);
@@ -168,7 +177,7 @@ impl Transport {
     }
 
     /// A request that names the cluster and the sender, with its address.
-    fn with_sender<T>(&self, message: T) -> Request<T> {
+    pub(super) fn with_sender<T>(&self, message: T) -> Request<T> {
         let identity = self.identity.get();
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();

@@ -145,6 +145,7 @@ impl Cluster {
             join: self.joins,
             anew: self.anew.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
+            leader_priority: 0,
             tuning: self.tuning.clone(),
             clock: self.clock.clone(),
             storage: self.disks.of(id),

@@ -31,6 +31,11 @@ fn node(node: NodeState, last: u64) -> v1::NodeStatus {
         Role::Learner => v1::Role::Learner,
     };
     let agreement = node.agreement.unwrap_or_default();
+    let round_trips = node
+        .measurements
+        .round_trips
+        .iter()
+        .map(|(node, time)| v1::RoundTrip { node: *node, micros: u64::try_from(time.as_micros()).unwrap_or(u64::MAX) });
     v1::NodeStatus {
         id: node.id,
         address: node.address,
@@ -46,6 +51,9 @@ fn node(node: NodeState, last: u64) -> v1::NodeStatus {
         catching_up,
         encryption: node.encryption,
         secrets: node.secrets,
+        round_trips: round_trips.collect(),
+        clock_skew_ms: node.measurements.clock_skew_ms,
+        leader_priority: node.leader_priority,
     }
 }
 

@@ -100,6 +100,7 @@ impl Setup {
             client_address: client.to_string(),
             peers,
             bootstrap: true,
+            leader_priority: 0,
             join: false,
             anew: None,
             level_max: self.level_max,

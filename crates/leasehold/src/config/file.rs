@@ -37,6 +37,8 @@ pub(super) struct File {
     pub(super) join: Option<bool>,
     #[serde(default, deserialize_with = "lenient::number")]
     pub(super) level_max: Option<u32>,
+    #[serde(default, deserialize_with = "lenient::number")]
+    pub(super) leader_priority: Option<u32>,
     #[serde(default, deserialize_with = "lenient::word")]
     pub(super) log_format: Option<LogFormat>,
     pub(super) dapr_store: Option<String>,

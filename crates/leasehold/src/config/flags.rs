@@ -65,6 +65,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "LEASEHOLD_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) join: Option<bool>,
+    /// Leadership returns to the healthy voter with the highest priority, such as the node nearest to the clients
+    /// (default: 0)
+    #[arg(long, env = "LEASEHOLD_LEADER_PRIORITY", value_name = "NUMBER")]
+    pub(super) leader_priority: Option<u32>,
     /// Restore the cluster from this `cluster backup` file. Set it on one node only; the others start with empty data
     /// directories and join. Requires --bootstrap; no effect once restored
     #[arg(long, env = "LEASEHOLD_RESTORE", value_name = "FILE")]

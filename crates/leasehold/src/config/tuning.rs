@@ -16,13 +16,13 @@ const MEMORY_MIB_MIN: u64 = 128;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileTuning {
-    /// Interval of leader heartbeats. Must exceed the longest round trip between nodes (default: `100ms`)
+    /// Interval of leader heartbeats. It grows with the election timeouts (default: `100ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     heartbeat: Option<String>,
-    /// Minimum election timeout, at least two heartbeats (default: `200ms`)
+    /// Minimum election timeout, at least two heartbeats. It grows to two round trips between nodes (default: `200ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     election_min: Option<String>,
-    /// Maximum election timeout (default: `400ms`)
+    /// Maximum election timeout. It grows to four round trips between nodes, for round trips up to 500 ms (default: `400ms`)
     #[serde(default, deserialize_with = "lenient::span")]
     election_max: Option<String>,
     /// Maximum number of log entries between two snapshots (default: 50000)

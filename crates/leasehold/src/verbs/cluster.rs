@@ -4,6 +4,7 @@ pub(super) mod can_stop;
 mod encryption;
 pub(super) mod health;
 mod level;
+mod placement;
 mod quorum;
 mod stop_queue;
 
@@ -18,6 +19,7 @@ use leasehold_json::{StatusJson, role_name, some_text};
 use serde::Serialize;
 
 use self::encryption::{encryption, secrets};
+use self::placement::{leader_priorities, round_trips};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
@@ -63,9 +65,8 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
                 status.nodes.iter().map(row),
             );
             output::note(&format!("leasehold: format level {}", status.level));
-            for told in
-                [encryption(&status.nodes), secrets(&status.nodes), level::advice(&status)].into_iter().flatten()
-            {
+            let lines = [round_trips, leader_priorities, encryption, secrets].map(|line| line(&status.nodes));
+            for told in lines.into_iter().chain([level::advice(&status)]).flatten() {
                 output::note(&format!("leasehold: {told}"));
             }
             if let Some(failures) = status.failures_tolerated {

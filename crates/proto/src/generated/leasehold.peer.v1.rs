@@ -87,6 +87,23 @@ pub struct IdentifyResponse {
     pub last: ::core::option::Option<LogId>,
     #[prost(uint64, repeated, tag = "22")]
     pub followers: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, optional, tag = "23")]
+    pub unix_ms: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "24")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    #[prost(sint64, optional, tag = "25")]
+    pub clock_skew_ms: ::core::option::Option<i64>,
+    #[prost(uint32, tag = "26")]
+    pub leader_priority: u32,
+    #[prost(bool, tag = "27")]
+    pub suspends_priorities: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Promise {
@@ -198,6 +215,8 @@ pub struct TransferLeaderRequest {
     pub to: u64,
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogId>,
+    #[prost(bool, tag = "4")]
+    pub automatic: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderResponse {}

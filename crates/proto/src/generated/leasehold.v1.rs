@@ -2406,7 +2406,7 @@ pub struct StatusResponse {
     #[prost(bool, tag = "12")]
     pub waits: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -2436,6 +2436,19 @@ pub struct NodeStatus {
     pub encryption: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "14")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "15")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    #[prost(sint64, optional, tag = "16")]
+    pub clock_skew_ms: ::core::option::Option<i64>,
+    #[prost(uint32, tag = "17")]
+    pub leader_priority: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeRequest {

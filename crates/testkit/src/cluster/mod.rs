@@ -202,6 +202,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Puts a proxy with this round trip in front of every peer port. Call it before the nodes start, and keep the
+    /// proxies.
+    pub async fn spread(&mut self, round_trip: Duration) -> Result<Vec<Proxy>> {
+        let (mut proxies, mut peers) = (Vec::new(), Vec::new());
+        for node in self.nodes.values() {
+            let proxy = Proxy::start_distant(node.peer_address(), round_trip).await?;
+            peers.push(format!("{}={}", node.id(), proxy.address()));
+            proxies.push(proxy);
+        }
+        self.nodes.values_mut().for_each(|node| node.set_peers(&peers.join(",")));
+        Ok(proxies)
+    }
+
     fn list_peers(&mut self) {
         let peers: Vec<String> =
             self.nodes.values().map(|node| format!("{}={}", node.id(), node.peer_address())).collect();

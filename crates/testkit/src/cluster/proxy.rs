@@ -1,16 +1,20 @@
-//! A wire between a client and a node that a test can cut.
+//! A TCP proxy in front of a node, which a test can cut or slow down.
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+
+use crate::clock::Moment;
 
 /// Bytes that are carried at a time.
 const CHUNK: usize = 16 << 10;
+const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
 /// Listens on loopback and carries bytes to and from one address. Cut, it carries nothing and says nothing, as a
 /// network does that loses every packet: connections stay open and are silent.
@@ -24,12 +28,17 @@ pub struct Proxy {
 impl Proxy {
     /// Begins to carry.
     pub async fn start(target: String) -> io::Result<Self> {
+        Self::start_distant(target, Duration::ZERO).await
+    }
+
+    /// The same, with a round trip. Connecting takes one round trip, as TCP's handshake does.
+    pub async fn start_distant(target: String, round_trip: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let (cut, is_cut) = watch::channel(false);
         let accepting = tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, target.clone(), is_cut.clone()));
+                tokio::spawn(carry(near, target.clone(), round_trip, is_cut.clone()));
             }
         });
         Ok(Self { address, cut, accepting })
@@ -58,14 +67,18 @@ impl Drop for Proxy {
     }
 }
 
-async fn carry(near: TcpStream, target: String, cut: watch::Receiver<bool>) {
+async fn carry(near: TcpStream, target: String, round_trip: Duration, cut: watch::Receiver<bool>) {
     let mut was_cut = cut.clone();
     let both = async {
+        pause(round_trip).await;
         // One that comes while the wire is cut hears nothing at all.
         let far = TcpStream::connect(target).await?;
+        near.set_nodelay(true)?;
+        far.set_nodelay(true)?;
         let (near_read, near_write) = near.into_split();
         let (far_read, far_write) = far.into_split();
-        tokio::try_join!(one_way(near_read, far_write, cut.clone()), one_way(far_read, near_write, cut))?;
+        let delay = round_trip / 2;
+        tokio::try_join!(one_way(near_read, far_write, delay, cut.clone()), one_way(far_read, near_write, delay, cut))?;
         io::Result::Ok(())
     };
     let reset = async {
@@ -80,17 +93,42 @@ async fn carry(near: TcpStream, target: String, cut: watch::Receiver<bool>) {
     }
 }
 
-async fn one_way(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut cut: watch::Receiver<bool>) -> io::Result<()> {
-    let mut chunk = vec![0; CHUNK];
-    loop {
-        let length = from.read(&mut chunk).await?;
-        // What was read before a cut and not passed on is lost with it.
-        if cut.wait_for(|cut| !*cut).await.is_err() {
-            return Ok(());
+async fn one_way(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    delay: Duration,
+    mut cut: watch::Receiver<bool>,
+) -> io::Result<()> {
+    let (send, mut in_flight) = mpsc::channel::<(Moment, Vec<u8>)>(CHUNKS_IN_FLIGHT_MAX);
+    let reading = async move {
+        let mut chunk = vec![0; CHUNK];
+        loop {
+            let length = from.read(&mut chunk).await?;
+            if send.send((Moment::now(), chunk[..length].to_vec())).await.is_err() || length == 0 {
+                return Ok(());
+            }
         }
-        if length == 0 {
-            return to.shutdown().await;
+    };
+    let writing = async move {
+        while let Some((read_at, chunk)) = in_flight.recv().await {
+            pause(delay.saturating_sub(read_at.elapsed())).await;
+            // What was read before a cut and not passed on is lost with it.
+            if cut.wait_for(|cut| !*cut).await.is_err() {
+                break;
+            }
+            if chunk.is_empty() {
+                return to.shutdown().await;
+            }
+            to.write_all(&chunk).await?;
         }
-        to.write_all(&chunk[..length]).await?;
+        Ok(())
+    };
+    tokio::try_join!(reading, writing).map(drop)
+}
+
+/// Unlike `sleep`, this does not wait for the next timer tick if the duration is zero.
+async fn pause(duration: Duration) {
+    if !duration.is_zero() {
+        tokio::time::sleep(duration).await;
     }
 }

@@ -36,7 +36,7 @@ async fn node_and_link() -> Pair {
     let other = IdentityFile::open(folders[1].path(), 2).unwrap();
     other.join(node.state().cluster().unwrap()).unwrap();
     let book = AddressBook::new(String::new(), BTreeMap::new(), Vec::new());
-    let transport = Transport::new(Arc::new(other), Dialer::tcp(), book);
+    let transport = Transport::new(Arc::new(other), Dialer::tcp(), book, Arc::default());
     let shared = Shared::new(Clock::system(), StateMachine::default(), 0, LEVEL_MAX, Arc::new(Deaf));
     let mut network = Network::new(transport, shared, Duration::from_millis(100));
     let (link, heartbeats) = (network.new_client(1, &member).await, network.new_heartbeat_client(1, &member).await);

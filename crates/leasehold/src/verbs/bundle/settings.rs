@@ -11,7 +11,7 @@ use toml::{Table, Value};
 const CONFIG_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLES: &str = "leasehold-";
 /// Those whose values are copied. Of all others, the file says only that they are set.
-const HARMLESS: [&str; 26] = [
+const HARMLESS: [&str; 27] = [
     "advertise",
     "bootstrap",
     "config",
@@ -23,6 +23,7 @@ const HARMLESS: [&str; 26] = [
     "http-listen",
     "insecure",
     "join",
+    "leader-priority",
     "level-max",
     "listen",
     "log",
