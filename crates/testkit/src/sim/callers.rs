@@ -83,7 +83,7 @@ impl Admin {
         };
         let callers: Vec<Caller> = (0..clients).filter(|number| Some(*number) != unnamed).map(caller).collect();
         let mut options = ClientOptions::new((1..=NODES).map(endpoint));
-        options.clock = HostClock { offset: Duration::ZERO, fast_ppm: 0, is_right: false }.of_client();
+        options.clock = HostClock { offset: Duration::ZERO, fast_ppm: 0, is_right: false, wall_error_s: 0 }.of_client();
         options.dialer = net::dialer();
         options.connect_timeout = Duration::from_secs(1);
         options.call_timeout = Duration::from_secs(2);

@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use leasehold_client::clock as client;
 use leasehold_consensus::clock as node;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use super::world::NODES;
 
 thread_local! {
     static LAST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -26,6 +31,23 @@ pub(super) fn set(now: Duration) {
     LAST.set(now);
 }
 
+/// The one node whose wall clock is wrong, while all others are right.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WrongClock {
+    pub(super) node: u64,
+    pub(super) error_s: i64,
+}
+
+impl WrongClock {
+    /// A third of the seeds have one. In another third all wall clocks are right, and in the rest all differ by days.
+    pub(super) fn draw(seed: u64) -> Option<Self> {
+        const DAY: i64 = 24 * 60 * 60;
+        let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
+        let error_s = *[-100 * DAY, -3_600, 3_600, 25 * DAY, 5 * 365 * DAY].choose(&mut random)?;
+        (seed % 3 == 1).then(|| Self { node: random.random_range(1..=NODES), error_s })
+    }
+}
+
 /// A clock of one host.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HostClock {
@@ -35,6 +57,8 @@ pub(super) struct HostClock {
     pub(super) fast_ppm: i32,
     /// Its wall clock was right then.
     pub(super) is_right: bool,
+    /// Added to its wall clock.
+    pub(super) wall_error_s: i64,
 }
 
 impl HostClock {
@@ -57,7 +81,9 @@ impl node::TimeSource for HostClock {
     }
 
     fn unix(&self) -> Duration {
-        EPOCH + if self.is_right { self.now().saturating_sub(self.offset) } else { self.now() }
+        let unix = EPOCH + if self.is_right { self.now().saturating_sub(self.offset) } else { self.now() };
+        let error = Duration::from_secs(self.wall_error_s.unsigned_abs());
+        if self.wall_error_s < 0 { unix.saturating_sub(error) } else { unix + error }
     }
 }
 

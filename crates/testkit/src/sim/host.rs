@@ -12,6 +12,7 @@ use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners};
 use super::clock::HostClock;
 use super::disk::SimDisk;
 use super::net;
+use super::sites::Sites;
 use super::stage::Stage;
 use super::world::NODES;
 use crate::history::Recorder;
@@ -26,6 +27,11 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Name of a node's host.
 pub(super) fn node_name(id: u64) -> String {
     format!("node-{id}")
+}
+
+/// The node at an address.
+fn node_of(address: &str) -> Option<u64> {
+    leasehold_platform::net::host_of(address).strip_prefix("node-")?.parse().ok()
 }
 
 /// Name of a client's host.
@@ -49,6 +55,7 @@ pub(super) struct NodeHost {
     pub(super) clock: HostClock,
     pub(super) tuning: Tuning,
     pub(super) level_max: u32,
+    pub(super) sites: Sites,
     pub(super) stage: Stage,
 }
 
@@ -69,7 +76,7 @@ impl NodeHost {
     }
 
     async fn serve(self) -> Result<(), String> {
-        let Self { id, nodes, folder, disk, clock, tuning, level_max, stage } = self;
+        let Self { id, nodes, folder, disk, clock, tuning, level_max, sites, stage } = self;
         stage.note(format_args!("node {id} starts"));
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let address = |id| format!("{}:{PEER_PORT}", node_name(id));
@@ -83,10 +90,13 @@ impl NodeHost {
             join: id > NODES,
             anew: None,
             level_max,
+            leader_priority: u32::from(sites.preferred == Some(id)),
             tuning,
             clock: clock.of_node(),
             storage: disk.storage(),
-            dialer: net::dialer(),
+            dialer: net::distant_dialer(Arc::new(move |to| {
+                node_of(to).map_or(Duration::ZERO, |peer| sites.between(id, peer))
+            })),
         };
         let host = node_name(id);
         let peers = net::listen(&host, PEER_PORT).await.map_err(|error| text(&error))?;

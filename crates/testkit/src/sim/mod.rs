@@ -20,6 +20,7 @@ mod operator;
 mod outcast;
 mod put_back;
 mod run;
+mod sites;
 mod stage;
 mod verdict;
 mod world;

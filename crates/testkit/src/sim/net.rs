@@ -61,18 +61,31 @@ impl Accept for Port {
     }
 }
 
-struct Network(AddressCache);
+/// The round trip from this process to an address.
+type RoundTrip = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
+
+struct Network(AddressCache, RoundTrip);
 
 /// Dials hosts by their name, and remembers their addresses as one process does.
 pub(super) fn dialer() -> Dialer {
-    let hosts = AddressCache::new(Arc::new(SimResolver));
-    Dialer::new(Arc::new(Network(hosts.clone()))).with_hosts(hosts)
+    distant_dialer(Arc::new(|_| Duration::ZERO))
 }
 
-async fn open(to: SocketAddr, address: &str) -> io::Result<Box<dyn ByteStream>> {
+/// The same, and setting up a connection takes three round trips, as TCP and TLS 1.2 do.
+pub(super) fn distant_dialer(round_trip: RoundTrip) -> Dialer {
+    let hosts = AddressCache::new(Arc::new(SimResolver));
+    Dialer::new(Arc::new(Network(hosts.clone(), round_trip))).with_hosts(hosts)
+}
+
+async fn open(to: SocketAddr, address: &str, round_trip: Duration) -> io::Result<Box<dyn ByteStream>> {
     let mut pause = ASK_AGAIN;
     loop {
-        let refused = match TcpStream::connect(to).await {
+        let connected = TcpStream::connect(to).await;
+        if !round_trip.is_zero() {
+            // turmoil delays only the first half of the first round trip.
+            tokio::time::sleep(round_trip * if connected.is_ok() { 5 } else { 1 } / 2).await;
+        }
+        let refused = match connected {
             Ok(stream) => return Ok(Box::new(stream) as Box<dyn ByteStream>),
             Err(refused) => refused,
         };
@@ -88,8 +101,8 @@ async fn open(to: SocketAddr, address: &str) -> io::Result<Box<dyn ByteStream>> 
 
 impl Dial for Network {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let hosts = self.0.clone();
-        async move { hosts.connect(&address, |to| open(to, &address)).await }.boxed()
+        let (hosts, round_trip) = (self.0.clone(), self.1(&address));
+        async move { hosts.connect(&address, |to| open(to, &address, round_trip)).await }.boxed()
     }
 
     /// Nobody reads or writes between simulated hosts.

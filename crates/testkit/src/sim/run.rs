@@ -65,6 +65,8 @@ pub struct SimOptions {
     pub fixed_members: bool,
     /// The format level of the cluster. None: drawn from the seed.
     pub level: Option<u32>,
+    /// The round trip between sites. None: drawn from the seed.
+    pub round_trip_ms: Option<u64>,
 }
 
 impl SimOptions {
@@ -89,6 +91,7 @@ impl SimOptions {
             only: None,
             fixed_members: false,
             level: None,
+            round_trip_ms: None,
         }
     }
 }
@@ -365,7 +368,7 @@ impl Run<'_> {
             SimFault::Loss => self.world.sim.set_fail_rate(self.random.random_range(0.001..0.03)),
             SimFault::Slow => {
                 let longest = Duration::from_millis(self.random.random_range(20..SLOW_MS_MAX));
-                self.world.sim.set_max_message_latency(longest);
+                self.world.set_latency(longest);
             }
             SimFault::SlowDisk => {
                 let times = self.random.random_range(SLOW_DISK_TIMES);
@@ -395,7 +398,7 @@ impl Run<'_> {
             match active.fault {
                 SimFault::Loss if !goes_on.contains(&SimFault::Loss) => self.world.sim.set_fail_rate(0.0),
                 SimFault::Slow if !goes_on.contains(&SimFault::Slow) => {
-                    self.world.sim.set_max_message_latency(self.world.latency);
+                    self.world.set_latency(self.world.latency);
                 }
                 SimFault::SlowDisk => self.world.on_disk(active.node, |disk| disk.slow_down(1)),
                 SimFault::DiskPause => self.world.on_disk(active.node, |disk| disk.pause(false)),

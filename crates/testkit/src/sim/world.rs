@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use super::callers::Admin;
-use super::clock::HostClock;
+use super::clock::{HostClock, WrongClock};
 use super::disk::{Contents, DiskOptions, Loss, SimDisk};
 use super::holder::{self, Holder};
 use super::host::{ClientHost, NodeHost, client_name, data_dir, endpoint, node_name};
@@ -23,6 +23,7 @@ use super::links::{Link, Links, Pair};
 use super::net;
 use super::operator::{self, Operator};
 use super::run::SimOptions;
+use super::sites::Sites;
 use super::stage::Stage;
 use crate::checker::NodeEnd;
 use crate::history::Recorder;
@@ -75,6 +76,8 @@ pub(super) struct World<'a> {
     is_new: bool,
     links: Links,
     pub(super) latency: Duration,
+    pub(super) sites: Sites,
+    pub(super) wrong_clock: Option<WrongClock>,
     options: SimOptions,
     folder: PathBuf,
     tuning: Tuning,
@@ -93,6 +96,8 @@ impl World<'_> {
             .tcp_capacity(TCP_CAPACITY)
             .max_message_latency(latency)
             .enable_random_order();
+        let mut sites = Sites::draw(options.seed, options.round_trip_ms);
+        sites.preferred = sites.preferred.filter(|_| !options.fixed_members);
         let mut world = World {
             sim: builder.build(),
             stage: Stage::default(),
@@ -108,6 +113,8 @@ impl World<'_> {
             is_new: true,
             links: Links::default(),
             latency,
+            sites,
+            wrong_clock: WrongClock::draw(options.seed),
             options: options.clone(),
             folder: folder.to_owned(),
             tuning: tuning(random),
@@ -117,6 +124,7 @@ impl World<'_> {
         let oldest = options.level.unwrap_or(oldest);
         world.is_new = oldest == LEVEL_MAX;
         world.stage.note(format_args!("latency {latency:?} level {oldest} {:?}", world.tuning));
+        world.stage.note(format_args!("{:?} {:?}", world.sites, world.wrong_clock));
         for id in 1..=NODES {
             let level_max = if id == NODES { oldest } else { LEVEL_MAX };
             world.add_node(id, level_max, random);
@@ -153,13 +161,26 @@ impl World<'_> {
             nodes: id.max(NODES),
             folder: self.folder.clone(),
             disk: disk.clone(),
-            clock: HostClock { is_right: self.options.puts_back(), ..clock(self.options.clock_ppm, random) },
+            clock: HostClock {
+                is_right: self.options.puts_back() || self.wrong_clock.is_some(),
+                wall_error_s: self.wrong_clock.filter(|wrong| wrong.node == id).map_or(0, |wrong| wrong.error_s),
+                ..clock(self.options.clock_ppm, random)
+            },
             tuning: self.tuning.clone(),
             level_max,
+            sites: self.sites.clone(),
             stage: self.stage.clone(),
         };
         self.sim.host(node_name(id), move || host.clone().run());
         self.nodes.insert(id, NodePlace { disk, down_until: None });
+        self.set_latency(self.latency);
+    }
+
+    /// Sets the longest delay of a message within a site. Between sites, the distance is added.
+    pub(super) fn set_latency(&self, longest: Duration) {
+        self.sim.set_max_message_latency(longest);
+        let nodes: Vec<u64> = self.nodes.keys().chain(self.away.keys()).copied().collect();
+        self.sites.apply(&self.sim, &nodes, longest);
     }
 
     /// Starts a node that is new to the cluster.
@@ -396,7 +417,7 @@ fn node_end(node: &Node) -> NodeEnd {
 fn clock(ppm: u32, random: &mut StdRng) -> HostClock {
     let ppm = i32::try_from(ppm).unwrap_or(i32::MAX);
     let offset = Duration::from_millis(random.random_range(0..1_000_000_000));
-    HostClock { offset, fast_ppm: random.random_range(-ppm..=ppm), is_right: false }
+    HostClock { offset, fast_ppm: random.random_range(-ppm..=ppm), is_right: false, wall_error_s: 0 }
 }
 
 /// Small enough that checkpoints, snapshots and purges come often.

@@ -22,6 +22,7 @@ pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
         without: arguments.without.clone(),
         only: arguments.only,
         level: arguments.level,
+        round_trip_ms: arguments.round_trip_ms,
         ..SimOptions::new(arguments.first, arguments.steps)
     };
     let outcome = run(&options, arguments.trace.as_deref())?;

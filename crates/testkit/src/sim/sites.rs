@@ -1,0 +1,64 @@
+//! The distances between the nodes of a simulation, and the settings that go with them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use turmoil::Sim;
+
+use super::host::node_name;
+use super::world::NODES;
+
+/// The longest round trip that default settings support.
+const ROUND_TRIP_MS_MAX: u64 = 300;
+/// The largest extra delay of a message, in percent of its base delay. Most messages get a fifth of it.
+const JITTER_PERCENT: Range<u32> = 0..50;
+/// Keeps these draws independent of all others.
+const SEED_MASK: u64 = 0x5173_5173_5173_5173;
+
+/// Clients are near every node.
+#[derive(Debug, Clone)]
+pub(super) struct Sites {
+    /// Between nodes at different sites. Zero if all nodes are at one site.
+    pub(super) round_trip: Duration,
+    jitter_percent: u32,
+    /// The site of each initial node. Further nodes repeat the pattern.
+    sites: [u8; NODES as usize],
+    /// The node with a leader priority.
+    pub(super) preferred: Option<u64>,
+}
+
+impl Sites {
+    /// Without a given round trip, a third of the seeds have several sites.
+    pub(super) fn draw(seed: u64, round_trip_ms: Option<u64>) -> Self {
+        let mut random = StdRng::seed_from_u64(seed ^ SEED_MASK);
+        let drawn = *[random.random_range(10..ROUND_TRIP_MS_MAX), ROUND_TRIP_MS_MAX].choose(&mut random).unwrap_or(&0);
+        let drawn = if random.random_ratio(1, 3) { drawn } else { 0 };
+        Self {
+            round_trip: Duration::from_millis(round_trip_ms.unwrap_or(drawn)),
+            jitter_percent: random.random_range(JITTER_PERCENT),
+            sites: if random.random_ratio(1, 3) { [0, 0, 1] } else { [0, 1, 2] },
+            preferred: random.random_ratio(1, 4).then(|| random.random_range(1..=NODES)),
+        }
+    }
+
+    /// The round trip between two nodes, without jitter.
+    pub(super) fn between(&self, a: u64, b: u64) -> Duration {
+        let site = |id: u64| self.sites[((id - 1) % NODES) as usize];
+        if site(a) == site(b) { Duration::ZERO } else { self.round_trip }
+    }
+
+    /// Sets the delay of all links between sites. `local_max` is the longest delay within a site.
+    pub(super) fn apply(&self, sim: &Sim<'_>, nodes: &[u64], local_max: Duration) {
+        for (at, a) in nodes.iter().enumerate() {
+            for b in nodes[at + 1..].iter().filter(|b| !self.between(*a, **b).is_zero()) {
+                let delay = self.round_trip / 2;
+                sim.set_link_latency(node_name(*a), node_name(*b), delay);
+                let longest = delay + delay * self.jitter_percent / 100 + local_max;
+                sim.set_link_max_message_latency(node_name(*a), node_name(*b), longest);
+            }
+        }
+    }
+}
