@@ -52,8 +52,10 @@ fn systemd_accepts_the_unit() -> Result<()> {
         fs::write(&path, text)?;
         said(Command::new("systemd-analyze").arg("verify").arg(&path), "the unit is not checked")
     };
-    // The program must be there.
-    let unit = unit.replace("/usr/local/bin/leasehold", &leasehold_binary()?.to_string_lossy());
+    // The program must exist, and its own path may need quoting.
+    let program = folder.path().join("leasehold");
+    std::os::unix::fs::symlink(leasehold_binary()?, &program)?;
+    let unit = unit.replace("/usr/local/bin/leasehold", &program.to_string_lossy());
     let Some((is_accepted, words)) = verify(&unit)? else { return Ok(()) };
     ensure!(is_accepted && words.is_empty(), "{words}");
     let flaws = verify(&unit.replace("WatchdogSec", "WatchdogSecs"))?.map(|(_, words)| words);

@@ -133,9 +133,9 @@ fn a_command_under_a_lock_is_ended_when_its_caller_is_revoked() {
     let token = shop.grant("night", "*");
     let binary = env!("CARGO_BIN_EXE_leasehold");
     // The command has the token of its lock.
-    let script = format!("{binary} get a >&2 && echo has it; exec sleep 600");
+    let script = "\"$0\" get a >&2 && echo has it; exec sleep 600";
     let mut going =
-        Going::start(&mut shop.command(Some(&token), &["lock", "a", "--ttl", "3s", "--", "sh", "-c", &script]));
+        Going::start(&mut shop.command(Some(&token), &["lock", "a", "--ttl", "3s", "--", "sh", "-c", script, binary]));
     assert_eq!(going.line(), "has it");
     assert_eq!(shop.server.run(["access", "revoke", "night"]).code, 0);
     let ended = going.end();

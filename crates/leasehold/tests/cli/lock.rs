@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{Going, Server, eventually, is_alive};
+use crate::support::{Going, Server, eventually, is_alive, search_path};
 
 /// Runs until it is told to end; says so, and when it is ready.
 const OBEDIENT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
@@ -114,10 +114,14 @@ fn without_a_terminal_the_command_stops_and_goes_on_with_the_wrapper() {
 #[test]
 fn what_was_ignored_stays_ignored_by_the_wrapper_and_by_the_command() {
     let server = Server::start();
-    let wrapper = format!("trap '' HUP INT; exec {} lock a -- sh -c \"$SCRIPT\"", env!("CARGO_BIN_EXE_leasehold"));
+    let wrapper = "trap '' HUP INT; exec leasehold lock a -- sh -c \"$SCRIPT\"";
     let script = "kill -HUP $$; kill -INT $$; echo ready; read end; echo done";
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", &wrapper]).env("SCRIPT", script).env("LEASEHOLD_ENDPOINTS", &server.endpoint);
+    shell
+        .args(["-c", wrapper])
+        .env("PATH", search_path())
+        .env("SCRIPT", script)
+        .env("LEASEHOLD_ENDPOINTS", &server.endpoint);
     let mut going = Going::start(shell.stdin(Stdio::piped()));
     assert_eq!(going.line(), "ready");
     going.signal(Signal::HUP);
@@ -133,9 +137,9 @@ fn stdin_is_passed_through_as_it_is() {
     let server = Server::start();
     let lines = server.folder.path().join("lines");
     std::fs::write(&lines, "one\ntwo\n").unwrap();
-    let script = format!("{} lock a -- sh -c 'read x; echo 1=$x'; read y; echo 2=$y", env!("CARGO_BIN_EXE_leasehold"));
+    let script = "leasehold lock a -- sh -c 'read x; echo 1=$x'; read y; echo 2=$y";
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", &script]).env("LEASEHOLD_ENDPOINTS", &server.endpoint);
+    shell.args(["-c", script]).env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &server.endpoint);
     shell.stdin(std::fs::File::open(lines).unwrap());
     let run = crate::support::run(&mut shell);
     assert_eq!(run.stdout, "1=one\n2=two\n", "{run:?}");

@@ -4,16 +4,15 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{Going, Server, eventually};
+use crate::support::{Going, Server, eventually, search_path};
 
 #[test]
 fn several_locks_are_taken_at_once_and_told_line_by_line() {
     let server = Server::start();
     let script = "echo \"$LEASEHOLD_LOCK\" ${LEASEHOLD_TOKEN-none}; \
                   echo \"$LEASEHOLD_TOKENS\" | while read -r token name; do leasehold check \"$name\" $token; done";
-    let path = format!("{}:{}", binary_folder(), std::env::var("PATH").unwrap());
     let mut command = server.command(["lock", "b", "a c", "--", "sh", "-c", script]);
-    let run = crate::support::run(command.env("PATH", path).env("LEASEHOLD_TOKEN", "inherited"));
+    let run = crate::support::run(command.env("PATH", search_path()).env("LEASEHOLD_TOKEN", "inherited"));
     assert_eq!(run.code, 0, "{run:?}");
     let lines: Vec<&str> = run.stdout.lines().collect();
     assert_eq!(lines[..2], ["b", "a c none"], "{run:?}");
@@ -124,8 +123,4 @@ fn who_leads_runs_the_command_and_resigns_after_it() {
     let run = second.end();
     assert_eq!(run.code, 76, "{run:?}");
     assert!(run.stderr.contains("lost the leadership of boss") && run.stderr.contains("deposed"), "{run:?}");
-}
-
-fn binary_folder() -> String {
-    std::path::Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap().display().to_string()
 }

@@ -1,7 +1,7 @@
 //! `leasehold lock` on a terminal, with a real shell: who reads from it, who hears its keys, and who has it afterwards.
 
 use crate::support::pty::{Terminal, be_a_shell};
-use crate::support::{Server, eventually};
+use crate::support::{Server, eventually, search_path};
 
 #[test]
 fn shell() {
@@ -9,7 +9,7 @@ fn shell() {
 }
 
 fn open(server: &Server) -> Terminal {
-    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &server.endpoint), ("L", env!("CARGO_BIN_EXE_leasehold"))])
+    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &server.endpoint), ("PATH", &search_path())])
 }
 
 /// The shell reads and answers: the terminal is its own again. The sum is so that its echo is not the answer.
@@ -22,7 +22,7 @@ fn shell_has_the_terminal(terminal: &mut Terminal) {
 fn the_command_reads_from_the_terminal_and_the_shell_has_it_afterwards() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal.type_keys("$L lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line'\n");
+    terminal.type_keys("leasehold lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line'\n");
     terminal.expect("ask-2");
     terminal.type_keys("hello\n");
     terminal.expect("got-hello");
@@ -34,9 +34,11 @@ fn the_command_reads_from_the_terminal_and_the_shell_has_it_afterwards() {
 fn a_lock_within_a_lock_passes_the_terminal_on_and_back() {
     let server = Server::start();
     let mut terminal = open(&server);
-    let inner = "$L lock b -- sh -c 'echo ask-$((1 + 1)); read line; echo inner-$line'";
-    terminal
-        .type_keys(&format!("$L lock a -- sh -c \"{}; read line; echo outer-\\$line\"\n", inner.replace('$', "\\$")));
+    let inner = "leasehold lock b -- sh -c 'echo ask-$((1 + 1)); read line; echo inner-$line'";
+    terminal.type_keys(&format!(
+        "leasehold lock a -- sh -c \"{}; read line; echo outer-\\$line\"\n",
+        inner.replace('$', "\\$")
+    ));
     terminal.expect("ask-2");
     terminal.type_keys("one\n");
     terminal.expect("inner-one");
@@ -51,7 +53,7 @@ fn the_command_is_the_foreground_process_group() {
     let mut terminal = open(&server);
     // Field 5 of stat is the process group, field 8 the foreground group of the terminal.
     let script = "sh -c 'sleep 0.3; cut -d\" \" -f5,8 /proc/$$/stat; echo own-$$-'";
-    terminal.type_keys(&format!("$L lock a -- {script}\n"));
+    terminal.type_keys(&format!("leasehold lock a -- {script}\n"));
     // Its echo comes first, then the answer.
     terminal.expect("own-$");
     terminal.expect("own-");
@@ -66,7 +68,7 @@ fn ctrl_c_reaches_the_command_which_decides_the_exit_code() {
     let server = Server::start();
     let mut terminal = open(&server);
     let script = "trap \"echo told; exit 7\" INT; echo go-$((1 + 1)); while :; do sleep 0.02; done";
-    terminal.type_keys(&format!("$L lock a -- sh -c '{script}'; echo code-$?\n"));
+    terminal.type_keys(&format!("leasehold lock a -- sh -c '{script}'; echo code-$?\n"));
     terminal.expect("go-2");
     terminal.type_keys("\x03");
     terminal.expect("told");
@@ -80,7 +82,7 @@ fn ctrl_c_while_waiting_gives_up_the_wait() {
     let server = Server::start();
     server.acquire("a");
     let mut terminal = open(&server);
-    terminal.type_keys("$L lock a -- echo ran; echo code-$?\n");
+    terminal.type_keys("leasehold lock a -- echo ran; echo code-$?\n");
     eventually("the queue", || server.waiters("a") == 1);
     terminal.type_keys("\x03");
     eventually("the empty queue", || server.waiters("a") == 0);
@@ -94,7 +96,7 @@ fn ctrl_c_while_waiting_ends_the_script_too() {
     let server = Server::start();
     server.acquire("a");
     let mut terminal = open(&server);
-    terminal.type_keys("bash -c '$L lock a -- echo ran; echo went-$((1 + 1))'\n");
+    terminal.type_keys("bash -c 'leasehold lock a -- echo ran; echo went-$((1 + 1))'\n");
     eventually("the queue", || server.waiters("a") == 1);
     terminal.type_keys("\x03");
     shell_has_the_terminal(&mut terminal);
@@ -106,8 +108,9 @@ fn ctrl_c_while_waiting_ends_the_script_too() {
 fn ctrl_c_at_the_command_ends_the_script_too() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal
-        .type_keys("bash -c \"$L lock a -- sh -c 'echo in-\\$((1 + 1)); exec sleep 60'; echo went-\\$((1 + 1))\"\n");
+    terminal.type_keys(
+        "bash -c \"leasehold lock a -- sh -c 'echo in-\\$((1 + 1)); exec sleep 60'; echo went-\\$((1 + 1))\"\n",
+    );
     terminal.expect("in-2");
     terminal.type_keys("\x03");
     shell_has_the_terminal(&mut terminal);
@@ -120,7 +123,7 @@ fn ctrl_c_at_the_command_ends_the_script_too() {
 fn ctrl_c_at_a_command_with_its_output_elsewhere_ends_the_script_too() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal.type_keys("bash -c '$L lock a -- sleep 60 >/dev/null; echo went-$((1 + 1))'\n");
+    terminal.type_keys("bash -c 'leasehold lock a -- sleep 60 >/dev/null; echo went-$((1 + 1))'\n");
     eventually("the lock", || server.holders("a") == 1);
     terminal.type_keys("\x03");
     shell_has_the_terminal(&mut terminal);
@@ -132,7 +135,7 @@ fn ctrl_c_at_a_command_with_its_output_elsewhere_ends_the_script_too() {
 fn ctrl_z_stops_the_job_and_fg_goes_on_with_it() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal.type_keys("$L lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line'\n");
+    terminal.type_keys("leasehold lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line'\n");
     terminal.expect("ask-2");
     terminal.type_keys("\x1a");
     terminal.expect("Stopped");
@@ -150,7 +153,7 @@ fn ctrl_z_stops_the_job_and_fg_goes_on_with_it() {
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_says_so() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal.type_keys("$L lock a --ttl 3s -- sh -c 'echo pid-$((1 + 1))-$$-; read line'; echo code-$?\n");
+    terminal.type_keys("leasehold lock a --ttl 3s -- sh -c 'echo pid-$((1 + 1))-$$-; read line'; echo code-$?\n");
     terminal.expect("pid-2-");
     terminal.expect("-");
     let shown = terminal.shown();
@@ -167,7 +170,7 @@ fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_says_so() {
 fn in_the_background_the_command_is_stopped_when_it_reads_and_fg_lets_it() {
     let server = Server::start();
     let mut terminal = open(&server);
-    terminal.type_keys("$L lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line' &\n");
+    terminal.type_keys("leasehold lock a -- sh -c 'echo ask-$((1 + 1)); read line; echo got-$line' &\n");
     terminal.expect("ask-2");
     shell_has_the_terminal(&mut terminal);
     eventually("the stop", || {
@@ -186,7 +189,7 @@ fn in_a_pipeline_the_others_keep_the_terminal() {
     let server = Server::start();
     let mut terminal = open(&server);
     let pager = "sh -c 'cat; echo page-$((1 + 1)); read key </dev/tty; echo key-$key'";
-    terminal.type_keys(&format!("$L lock a -- echo text | {pager}\n"));
+    terminal.type_keys(&format!("leasehold lock a -- echo text | {pager}\n"));
     terminal.expect("page-2");
     terminal.type_keys("q\n");
     terminal.expect("key-q");
@@ -199,7 +202,7 @@ fn in_a_pipeline_the_command_gets_the_terminal_when_it_asks() {
     let server = Server::start();
     let mut terminal = open(&server);
     let script = "read word; echo word-$word; read key </dev/tty; echo key-$key";
-    terminal.type_keys(&format!("echo piped | $L lock a -- sh -c '{script}'\n"));
+    terminal.type_keys(&format!("echo piped | leasehold lock a -- sh -c '{script}'\n"));
     terminal.expect("word-piped");
     terminal.type_keys("y\n");
     terminal.expect("key-y");
@@ -212,7 +215,7 @@ fn on_loss_the_shell_gets_the_terminal_back_as_it_was() {
     let mut terminal = open(&server);
     // What switches the echo off and is killed cannot switch it on again.
     let script = "trap \"\" TERM; stty -echo; echo go-$((1 + 1)); while :; do sleep 0.02; done";
-    terminal.type_keys(&format!("$L lock a -- sh -c '{script}'\n"));
+    terminal.type_keys(&format!("leasehold lock a -- sh -c '{script}'\n"));
     terminal.expect("go-2");
     let token = server.get("a")["holders"][0]["token"].as_str().unwrap().to_owned();
     assert_eq!(server.run(["force-release", "a", &token, "--reason", "test"]).code, 0);

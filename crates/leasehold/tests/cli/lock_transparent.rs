@@ -1,5 +1,6 @@
 //! What works without `leasehold lock NAME --` works with it: each line runs both ways, with the same result.
 
+use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use crate::support::{Run, Server, report_skipped, run};
@@ -47,7 +48,8 @@ const SAME: [(&str, &str); 21] = [
     ),
     (
         "a container where nothing can be written",
-        "unshare -m sh -c 'mount -o remount,bind,ro / && mount -t tmpfs -o ro none /tmp; exec \"$@\"' - $UNDER sh -c 'exit 5'; echo $?",
+        // An empty file system over /tmp would hide a checkout that is there.
+        "unshare -m sh -c 'mount --rbind /tmp /tmp; for d in / /tmp; do mount -o remount,bind,ro $d; done; exec \"$@\"' - $UNDER sh -c 'exit 5'; echo $?",
     ),
 ];
 
@@ -72,6 +74,8 @@ done 2>/dev/null
 /// Runs a script in a folder of its own, with `under` in place of `$UNDER`.
 fn scripted(script: &str, under: &str) -> Run {
     let folder = tempfile::tempdir().unwrap();
+    // The shell splits `$UNDER` at spaces, and the path of the binary may have some.
+    symlink(env!("CARGO_BIN_EXE_leasehold"), folder.path().join("leasehold")).unwrap();
     let mut shell = Command::new("sh");
     shell.args(["-c", script]).env("UNDER", under).env("SIGNALS", SIGNALS).current_dir(folder.path());
     let mut run = run(shell.stdin(Stdio::null()));
@@ -82,7 +86,7 @@ fn scripted(script: &str, under: &str) -> Run {
 #[test]
 fn a_command_notices_nothing_of_the_lock() {
     let server = Server::start();
-    let under = format!("{} lock a --endpoints {} --", env!("CARGO_BIN_EXE_leasehold"), server.endpoint);
+    let under = format!("./leasehold lock a --endpoints {} --", server.endpoint);
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
     for (what, script) in SAME.into_iter().chain([("signals", SIGNALLED)]) {
         if script.contains("unshare") && !may_unshare {

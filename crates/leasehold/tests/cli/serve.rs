@@ -296,7 +296,7 @@ fn dev_tells_how_to_use_it_and_leaves_nothing_behind() {
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let mut rest = String::new();
     out.read_to_string(&mut rest).unwrap();
-    assert!(text.contains("leasehold acquire"), "{text}{rest}");
+    assert!(text.contains(" acquire my-lock"), "{text}{rest}");
     let password = text.split("Password ").nth(1).unwrap().lines().next().unwrap();
     let mut log = String::new();
     child.stderr.take().unwrap().read_to_string(&mut log).unwrap();

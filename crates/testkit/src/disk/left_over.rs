@@ -41,7 +41,7 @@ fn mounts() -> Result<Vec<PathBuf>> {
     let mounts = text.lines().filter_map(|line| {
         let mut words = line.split(' ').skip(1);
         let (path, kind) = (words.next()?, words.next()?);
-        (kind == "ext4").then(|| PathBuf::from(path))
+        (kind == "ext4").then(|| PathBuf::from(path.replace("\\040", " ")))
     });
     Ok(mounts.collect())
 }

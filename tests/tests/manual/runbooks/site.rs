@@ -25,6 +25,8 @@ const MACHINES: u64 = 4;
 const FOLDERS: [&str; 3] = ["/var/lib/", "/etc/", "/usr/local/bin/"];
 /// Where a release build lies in a checkout.
 const BUILT: &str = "target/release/leasehold";
+/// A link on the desk that replaces it. The path of the binary may need quoting.
+const BUILT_LINK: &str = "leasehold-under-test";
 /// What the page calls a backup. It must not be written into the checkout.
 const BACKUP: &str = "leasehold.backup";
 /// What a person's shell has here: output in one piece, and the journal of this machine's node.
@@ -59,7 +61,7 @@ fn set_up_desk(desk: &Path) -> Result<()> {
         let entry = entry?;
         std::os::unix::fs::symlink(entry.path(), desk.join(entry.file_name()))?;
     }
-    Ok(())
+    Ok(std::os::unix::fs::symlink(leasehold_binary()?, desk.join(BUILT_LINK))?)
 }
 
 impl Site {
@@ -120,7 +122,7 @@ impl Site {
 
     /// What the page says, as it is on this machine of it.
     fn here(&self, id: u64, text: &str) -> Result<String> {
-        let mut text = text.replace(BUILT, &leasehold_binary()?.to_string_lossy());
+        let mut text = text.replace(BUILT, BUILT_LINK);
         for (other, machine) in &self.machines {
             for (page, port) in PAGE_PORTS.iter().zip(machine.ports) {
                 let own = if *other == id { &["0.0.0.0", "127.0.0.1"][..] } else { &[] };

@@ -2,8 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
@@ -39,6 +40,12 @@ pub(crate) fn leasehold() -> Command {
     }
     command.stdin(Stdio::null());
     command
+}
+
+/// A `PATH` that has the binary first. Scripts call it by name, because its path may need quoting.
+pub(crate) fn search_path() -> String {
+    let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
+    format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }
 
 /// What a run of the binary came to.
@@ -289,7 +296,7 @@ fn listens(node: &mut Child, client: &str) -> bool {
     let mut ended = None;
     eventually("the port", || {
         ended = node.try_wait().unwrap();
-        ended.is_some() || std::net::TcpStream::connect(client).is_ok()
+        ended.is_some() || TcpStream::connect(client).is_ok()
     });
     ended.is_none()
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -73,7 +74,10 @@ pub(crate) struct Helper {
 
 impl Helper {
     pub(crate) fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap() }
+        let folder = tempfile::tempdir().unwrap();
+        // The path of the test binary may need quoting.
+        symlink(std::env::current_exe().unwrap(), folder.path().join("helper")).unwrap();
+        Self { folder }
     }
 
     fn file(&self) -> PathBuf {
@@ -83,9 +87,8 @@ impl Helper {
     /// Words for a shell: starts the helper, as an orphan, and goes on when it lives. One that does not come is an
     /// error, with what it said.
     pub(crate) fn start(&self) -> String {
-        let binary = std::env::current_exe().unwrap();
-        let (file, binary) = (self.file(), binary.display().to_string());
-        let file = file.display();
+        let quoted = |path: PathBuf| format!("'{}'", path.display());
+        let (file, binary) = (quoted(self.file()), quoted(self.folder.path().join("helper")));
         let start = format!("({ALIVE}={file} {binary} --exact lock_descendants::helper >{file}.said 2>&1 &)");
         let tries = "n=$((${n:-0} + 1)); [ $n -lt 3000 ]";
         format!("{start}; until [ -e {file} ]; do {tries} || {{ cat {file}.said >&2; exit 99; }}; sleep 0.01; done")

@@ -70,7 +70,7 @@ pub fn remove_leftovers() -> Result<()> {
     let mounts = fs::read_to_string("/proc/mounts")?;
     for at in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         if at.split('/').find_map(owner).is_some_and(Owner::is_gone) {
-            let _ = run(&["umount", at]);
+            let _ = run(&["umount", &at.replace("\\040", " ")]);
         }
     }
     Ok(())
