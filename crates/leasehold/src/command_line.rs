@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
+use clap::builder::Resettable;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
 use leasehold_cli::args::duration;
 use leasehold_cli::exit::{self, Failure};
 use leasehold_platform::settings::{self, Cleaned, Removed, VERBATIM};
@@ -237,7 +238,7 @@ fn meaning(
         let mut typed = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
         typed.push(&meaning.text);
         // clap does not check defaults, so the flag alone parses the value first.
-        let alone = Command::new("flag").no_binary_name(true).arg(flag.clone());
+        let alone = Command::new("flag").no_binary_name(true).arg(flag.clone().requires(Resettable::<Id>::Reset));
         alone.try_get_matches_from([typed]).map_err(|error| {
             let told = error.to_string();
             let told = told.split("\n\n").next().unwrap_or_default();
