@@ -1,6 +1,7 @@
 //! Byte streams between hosts, over TCP or over the network of a simulation, with TLS or without.
 
 mod bearer;
+mod diagnosis;
 mod port;
 mod secured;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
 pub use self::bearer::{Bearer, NamedChannel};
+pub use self::diagnosis::{Diagnosis, EarlyFailure};
 pub use self::port::{Encrypted, Plaintext, SecuredPort, Security, Socket};
 use self::port::{Incoming, ONLY_TLS};
 use crate::names::{AddressCache, is_localhost};

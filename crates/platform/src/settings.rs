@@ -14,8 +14,7 @@ use std::fmt;
 
 pub(crate) use self::credential::Credential;
 pub use self::credential::{holds_credential, shown_path};
-pub(crate) use self::file::read_bytes;
-pub use self::file::{NotText, Secret, decode, read_text};
+pub use self::file::{NotText, Secret, decode, read_bytes, read_text};
 pub use self::path::{Misplaced, check_path};
 
 /// Quotes that people and word processors put around a text.

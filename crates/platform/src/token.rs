@@ -105,10 +105,15 @@ impl TokenSource {
     /// Takes the token from a file, and a new one once the file has another. An error gives the reason in words,
     /// without the path.
     pub fn of_file(path: &Path) -> Result<Self, String> {
-        let last = Mutex::new(AccessToken::parse(&settings::read_text(path)?)?);
+        Ok(Self::following(path, AccessToken::parse(&settings::read_text(path)?)?))
+    }
+
+    /// Like [`Self::of_file`], with the token that was already read from the file.
+    #[must_use]
+    pub fn following(path: &Path, token: AccessToken) -> Self {
         // The program may go to another folder. What comes from a pipe comes once.
         let file = std::path::absolute(path).ok().filter(|file| file.is_file());
-        Ok(Self(Arc::new(Source { file, last })))
+        Self(Arc::new(Source { file, last: Mutex::new(token) }))
     }
 
     /// Returns the token to use now. A file that is just being written, or that has gone, changes nothing.

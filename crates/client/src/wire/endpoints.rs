@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use crate::options::ClientOptions;
 use crate::runtime::{Spawner, within};
 use crate::wire::discovery;
+use crate::wire::failure;
 use crate::wire::link;
 use crate::wire::stream::Stream;
-use crate::wire::transport;
 
 /// After so many answers in a row that come from no node, an endpoint counts as something else. One is not enough: a
 /// proxy may answer for a node that is just starting.
@@ -282,8 +282,7 @@ impl Endpoints {
 
     pub(crate) fn failed(&self, endpoint: usize, problem: String) {
         let mut slot = self.slots[endpoint].0.lock();
-        slot.strangers =
-            if problem == transport::WRONG_PORT || problem == transport::NEEDS_TLS { slot.strangers + 1 } else { 0 };
+        slot.strangers = if failure::is_permanent(&problem) { slot.strangers + 1 } else { 0 };
         (slot.live, slot.problem) = (None, Some(problem));
         drop(slot);
         self.changes.send_modify(|count| *count += 1);

@@ -276,7 +276,7 @@ mod tests {
     use super::*;
     use crate::ClientOptions;
     use crate::wire::endpoints::Endpoints;
-    use crate::wire::transport::WRONG_PORT;
+    use crate::wire::failure::WRONG_PORT;
 
     /// A poll that does not end would hold a thread of the program, and with it whatever ends the program.
     #[test]

@@ -14,6 +14,7 @@ use crate::options::ClientOptions;
 use crate::runtime::sleep;
 use crate::wire::backoff::Backoff;
 use crate::wire::endpoints::{Endpoints, Live};
+use crate::wire::failure;
 use crate::wire::stream::Stream;
 use crate::wire::transport::{self, Inbound};
 
@@ -115,7 +116,7 @@ async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> Str
                     pinged = None;
                 }
                 Ok(None) => return "the node ended the stream".to_owned(),
-                Err(status) => return transport::status_text(&status),
+                Err(status) => return failure::status_text(&status),
             },
             () = stream.has_ended() => return "the stream is no longer needed".to_owned(),
             () = stream.becomes_busy(), if !busy => {

@@ -9,6 +9,7 @@ pub(crate) mod call;
 pub(crate) mod connection;
 mod discovery;
 pub(crate) mod endpoints;
+mod failure;
 pub(crate) mod feed;
 pub(crate) mod instance;
 mod link;

@@ -3,8 +3,7 @@
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use leasehold_platform::names::ResolveError;
-use leasehold_platform::net::{Bearer, Dialer, NamedChannel, says_only_tls, says_refused};
+use leasehold_platform::net::{Bearer, Diagnosis, Dialer, NamedChannel};
 use leasehold_proto::CLUSTER_HEADER;
 use leasehold_proto::v1::ConnectResponse;
 use leasehold_proto::v1::Operation;
@@ -14,9 +13,10 @@ use leasehold_proto::v1::{ConnectRequest, StatusRequest, StatusResponse};
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use crate::runtime::within;
+use crate::wire::failure::{self, WRONG_PORT, WithHttpStatus, diagnosed_text};
 
 /// A peer that is silent for these two together is gone, even if its kernel still answers.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,14 +48,15 @@ pub(crate) async fn open(
     operations: mpsc::Receiver<Operation>,
 ) -> Result<(Inbound, NamedChannel), String> {
     let bearer = dialer.bearer(address)?;
-    let channel = dial_within(dialer, address, &bearer, bound).await?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, bound).await?;
     let opening = async {
-        let mut client = LockServiceClient::new(channel.clone()).max_decoding_message_size(DECODE_BYTES_MAX);
-        let answers = client.connect(frames(operations)).await.map_err(|status| status_text(&status))?;
+        let mut client =
+            LockServiceClient::new(WithHttpStatus(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
+        let answers = client.connect(frames(operations)).await.map_err(|status| diagnosed_text(&status, &diagnosis))?;
         // A web server answers, too.
         let kind = answers.metadata().get("content-type").map(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         if kind != Some(true) {
-            return Err(WRONG_PORT.to_owned());
+            return Err(failure::not_grpc_text(&answers));
         }
         let cluster =
             answers.metadata().get(CLUSTER_HEADER).and_then(|cluster| Some(cluster.to_str().ok()?.to_owned()));
@@ -66,7 +67,8 @@ pub(crate) async fn open(
 
 /// Asks the node at `address` for the state of its cluster.
 pub(crate) async fn cluster_status(dialer: &Dialer, address: &str, bound: Duration) -> Result<StatusResponse, String> {
-    status_over(dial_within(dialer, address, &dialer.bearer(address)?, bound).await?, bound).await
+    let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, bound).await?;
+    request_status(channel, StatusRequest::default(), bound, &diagnosis).await
 }
 
 /// Does the same on a connection that is there.
@@ -80,10 +82,19 @@ pub(crate) async fn changed_status(
     request: StatusRequest,
     bound: Duration,
 ) -> Result<StatusResponse, String> {
+    request_status(channel, request, bound, &Diagnosis::default()).await
+}
+
+async fn request_status(
+    channel: NamedChannel,
+    request: StatusRequest,
+    bound: Duration,
+    diagnosis: &Diagnosis,
+) -> Result<StatusResponse, String> {
     let bound = bound + Duration::from_millis(request.wait_ms.into());
     let mut client = ClusterServiceClient::new(channel);
     let asking = async {
-        let answer = client.status(request).await.map_err(|status| status_text(&status))?;
+        let answer = client.status(request).await.map_err(|status| diagnosed_text(&status, diagnosis))?;
         Ok(answer.into_inner())
     };
     within(bound, asking).await.unwrap_or_else(|| Err(silent_for(bound)))
@@ -99,40 +110,42 @@ pub(crate) async fn ask_alone<T, F>(
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
-    let dialing = async { dial_within(dialer, address, &dialer.bearer(address)?, connect_bound).await };
-    let channel = dialing.await.map_err(tonic::Status::unavailable)?;
+    let dialing = async { dial(dialer, address, &dialer.bearer(address)?, connect_bound).await };
+    let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
     match within(bound, ask(channel)).await {
-        Some(Err(status)) if says_only_tls(&status) => Err(tonic::Status::unavailable(NEEDS_TLS)),
-        Some(Err(status)) if is_wrong_port(&status) => {
+        Some(Err(status)) if status.code() == Code::Unimplemented && !failure::has_http_status(&status) => {
             // A node of an older build answers like another gRPC service, but it knows the call for the status.
             let is_node = cluster_status(dialer, address, connect_bound).await.is_ok();
             Err(tonic::Status::unavailable(if is_node { OLDER_BUILD } else { WRONG_PORT }))
         }
-        Some(answer) => answer.map(tonic::Response::into_inner),
+        Some(Err(status)) => Err(failure::explain(&status, &diagnosis).unwrap_or(status)),
+        Some(Ok(answer)) => Ok(answer.into_inner()),
         None => Err(tonic::Status::deadline_exceeded(silent_for(bound))),
     }
-}
-
-async fn dial_within(dialer: &Dialer, address: &str, bearer: &Bearer, bound: Duration) -> Result<NamedChannel, String> {
-    let dialing = within(bound, dial(dialer, address, bound)).await;
-    let channel = dialing.unwrap_or_else(|| {
-        Err(format!("connection timed out after {bound:?}: is the host down, or is a firewall blocking the port?"))
-    });
-    Ok(NamedChannel::new(channel?, bearer.clone()))
 }
 
 fn silent_for(bound: Duration) -> String {
     format!("connected, but no response within {bound:?}: is the process stopped or overloaded?")
 }
 
-async fn dial(dialer: &Dialer, address: &str, bound: Duration) -> Result<Channel, String> {
+async fn dial(
+    dialer: &Dialer,
+    address: &str,
+    bearer: &Bearer,
+    bound: Duration,
+) -> Result<(NamedChannel, Diagnosis), String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| error.to_string())?
         .connect_timeout(bound)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
-    dialer.connect(&endpoint).await.map_err(|error| with_causes(&error))
+    let diagnosis = Diagnosis::default();
+    match within(bound, dialer.connect_diagnosed(&endpoint, &diagnosis)).await {
+        Some(Ok(channel)) => Ok((NamedChannel::new(channel, bearer.clone()), diagnosis)),
+        Some(Err(error)) if !failure::is_dial_timeout(&error) => Err(failure::dial_text(&error, &diagnosis)),
+        _ => Err(failure::dial_timeout_text(dialer, bound)),
+    }
 }
 
 fn frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_util::Stream<Item = ConnectRequest> {
@@ -156,50 +169,8 @@ fn fitting(operations: &[Operation]) -> usize {
     operations.iter().take_while(fits).count().max(1)
 }
 
-/// Another program listens there. Waiting does not change that.
-pub(crate) const WRONG_PORT: &str = "not a Leasehold client port: use the node's --listen address (port 7400 by default), not its peer, HTTP or Redis address";
-
-/// The node says so, and a client without TLS cannot go on.
-pub(crate) const NEEDS_TLS: &str = "the node requires TLS: specify the cluster's secret (--secret-file, LEASEHOLD_SECRET_FILE) or CA certificate (--tls-ca, LEASEHOLD_TLS_CA)";
-
 const OLDER_BUILD: &str =
     "the node runs an older version of Leasehold, which does not support this call; nothing was done";
-
-/// Returns whether something else than a node has answered. Another gRPC service does not know the call. If the peer
-/// speaks no HTTP/2, the HTTP/2 library reports it in these words.
-fn is_wrong_port(status: &tonic::Status) -> bool {
-    status.code() == Code::Unimplemented || status.message().ends_with("h2 protocol error: http2 error")
-}
-
-pub(crate) fn status_text(status: &tonic::Status) -> String {
-    if says_only_tls(status) {
-        NEEDS_TLS.to_owned()
-    } else if is_wrong_port(status) {
-        WRONG_PORT.to_owned()
-    } else {
-        format!("{:?}: {}", status.code(), status.message())
-    }
-}
-
-/// Returns the causes of an error in words. The text of tonic itself is only "transport error", and the last cause says
-/// most.
-fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    if says_refused(error) {
-        return "connection refused".to_owned();
-    }
-    if let Some(why) = ResolveError::find(error) {
-        return why.to_string();
-    }
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    let mut told: Vec<String> = Vec::new();
-    for text in causes.map(ToString::to_string).filter(|text| text != "transport error") {
-        // An outer text often ends with the inner one.
-        if !told.iter().any(|before| before.contains(&text)) {
-            told.push(text);
-        }
-    }
-    if told.is_empty() { error.to_string() } else { told.join(": ") }
-}
 
 #[cfg(test)]
 mod tests {

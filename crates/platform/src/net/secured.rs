@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 use super::port::{Plaintext, Security};
 use super::{ByteStream, Dial, Dialer, connect, host_of, look_up};
 use crate::names::AddressCache;
-use crate::tls::{ClientTls, NodeTls, Proof};
+use crate::tls::{ClientTls, NodeTls, Proof, describe};
 
 impl Dialer {
     /// Returns a dialer that encrypts its connections, and goes on only with a node that `tls` trusts.
@@ -166,7 +166,8 @@ pub(super) fn check(tls: &NodeTls, proof: Option<&mut Proof>) -> io::Result<()> 
 
 impl AsyncRead for ToNode {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.stream()?.poll_read(cx, buf)
+        // In TLS 1.3, the other node rejects our certificate after our handshake has completed.
+        self.stream()?.poll_read(cx, buf).map_err(described)
     }
 }
 
@@ -196,13 +197,13 @@ impl AsyncWrite for ToNode {
     }
 }
 
-fn cause(error: &io::Error) -> Option<&rustls::Error> {
+pub(super) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
 /// Returns whether the other side has answered something else than TLS, or has ended the connection at once.
 fn has_no_tls(error: &io::Error) -> bool {
-    match cause(error) {
+    match tls_error(error) {
         Some(error) => matches!(error, rustls::Error::InvalidMessage(_)),
         None => matches!(
             error.kind(),
@@ -211,20 +212,25 @@ fn has_no_tls(error: &io::Error) -> bool {
     }
 }
 
-/// The error in words that say which side to change.
+/// Explains a failed handshake.
 fn explained(error: io::Error) -> io::Error {
-    if has_no_tls(&error) {
-        let text = "the server does not use TLS: start it with --secret-file, or connect without TLS";
-        return io::Error::new(error.kind(), text);
-    }
-    match cause(&error) {
-        Some(rustls::Error::General(why)) => io::Error::new(error.kind(), why.clone()),
-        Some(rustls::Error::AlertReceived(alert)) => {
-            let text = format!(
-                "the remote node rejected our certificate (TLS alert {alert:?}): give both sides the same secret file"
-            );
-            io::Error::new(error.kind(), text)
+    let text = match (has_no_tls(&error), tls_error(&error)) {
+        (false, _) => return described(error),
+        (true, Some(_)) => {
+            "the server does not use TLS: if it is a node, start it with --secret-file, or connect without TLS"
         }
-        _ => error,
+        (true, None) => {
+            "the connection was closed during the TLS handshake: a proxy there reaches no node, or the server does \
+             not use TLS"
+        }
+    };
+    io::Error::new(error.kind(), text)
+}
+
+/// Replaces the message of a TLS error.
+fn described(error: io::Error) -> io::Error {
+    match tls_error(&error) {
+        Some(cause) => io::Error::new(error.kind(), describe(cause)),
+        None => error,
     }
 }

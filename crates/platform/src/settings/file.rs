@@ -51,7 +51,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
 }
 
 /// Reads a file that a person named. An error gives the reason in words, without the path.
-pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
+pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| path::why_not_read(path, &error))
 }
 

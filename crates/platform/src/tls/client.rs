@@ -35,14 +35,24 @@ impl ClientTls {
     /// Trusts the nodes whose certificates come from the authority in these files, and shows them the certificate
     /// there. One that names a node proves as much as a secret.
     pub fn of_files(files: &CertificateFiles) -> Result<Self, String> {
-        let (certified, roots) = files.parse(&files.read()?, &provider())?;
+        Self::of_pem(files, files.read()?.0)
+    }
+
+    /// Like [`Self::of_files`], with the certificate, key and CA that were already read from these files.
+    pub fn of_pem(files: &CertificateFiles, pem: [Vec<u8>; 3]) -> Result<Self, String> {
+        let (certified, roots) = files.parse(&files::Content(pem), &provider())?;
         Self::new(roots, Some(Arc::new(SingleCertAndKey::from(certified))))
     }
 
     /// Trusts the nodes whose certificates come from the authorities in a file. `leasehold secret ca` prints that of a
     /// secret. An error gives the reason in words, without the path.
     pub fn of_authority_file(path: &Path) -> Result<Self, String> {
-        Self::new(files::roots(settings::read_text(path)?.as_bytes())?, None)
+        Self::of_authority_pem(&settings::read_text(path)?)
+    }
+
+    /// Like [`Self::of_authority_file`], with the text of the file.
+    pub fn of_authority_pem(pem: &str) -> Result<Self, String> {
+        Self::new(files::roots(pem.as_bytes())?, None)
     }
 
     fn new(roots: RootCertStore, own: Option<Arc<dyn ResolvesClientCert>>) -> Result<Self, String> {

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use rustls::{Error, RootCertStore};
 
+use super::problem::describe_certificate;
 use crate::settings::{self, shown_path};
 
 /// The files that a node of a cluster without a secret needs, all in PEM.
@@ -24,7 +25,7 @@ pub struct CertificateFiles {
 
 /// What stands in the files.
 #[derive(PartialEq, Eq)]
-pub(super) struct Content([Vec<u8>; 3]);
+pub(super) struct Content(pub(super) [Vec<u8>; 3]);
 
 impl CertificateFiles {
     pub(super) fn read(&self) -> Result<Content, String> {
@@ -43,7 +44,13 @@ impl CertificateFiles {
             .map_err(|_| format!("{} contains no unencrypted PEM private key", shown_path(&self.key)))?;
         let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| {
             let (key, certificate) = (shown_path(&self.key), shown_path(&self.certificate));
-            format!("{key} cannot be used as the key for {certificate}: {error}")
+            match error {
+                Error::InvalidCertificate(problem) => format!("{certificate} {}", describe_certificate(&problem)),
+                Error::InconsistentKeys(_) => {
+                    format!("{key} is not the key of {certificate}: use the key that the certificate was issued for")
+                }
+                _ => format!("{key} is not a supported key: use RSA with 2048 bits or more, P-256, P-384 or Ed25519"),
+            }
         })?;
         let roots = roots(authority).map_err(|flaw| format!("{} {flaw}", shown_path(&self.authority)))?;
         Ok((Arc::new(certified), roots))
@@ -67,7 +74,12 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 pub(super) fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(pem)? {
-        roots.add(authority).map_err(|error| format!("contains an invalid CA certificate: {error}"))?;
+        roots.add(authority).map_err(|error| match error {
+            Error::InvalidCertificate(problem) => {
+                format!("contains a CA certificate that {}", describe_certificate(&problem))
+            }
+            error => format!("contains an invalid CA certificate: {error}"),
+        })?;
     }
     Ok(roots)
 }

@@ -12,6 +12,7 @@ mod expiry;
 mod files;
 mod node;
 mod own;
+mod problem;
 mod secret;
 mod source;
 mod verify;
@@ -24,6 +25,7 @@ pub use self::client::ClientTls;
 pub use self::files::CertificateFiles;
 pub(crate) use self::node::Proof;
 pub use self::node::{NodeTls, Protocol};
+pub(crate) use self::problem::describe;
 pub use self::secret::{ClusterSecret, parse_secrets, read_secrets};
 
 #[expect(deprecated, reason = "the provider that is recommended takes much more than a C compiler to build")]

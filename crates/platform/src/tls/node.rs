@@ -147,6 +147,9 @@ impl NodeTls {
             Ok(None) => None,
             Ok(Some((configs, content))) => {
                 tracing::info!(trusted = content.names().join(" "), "reloaded this node's certificate");
+                if let Err(why) = self.check() {
+                    tracing::warn!(why, "other nodes and clients will reject the reloaded certificate");
+                }
                 (present.configs, present.content) = (Arc::new(configs), content);
                 self.0.round.fetch_add(1, Ordering::Release);
                 None

@@ -7,7 +7,8 @@ use rustls::pki_types::UnixTime;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error};
 
-use super::files::CertificateFiles;
+use super::files::{CertificateFiles, Content};
+use super::problem::describe_certificate;
 use super::provider;
 use super::verify::Check;
 use crate::settings::shown_path;
@@ -16,20 +17,31 @@ impl CertificateFiles {
     /// Checks the certificate as the other nodes and clients do, which are taken to trust the same authorities. The
     /// error says what to change.
     pub(super) fn check(&self, now: UnixTime) -> Result<(), String> {
+        self.check_content(&self.read()?, now, true)
+    }
+
+    /// Checks whether nodes will accept a client with this certificate, key and CA, which were read from these files.
+    pub fn check_for_client(&self, pem: [Vec<u8>; 3]) -> Result<(), String> {
+        self.check_content(&Content(pem), UnixTime::now(), false)
+    }
+
+    fn check_content(&self, content: &Content, now: UnixTime, is_server: bool) -> Result<(), String> {
         let provider = provider();
-        let (certified, roots) = self.parse(&self.read()?, &provider)?;
+        let (certified, roots) = self.parse(content, &provider)?;
         let [own, between @ ..] = certified.cert.as_slice() else { return Ok(()) };
         let explain = |error: Error| self.explain(&error);
         let parsed = ParsedCertificate::try_from(own).map_err(explain)?;
         let algorithms = provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, between, now, algorithms).map_err(explain)?;
+        if is_server {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, between, now, algorithms).map_err(explain)?;
+        }
         let as_client = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
         let as_client = as_client.map_err(|error| format!("{}: {error}", shown_path(&self.authority)))?;
         as_client.verify_client_cert(own, between, now).map_err(explain)?;
         Check::names_a_node(&parsed).map_err(|_| {
             let path = shown_path(&self.certificate);
             format!(
-                "{path} does not identify a node, so the other nodes reject it: get a certificate with the DNS name \
+                "{path} does not identify a node, so nodes reject it: get a certificate with the DNS name \
                  node-N, such as node-3"
             )
         })
@@ -50,9 +62,7 @@ impl CertificateFiles {
                 "{path} was not issued by a CA in {authority}: get a certificate from one of those CAs, or add the \
                  issuing CA to that file on all nodes. Append any intermediate certificates to {path}"
             ),
-            Error::InvalidCertificate(Flaw::InvalidPurpose | Flaw::InvalidPurposeContext { .. }) => {
-                format!("{path} lacks a required extended key usage: it needs both serverAuth and clientAuth")
-            }
+            Error::InvalidCertificate(problem) => format!("{path} {}", describe_certificate(problem)),
             error => format!("{path}: {error}"),
         }
     }

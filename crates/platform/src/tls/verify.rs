@@ -55,12 +55,17 @@ impl Check {
         {
             return error;
         }
-        let theirs = authority_in(certificate).map_or("another CA".to_owned(), |name| format!("secret {name}"));
-        Error::General(format!(
-            "peer certificate was issued by {theirs}, but this side trusts {}: give both sides the same secret file, \
-             or give the client the matching ca.pem",
-            self.trusts
-        ))
+        let trusts = &self.trusts;
+        Error::General(match authority_in(certificate) {
+            Some(theirs) => format!(
+                "peer certificate was issued by secret {theirs}, but this side trusts {trusts}: give both sides the \
+                 same secret file, or give the client the matching ca.pem"
+            ),
+            None => format!(
+                "peer certificate was issued by an unknown CA (this side trusts {trusts}): set --tls-ca to the CA of \
+                 the node, or of the proxy that terminates TLS. The peer must also send any intermediate certificates"
+            ),
+        })
     }
 }
 
@@ -74,7 +79,7 @@ fn authority_in(certificate: &[u8]) -> Option<String> {
 /// The secrets that these authorities come from, in words.
 pub(super) fn names(roots: &RootCertStore) -> String {
     let names: Vec<String> = roots.roots.iter().filter_map(|root| authority_in(&root.subject)).collect();
-    if names.is_empty() { "another CA".to_owned() } else { format!("secret {}", names.join(" and ")) }
+    if names.is_empty() { "the CA in --tls-ca".to_owned() } else { format!("secret {}", names.join(" and ")) }
 }
 
 impl ServerCertVerifier for Check {

@@ -1,0 +1,162 @@
+//! Records why a client's connection failed. The HTTP/2 library reports most causes only as "transport error".
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tonic::transport::{Channel, Endpoint};
+
+use super::secured::tls_error;
+use super::{ByteStream, Connector, Dial, Dialer};
+use crate::tls::describe;
+
+/// An HTTP/2 server begins with a frame of this type, which is the frame's fourth byte.
+const SETTINGS_FRAME: u8 = 4;
+/// The first byte of a TLS alert.
+const TLS_ALERT: u8 = 0x15;
+/// The most bytes of an HTTP/1 status line that are kept.
+const STATUS_LINE_BYTES_MAX: usize = 80;
+
+/// Why a connection failed before the server began to speak HTTP/2.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EarlyFailure {
+    /// The server responded in HTTP/1 with this status, such as `502 Bad Gateway`.
+    Http1(String),
+    /// The server responded to plaintext with a TLS alert.
+    ExpectsTls,
+    /// The server responded in another protocol.
+    OtherProtocol,
+    /// TLS failed for this reason. In TLS 1.3, a server rejects a client certificate after the client's handshake.
+    Tls(String),
+    /// The server closed or reset the connection without a response.
+    Closed,
+}
+
+/// The early failure of a channel's latest connection. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Diagnosis(Arc<Mutex<Option<EarlyFailure>>>);
+
+impl Diagnosis {
+    /// Returns `None` while the server is silent, and once it has responded in HTTP/2.
+    #[must_use]
+    pub fn failure(&self) -> Option<EarlyFailure> {
+        self.0.lock().clone()
+    }
+}
+
+impl Dialer {
+    /// Like [`Self::connect`], and records in `diagnosis` why the connection fails.
+    pub async fn connect_diagnosed(
+        &self,
+        endpoint: &Endpoint,
+        diagnosis: &Diagnosis,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let dial = DiagnosedDial { dial: Arc::clone(&self.dial), diagnosis: diagnosis.clone() };
+        endpoint.connect_with_connector(Connector(Arc::new(dial))).await
+    }
+
+    /// Returns whether a client's connections use TLS.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.dial.is_encrypted()
+    }
+}
+
+struct DiagnosedDial {
+    dial: Arc<dyn Dial>,
+    diagnosis: Diagnosis,
+}
+
+impl Dial for DiagnosedDial {
+    fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let pending = Some(self.diagnosis.clone());
+        let wrap = |stream| Box::new(DiagnosedStream { stream, pending }) as Box<dyn ByteStream>;
+        self.dial.dial(address).map(|dialed| dialed.map(wrap)).boxed()
+    }
+}
+
+struct DiagnosedStream {
+    stream: Box<dyn ByteStream>,
+    /// `None` once the first read has completed.
+    pending: Option<Diagnosis>,
+}
+
+impl DiagnosedStream {
+    fn record(&mut self, failure: Option<EarlyFailure>) {
+        if let Some(diagnosis) = self.pending.take() {
+            *diagnosis.0.lock() = failure;
+        }
+    }
+
+    /// A write can fail before the response that explains the failure has been read.
+    fn after_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if self.pending.is_some() && matches!(written, Poll::Ready(Err(_))) {
+            let mut response = [0; STATUS_LINE_BYTES_MAX];
+            // A broken socket is always readable, but the runtime may not have seen that yet.
+            let _recorded = ready!(Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut response)));
+        }
+        written
+    }
+}
+
+fn classify(response: &[u8]) -> Option<EarlyFailure> {
+    match response {
+        [] => Some(EarlyFailure::Closed),
+        [TLS_ALERT, ..] => Some(EarlyFailure::ExpectsTls),
+        [b'H', b'T', b'T', b'P', b'/', line @ ..] => {
+            let printable = line.iter().take(STATUS_LINE_BYTES_MAX).take_while(|byte| (b' '..=b'~').contains(byte));
+            let status = printable.skip_while(|byte| **byte != b' ').skip(1);
+            Some(EarlyFailure::Http1(status.copied().map(char::from).collect()))
+        }
+        [_, _, _, frame, ..] if *frame != SETTINGS_FRAME => Some(EarlyFailure::OtherProtocol),
+        _ => None,
+    }
+}
+
+impl AsyncRead for DiagnosedStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let start = buf.filled().len();
+        let read = ready!(Pin::new(&mut *self.stream).poll_read(cx, buf));
+        if self.pending.is_some() {
+            self.record(match &read {
+                Ok(()) => classify(&buf.filled()[start..]),
+                Err(error) => Some(tls_error(error).map(describe).map_or(EarlyFailure::Closed, EarlyFailure::Tls)),
+            });
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for DiagnosedStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
+        self.after_write(cx, written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut *self.stream).poll_flush(cx);
+        self.after_write(cx, flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
+        self.after_write(cx, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
