@@ -2,7 +2,9 @@
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::builder::{BoolishValueParser, TypedValueParser};
@@ -10,9 +12,10 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command};
 use leasehold_client::ClientOptions;
 use leasehold_platform::settings::{self, shown_path};
-use leasehold_platform::tls::{CertificateFiles, ClientTls, read_secrets};
-use leasehold_platform::token::TokenSource;
+use leasehold_platform::tls::{ClientTls, ClusterSecret, read_secrets};
+use leasehold_platform::token::AccessToken;
 
+use crate::connection::{ConnectionSettings, Tls};
 use crate::output::Format;
 
 /// Where a node listens for clients by default, and so where clients connect by default.
@@ -54,18 +57,18 @@ pub struct ReachArgs {
         env = "LEASEHOLD_SECRET_FILE",
         hide_env_values = true,
         value_name = "FILE",
-        value_parser = Reader(trust_secret)
+        value_parser = Reader(read_secret_lines)
     )]
-    secret_file: Option<Read<ClientTls>>,
+    secret_file: Option<Read>,
     /// CA certificate for verifying the nodes, such as the output of `leasehold secret ca`; enables TLS
     #[arg(
         id = "trusted_authority",
         long = "tls-ca",
         env = "LEASEHOLD_TLS_CA",
         value_name = "FILE",
-        value_parser = Reader(ClientTls::of_authority_file)
+        value_parser = Reader(read_authority)
     )]
-    tls_ca: Option<Read<ClientTls>>,
+    tls_ca: Option<Read>,
     /// Client certificate issued for a node name such as node-1 by the CA in --tls-ca; grants the same access as the
     /// cluster secret
     #[arg(
@@ -91,26 +94,34 @@ pub struct ReachArgs {
         env = "LEASEHOLD_TOKEN_FILE",
         hide_env_values = true,
         value_name = "FILE",
-        value_parser = Reader(TokenSource::of_file)
+        value_parser = Reader(read_token)
     )]
-    token_file: Option<Read<TokenSource>>,
+    token_file: Option<Read>,
+    #[arg(skip)]
+    tls: OnceLock<Box<Tls>>,
 }
 
 /// What a file says, and the file.
-#[derive(Debug, Clone)]
-struct Read<T> {
+#[derive(Clone)]
+struct Read {
     path: PathBuf,
-    content: T,
+    content: String,
+}
+
+impl fmt::Debug for Read {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Read").field(&shown_path(&self.path)).finish_non_exhaustive()
+    }
 }
 
 /// Reads the file that a flag names. The parsers of clap show a value that they refuse, and that may be a secret.
 #[derive(Clone)]
-struct Reader<T>(fn(&Path) -> Result<T, String>);
+struct Reader(fn(&Path) -> Result<String, String>);
 
-impl<T: Clone + Send + Sync + 'static> TypedValueParser for Reader<T> {
-    type Value = Read<T>;
+impl TypedValueParser for Reader {
+    type Value = Read;
 
-    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<Read<T>, clap::Error> {
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<Read, clap::Error> {
         let path = PathBuf::from(value);
         match self.0(&path) {
             Ok(content) => Ok(Read { path, content }),
@@ -123,8 +134,24 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Reader<T> {
     }
 }
 
-fn trust_secret(path: &Path) -> Result<ClientTls, String> {
-    ClientTls::of_secrets(&read_secrets(path)?)
+fn read_secret_lines(path: &Path) -> Result<String, String> {
+    Ok(read_secrets(path)?.iter().map(ClusterSecret::line).collect::<Vec<_>>().join("\n"))
+}
+
+fn read_authority(path: &Path) -> Result<String, String> {
+    let pem = settings::read_text(path)?;
+    ClientTls::of_authority_pem(&pem)?;
+    Ok(pem)
+}
+
+fn read_token(path: &Path) -> Result<String, String> {
+    Ok(AccessToken::parse(&settings::read_text(path)?)?.text().to_owned())
+}
+
+fn read_certificate(certificate: &Path, key: &Path, authority: &Read) -> Result<Tls, String> {
+    let read = |path| settings::read_bytes(path).map_err(|why| format!("--tls-cert: {} {why}", shown_path(path)));
+    let pem = [read(certificate)?, read(key)?, authority.content.clone().into_bytes()];
+    Ok(Tls::Certificate { paths: [certificate, key, authority.path.as_path()].map(Into::into), pem })
 }
 
 /// The flags of all verbs on locks.
@@ -146,24 +173,30 @@ pub struct OutputArgs {
 
 impl ReachArgs {
     pub fn options(&self) -> ClientOptions {
-        let mut options = ClientOptions::new(&self.endpoints);
-        options.call_timeout = self.timeout();
-        options.connect_timeout = options.connect_timeout.min(self.timeout());
-        options.dialer = match (&self.secret_file, &self.tls_ca, &self.tls_cert, &self.tls_key) {
-            (None, Some(Read { path, .. }), Some(certificate), Some(key)) => {
-                let (certificate, key, authority) = (certificate.clone(), key.clone(), path.clone());
-                match ClientTls::of_files(&CertificateFiles { certificate, key, authority }) {
-                    Ok(tls) => options.dialer.encrypted(&tls),
-                    Err(why) => options.dialer.unusable(format!("--tls-cert: {why}")),
+        self.connection().options()
+    }
+
+    /// Returns the settings. The first call reads the client certificate and its key.
+    pub fn connection(&self) -> ConnectionSettings {
+        let tls = self.tls.get_or_init(|| {
+            Box::new(match (&self.secret_file, &self.tls_ca, &self.tls_cert, &self.tls_key) {
+                (Some(secret), ..) => Tls::Secrets(secret.content.clone()),
+                (None, Some(authority), Some(certificate), Some(key)) => {
+                    read_certificate(certificate, key, authority).unwrap_or_else(Tls::Unusable)
                 }
-            }
-            (Some(trusted), ..) | (None, Some(trusted), ..) => options.dialer.encrypted(&trusted.content),
-            (None, None, ..) => options.dialer,
-        };
-        if let Some(token) = &self.token_file {
-            options.dialer = options.dialer.naming(token.content.clone());
+                (None, Some(authority), None, None) => Tls::Authority(authority.content.clone()),
+                (None, None, None, None) => Tls::Off,
+                // clap checks this only for flags, not for variables.
+                _ => Tls::Unusable("--tls-cert, --tls-key and --tls-ca must be set together".to_owned()),
+            })
+        });
+        ConnectionSettings {
+            endpoints: self.endpoints.clone(),
+            timeout: self.timeout(),
+            discover: self.discover,
+            tls: Tls::clone(tls),
+            token: self.token_file.clone().map(|token| (token.path.into(), token.content)),
         }
-        if self.discover { options } else { options.without_discovery() }
     }
 
     /// Whether a secret is named.
@@ -173,7 +206,7 @@ impl ReachArgs {
 
     /// The variables by which other clients trust the same nodes, and are known to them.
     pub fn files(&self) -> [(&'static str, Option<PathBuf>); 5] {
-        let path = |trusted: &Option<Read<ClientTls>>| trusted.as_ref().map(|trusted| trusted.path.clone());
+        let path = |trusted: &Option<Read>| trusted.as_ref().map(|trusted| trusted.path.clone());
         [
             ("LEASEHOLD_SECRET_FILE", path(&self.secret_file)),
             ("LEASEHOLD_TLS_CA", path(&self.tls_ca)),

@@ -8,7 +8,11 @@ use std::time::Duration;
 use leasehold_client::{Deadlock, Error};
 use serde::Serialize;
 
+use crate::connection::certificate_problem;
 use crate::output::{self, note, printable};
+
+/// Reasons for rejecting a client that lacks a right. The last two are those of administrative calls.
+const DENIALS: [&str; 4] = ["TOKEN_NEEDED", "ACCESS_DENIED", "Unauthenticated", "PermissionDenied"];
 
 /// How a verb ends. Scripts rely on the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +91,10 @@ impl From<Error> for Failure {
         let message = match &error {
             Error::InvalidArgument { field, message } => in_terms_of_flags(field, message),
             Error::Deadlock(deadlock) => deadlock_text(deadlock),
+            Error::Refused { reason, message, .. } if DENIALS.contains(&reason.as_str()) => {
+                let ignored = |why| format!("{message}. The node ignored --tls-cert: {why}");
+                certificate_problem().map_or_else(|| message.clone(), ignored)
+            }
             other => other.to_string(),
         };
         Self { exit, message, in_doubt: matches!(error, Error::FateUnknown { .. }) }

@@ -2,6 +2,7 @@
 //! cluster.
 
 pub mod args;
+pub mod connection;
 pub mod exit;
 pub mod nodes;
 pub mod output;

@@ -4,15 +4,18 @@
 //! `/proc/PID/fd`, or asks for them ([`super::hand_over`]). So no process inherits a pipe, in particular not the
 //! command, and no `unsafe` code is needed to pass descriptors on. When `leasehold lock` ends in any way, the pipe of
 //! orders ends, too.
+//!
+//! A third pipe carries the connection settings once. They contain credentials, which must not be on a command line.
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read as _, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_cli::connection::ConnectionSettings;
 use leasehold_client::clock::{Clock, Moment, TimeSource};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal};
@@ -193,38 +196,52 @@ pub(crate) struct Channel {
 pub(crate) struct Theirs {
     orders: io::PipeReader,
     reports: io::PipeWriter,
+    connection: io::PipeReader,
 }
 
 impl Theirs {
-    /// What the reaper finds them by: files, or a name to ask for both.
+    /// What the reaper finds them by: files, or a name to ask for all of them.
     pub(crate) fn places(&self) -> io::Result<Vec<String>> {
         // The kernel hides these files if it runs a program that its user may not read.
         if File::open(OWN_BINARY).is_ok() {
-            let numbers = [self.orders.as_raw_fd(), self.reports.as_raw_fd()];
+            let numbers = [self.orders.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
             return Ok(numbers.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());
         }
-        Ok(vec![hand_over::offer([self.orders.try_clone()?.into(), self.reports.try_clone()?.into()])?])
+        Ok(vec![hand_over::offer([
+            self.orders.try_clone()?.into(),
+            self.reports.try_clone()?.into(),
+            self.connection.try_clone()?.into(),
+        ])?])
     }
 }
 
-/// Opens what [`Theirs::places`] named.
-pub(crate) fn open(places: &[String]) -> io::Result<(Incoming, Outgoing)> {
-    let [orders, reports] = match places {
-        [orders, reports] => [File::open(orders)?.into(), File::options().write(true).open(reports)?.into()],
+/// Opens what [`Theirs::places`] named. Also returns the serialized connection settings.
+pub(crate) fn open(places: &[String]) -> io::Result<(Incoming, Outgoing, Vec<u8>)> {
+    let [orders, reports, connection] = match places {
+        [orders, reports, connection] => {
+            [File::open(orders)?, File::options().write(true).open(reports)?, File::open(connection)?]
+                .map(OwnedFd::from)
+        }
         [name] => hand_over::take(name)?,
-        _ => return Err(io::Error::other("--pipe takes two paths or one socket name")),
+        _ => return Err(io::Error::other("--pipe takes three paths or one socket name")),
     };
-    Ok((Incoming::new(pipe::Receiver::from_owned_fd(orders)?), Outgoing::new(reports)?))
+    let mut settings = Vec::new();
+    File::from(connection).read_to_end(&mut settings)?;
+    Ok((Incoming::new(pipe::Receiver::from_owned_fd(orders)?), Outgoing::new(reports)?, settings))
 }
 
 impl Channel {
-    pub(crate) fn new() -> io::Result<Self> {
+    pub(crate) fn new(connection: &ConnectionSettings) -> io::Result<Self> {
+        let settings = serde_json::to_vec(connection)?;
+        let (their_connection, mut writer) = io::pipe()?;
+        // A CA bundle can exceed the pipe's capacity, so the write may block until the reaper reads.
+        std::thread::Builder::new().name("settings".to_owned()).spawn(move || writer.write_all(&settings))?;
         let (their_orders, orders) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
         Ok(Self {
             orders: Outgoing::new(orders.into())?,
             reports: Incoming::new(pipe::Receiver::from_owned_fd(reports.into())?),
-            theirs: Theirs { orders: their_orders, reports: their_reports },
+            theirs: Theirs { orders: their_orders, reports: their_reports, connection: their_connection },
         })
     }
 }

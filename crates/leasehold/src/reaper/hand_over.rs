@@ -16,7 +16,7 @@ use super::passing;
 const ASKED_WITHIN: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
 /// Gives `pipes` to the process of this user that asks at the returned name.
-pub(super) fn offer(pipes: [OwnedFd; 2]) -> io::Result<String> {
+pub(super) fn offer(pipes: [OwnedFd; 3]) -> io::Result<String> {
     let (name, address) = passing::new_address("reaper")?;
     let listener = UnixListener::bind_addr(&address)?;
     std::thread::Builder::new().name("hand-over".to_owned()).spawn(move || {
@@ -26,14 +26,14 @@ pub(super) fn offer(pipes: [OwnedFd; 2]) -> io::Result<String> {
             && socket_peercred(&reaper).is_ok_and(|peer| peer.uid == geteuid())
         {
             // If this fails, the reaper ends and says why.
-            let _taken = passing::send(&reaper, b"pipes", &[pipes[0].as_fd(), pipes[1].as_fd()]);
+            let _taken = passing::send(&reaper, b"pipes", &pipes.each_ref().map(OwnedFd::as_fd));
         }
     })?;
     Ok(name)
 }
 
 /// Takes what another process offers.
-pub(super) fn take(name: &str) -> io::Result<[OwnedFd; 2]> {
+pub(super) fn take(name: &str) -> io::Result<[OwnedFd; 3]> {
     let offerer = UnixStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
     let received = passing::receive(&offerer, &mut [0; 16])?;
     received.descriptors.try_into().map_err(|_| io::Error::other("did not receive the expected pipes"))

@@ -30,16 +30,16 @@ pub(crate) mod control;
 pub(crate) mod descendants;
 pub(crate) mod foreground;
 mod hand_over;
-mod last_will;
 mod launch;
 mod margins;
 pub(crate) mod passing;
+mod release;
 
 use control::{Order, Outgoing, Report};
 use descendants::{Reaped, Rounds};
-use last_will::give_back;
 pub(crate) use launch::{LaunchArgs, run as launch};
 pub(crate) use margins::Margins;
+use release::release_locks;
 
 /// The binary of this process, even if its file has been replaced.
 const OWN_BINARY: &str = "/proc/self/exe";
@@ -63,7 +63,7 @@ pub(crate) struct ReaperArgs {
     /// Process id of `leasehold lock`
     #[arg(long)]
     parent: i32,
-    /// Paths of the control and status pipes, or the name of an abstract socket to receive them from
+    /// Paths of the control, status and settings pipes, or the name of an abstract socket to receive them from
     #[arg(long, required = true)]
     pipe: Vec<String>,
     /// Initial lease deadline, in nanoseconds (CLOCK_BOOTTIME)
@@ -141,7 +141,7 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
     // Some containers refuse these. Then the pipe of orders tells of that death, and processes that leave the group of
     // the command may outlive it.
     let _refused = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
-    let (mut orders, reports) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
+    let (mut orders, reports, connection) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
@@ -177,7 +177,7 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
         }
     }
     if orders_ended || getppid() != parent {
-        give_back().await;
+        release_locks(&connection).await;
     }
     Ok(Exit::Ok)
 }

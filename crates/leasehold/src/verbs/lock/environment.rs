@@ -20,7 +20,11 @@ pub(super) fn of(guard: &MultiGuard, client: &ClientArgs) -> Environment {
     // The command may run in another folder.
     let files =
         client.reach.files().into_iter().filter_map(|(name, path)| Some((name, std::path::absolute(path?).ok()?)));
-    variables.extend(files.map(|(name, path)| (name, path.to_str().map(str::to_owned))));
+    variables.extend(files.map(|(name, path)| {
+        // A pipe has been read to its end, and opening a named one again would block.
+        let is_pipe = path.exists() && !path.is_file();
+        (name, path.to_str().filter(|_| !is_pipe).map(str::to_owned))
+    }));
     Environment(variables)
 }
 

@@ -213,10 +213,11 @@ async fn hold(campaign: &Campaign, guard: MultiGuard, signals: &mut Signals) -> 
     let end = Clock::system().now().after(campaign.at_least);
     let mut environment = environment::of(&guard, &campaign.client);
     environment.0.extend(notify::relay().map(|socket| (SOCKET_VARIABLE, Some(socket))));
+    let connection = campaign.client.reach.connection();
     let subject = Subject { title: &campaign.title, guard: &guard, ttl: campaign.ttl };
     let ending = tokio::select! {
         biased;
-        ending = supervise(&campaign.command, &environment, &subject, signals) => ending?,
+        ending = supervise(&campaign.command, &environment, &connection, &subject, signals) => ending?,
         never = silence::tell(&subject) => match never {},
     };
     let (exit, is_known, is_over) = match ending {

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
+use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::exit::Failure;
 use leasehold_cli::output::{note, printable};
 use leasehold_cli::signals::{Signals, exit_code};
@@ -52,6 +53,7 @@ pub(super) enum Ending {
 pub(super) async fn supervise(
     command: &[OsString],
     environment: &Environment,
+    connection: &ConnectionSettings,
     subject: &Subject<'_>,
     signals: &mut Signals,
 ) -> Result<Ending, Failure> {
@@ -61,7 +63,7 @@ pub(super) async fn supervise(
     // If the reaper dies, its descendants become children of this process. Some containers refuse that.
     let _refused = set_child_subreaper(Some(getpid()));
     let mut job = Signals::for_a_command()?;
-    let Channel { orders, mut reports, theirs } = Channel::new().map_err(failed)?;
+    let Channel { orders, mut reports, theirs } = Channel::new(connection).map_err(failed)?;
     let mut watch = Watch::new(subject, orders);
     let mut reaper = watch.start_reaper(&theirs, command, environment).map_err(failed)?;
     let mut theirs = Some(theirs);

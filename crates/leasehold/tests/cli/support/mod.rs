@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that gets no answer has failed")]
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub(crate) mod certificates;
 pub(crate) mod processes;
 pub(crate) mod pty;
 
@@ -86,6 +87,26 @@ pub(crate) fn keys(value: &Value) -> Vec<&str> {
 
 pub(crate) fn run(command: &mut Command) -> Run {
     command.output().unwrap().into()
+}
+
+/// Starts a server that calls `respond` for each connection, and then closes it without a reset. Returns its address.
+pub(crate) fn mock_server(respond: impl Fn(&TcpStream) + Send + Sync + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        std::thread::scope(|scope| {
+            for mut stream in listener.incoming().flatten() {
+                let respond = &respond;
+                scope.spawn(move || {
+                    respond(&stream);
+                    // The client may have closed the connection first.
+                    let _ = stream.shutdown(Shutdown::Write);
+                    let _ = std::io::copy(&mut stream, &mut std::io::sink());
+                });
+            }
+        });
+    });
+    address
 }
 
 /// Waits for something that has no way to tell.

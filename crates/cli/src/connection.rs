@@ -1,0 +1,92 @@
+//! The settings for connections to a cluster, with the contents of their files.
+//!
+//! A file may be a pipe, or be deleted later. It is therefore read once, and another process gets its contents.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use leasehold_client::ClientOptions;
+use leasehold_platform::net::Dialer;
+use leasehold_platform::tls::{CertificateFiles, ClientTls, parse_secrets};
+use leasehold_platform::token::{AccessToken, TokenSource};
+use serde::{Deserialize, Serialize};
+
+/// Why nodes will not accept `--tls-cert`. They serve such a client as one without a certificate, and report nothing.
+static CERTIFICATE_PROBLEM: OnceLock<String> = OnceLock::new();
+
+/// Everything that a process needs to connect as the command line specifies. The serialized form contains credentials.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ConnectionSettings {
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) timeout: Duration,
+    pub(crate) discover: bool,
+    pub(crate) tls: Tls,
+    /// The token file, and the token that it had at startup.
+    pub(crate) token: Option<(OsString, String)>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Tls {
+    Off,
+    /// The lines of a secret file.
+    Secrets(String),
+    /// CA certificates in PEM.
+    Authority(String),
+    /// The certificate, its key and the CA, in this order.
+    Certificate {
+        paths: [OsString; 3],
+        pem: [Vec<u8>; 3],
+    },
+    /// Why the certificate or its key cannot be used.
+    Unusable(String),
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ConnectionSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectionSettings").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
+
+impl ConnectionSettings {
+    pub fn options(&self) -> ClientOptions {
+        let mut options = ClientOptions::new(&self.endpoints);
+        options.call_timeout = self.timeout;
+        options.connect_timeout = options.connect_timeout.min(self.timeout);
+        options.dialer = self.dialer().unwrap_or_else(|why| Dialer::tcp().unusable(why));
+        if self.discover { options } else { options.without_discovery() }
+    }
+
+    fn dialer(&self) -> Result<Dialer, String> {
+        let dialer = match &self.tls {
+            Tls::Off => Dialer::tcp(),
+            Tls::Secrets(lines) => Dialer::tcp().encrypted(&ClientTls::of_secrets(&parse_secrets(lines)?)?),
+            Tls::Authority(pem) => Dialer::tcp().encrypted(&ClientTls::of_authority_pem(pem)?),
+            Tls::Certificate { paths, pem } => {
+                let [certificate, key, authority] = paths.clone().map(Into::into);
+                let files = CertificateFiles { certificate, key, authority };
+                let tls = ClientTls::of_pem(&files, pem.clone()).map_err(|why| format!("--tls-cert: {why}"))?;
+                if let Err(why) = files.check_for_client(pem.clone()) {
+                    CERTIFICATE_PROBLEM.get_or_init(|| why);
+                }
+                Dialer::tcp().encrypted(&tls)
+            }
+            Tls::Unusable(why) => return Err(why.clone()),
+        };
+        let Some((path, token)) = &self.token else { return Ok(dialer) };
+        Ok(dialer.naming(TokenSource::following(Path::new(path), AccessToken::parse(token)?)))
+    }
+}
+
+/// Returns why nodes do not accept the certificate of this process, if it has one.
+pub(crate) fn certificate_problem() -> Option<&'static str> {
+    CERTIFICATE_PROBLEM.get().map(String::as_str)
+}
