@@ -1,7 +1,8 @@
 //! `leasehold debug bundle`: one file for a bug report.
 //!
-//! Only settings that are known to be harmless are copied. Whatever goes into the file passes [`Redactor`] as well.
+//! Only settings, log lines and pages that are known to be harmless are copied. Whatever goes into the file passes [`Redactor`] as well.
 
+mod log_filter;
 mod logs;
 mod nodes;
 mod redact;
@@ -25,7 +26,7 @@ use self::redact::Redactor;
 pub(crate) const HELP: &str = "\
 Works while nodes are down and while the cluster has no leader. The bundle contains versions, this machine's settings, \
 the status and metrics of each node, and logs. It contains no secrets, tokens, passwords, keys or lock values, \
-and no lock names unless you pass --with-names.\n\n\
+and no lock names unless you pass --with-names. Of a log, it keeps only what nodes write at the level INFO and above.\n\n\
 Logs come from the local journal (journalctl --unit leasehold). To add logs from other machines or containers:\n  \
 ssh 10.0.0.2 journalctl --unit leasehold --output cat --lines 10000 > node-2.log\n  \
 kubectl logs leasehold-1 --namespace locks > node-2.log\n  \
@@ -46,7 +47,8 @@ pub(crate) struct BundleArgs {
     /// HTTP addresses to collect node metrics from (default: each node's client port + 2)
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     http: Vec<String>,
-    /// Also include namespace names and audit log lines, which contain lock names, client names and reasons
+    /// Also include namespace names, error messages of commands, and audit log lines, which contain lock names, client
+    /// names and reasons
     #[arg(long)]
     with_names: bool,
     #[command(flatten)]
@@ -69,7 +71,7 @@ pub(super) async fn run(args: BundleArgs) -> Result<Exit, Failure> {
     let settings = settings::find(args.config);
     let mut parts = vec![Part::new("version.txt", version()), Part::new("settings.txt", settings.text)];
     parts.extend(nodes::ask(&args.reach.options(), &args.http).await);
-    let logs = logs::read(&args.log)?;
+    let logs = logs::read(&args.log, args.with_names)?;
     if logs.is_empty() {
         output::note("leasehold: no logs found on this machine: add them with --log (see --help)");
     }
@@ -77,6 +79,7 @@ pub(super) async fn run(args: BundleArgs) -> Result<Exit, Failure> {
     let redactor = Redactor::new(settings.secrets, args.with_names);
     for part in &mut parts {
         part.text = redactor.redact(&part.text);
+        part.name = redactor.redact(&part.name).trim_end().to_owned();
     }
     let failed = |error: io::Error| Failure::usage(format!("cannot write {}: {error}", shown_path(&args.out)));
     write(&args.out, &parts).map_err(failed)?;

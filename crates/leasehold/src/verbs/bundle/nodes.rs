@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
 use leasehold_json::StatusJson;
 use leasehold_platform::names;
+use leasehold_platform::settings::holds_credential;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -17,12 +18,16 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 /// All answer without TLS.
 const PAGES: [&str; 3] = ["metrics", "readyz", "version"];
+/// A node's version and metrics pages contain these.
+const NODE_MARKS: [&str; 2] = [r#"{"name":"leasehold","#, "\nleasehold_build_info{"];
 /// How far the usual HTTP port is above the usual client port.
 const HTTP_OFFSET: u16 = 2;
 
 /// Asks the nodes of `options`, and all others that they name.
 pub(super) async fn ask(options: &ClientOptions, http: &[String]) -> Vec<Part> {
-    let mut nodes = options.endpoints.clone();
+    // No node has such an address, and it may begin with a password.
+    let is_address = |address: &&String| !address.contains('@') && !holds_credential(address);
+    let mut nodes: Vec<String> = options.endpoints.iter().filter(is_address).cloned().collect();
     let mut answers = statuses(options, &nodes).await;
     let named = answers.iter().flatten().flat_map(|status| &status.nodes).map(|node| node.address.clone());
     let mut others: Vec<String> = named.filter(|address| !address.is_empty() && !nodes.contains(address)).collect();
@@ -36,8 +41,28 @@ pub(super) async fn ask(options: &ClientOptions, http: &[String]) -> Vec<Part> {
     };
     let parts: Vec<Part> = nodes.iter().zip(answers).map(part).collect();
     let http = if http.is_empty() { nodes.iter().filter_map(|node| http_port(node)).collect() } else { http.to_vec() };
-    let pages = http.iter().flat_map(|address| PAGES.map(|page| get(address, page)));
-    parts.into_iter().chain(join_all(pages).await).collect()
+    let pages = join_all(http.iter().filter(is_address).map(|address| pages(address))).await;
+    parts.into_iter().chain(pages.into_iter().flatten()).collect()
+}
+
+/// Fetches the pages of a node. The port is a guess, and the responses of another service are not copied.
+async fn pages(address: &str) -> Vec<Part> {
+    let responses = join_all(PAGES.map(|page| get(address, page))).await;
+    let is_node = responses.iter().flatten().any(|response| NODE_MARKS.iter().any(|mark| response.contains(mark)));
+    let part = |(page, response): (&str, Result<String, String>)| {
+        let text = match response {
+            Ok(response) => {
+                // A proxy may add headers with cookies.
+                let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+                let status = head.split(' ').nth(1).and_then(|status| status.parse::<u16>().ok());
+                let status = status.map_or("no HTTP response".to_owned(), |status| format!("HTTP {status}"));
+                format!("{status}\n\n{}", if is_node { body } else { "(omitted: not from a Leasehold node)" })
+            }
+            Err(why) => why,
+        };
+        Part::new(format!("nodes/{}/{page}.txt", folder(address)), text)
+    };
+    PAGES.into_iter().zip(responses).map(part).collect()
 }
 
 async fn statuses(options: &ClientOptions, nodes: &[String]) -> Vec<Result<StatusResponse, String>> {
@@ -55,7 +80,7 @@ fn http_port(client: &str) -> Option<String> {
     Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(HTTP_OFFSET)?))
 }
 
-async fn get(address: &str, page: &str) -> Part {
+async fn get(address: &str, page: &str) -> Result<String, String> {
     let asked = async {
         let mut stream = names::connect(address).await?;
         stream.write_all(format!("GET /{page} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes()).await?;
@@ -63,12 +88,10 @@ async fn get(address: &str, page: &str) -> Part {
         stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
         io::Result::Ok(String::from_utf8_lossy(&answer).into_owned())
     };
-    let text = match timeout(ANSWER_MAX, asked).await {
-        Ok(Ok(answer)) => answer.replace("\r\n", "\n"),
-        Ok(Err(error)) => format!("no response from {address}: {error}"),
-        Err(_) => format!("no response from {address} within {ANSWER_MAX:?}"),
-    };
-    Part::new(format!("nodes/{}/{page}.txt", folder(address)), text)
+    match timeout(ANSWER_MAX, asked).await {
+        Ok(response) => response.map_err(|error| format!("no response from {address}: {error}")),
+        Err(_) => Err(format!("no response from {address} within {ANSWER_MAX:?}")),
+    }
 }
 
 fn folder(address: &str) -> String {

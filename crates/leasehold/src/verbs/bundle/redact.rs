@@ -1,4 +1,4 @@
-//! Removes secrets, and names unless they are asked for.
+//! Removes secrets, and namespace labels unless they are asked for.
 
 use std::borrow::Cow;
 
@@ -30,9 +30,6 @@ impl Redactor {
             in_key |= line.contains("PRIVATE KEY-----");
             let is_removed = in_key || holds_credential(line);
             in_key &= !line.contains("-----END ");
-            if !is_removed && !self.with_names && has_names(line) {
-                continue;
-            }
             redacted.push_str(&if is_removed { REMOVED.into() } else { self.line(line) });
             redacted.push('\n');
         }
@@ -54,15 +51,6 @@ impl Redactor {
         }
         line
     }
-}
-
-/// Whether a line of a log may name locks: an audit line, or one with details.
-fn has_names(line: &str) -> bool {
-    // The level stands after the time and before the message.
-    let start = line.get(..80).unwrap_or(line);
-    // Collectors of logs put JSON into JSON, or write it with spaces.
-    line.replace(['\\', ' '], "").contains("\"target\":\"audit\"")
-        || ["DEBUG", "TRACE"].iter().any(|level| start.contains(level))
 }
 
 /// What follows the value of a label, from its quote on.
@@ -91,12 +79,10 @@ mod tests {
     }
 
     #[test]
-    fn names_of_locks_are_kept_only_if_asked_for() {
-        let text = "INFO started\n{\"target\":\"audit\",\"lock\":\"payroll\"}\n2026 DEBUG payroll\n\
-                    {\"log\": \"{\\\"target\\\":\\\"audit\\\",\\\"lock\\\":\\\"payroll\\\"}\"}\n\
-                    use{limit=\"leases_max\",namespace=\"pay\\\"roll\",of=\"1\"} 0.5\n";
+    fn namespaces_are_kept_only_with_names() {
+        let text = "use{limit=\"leases_max\",namespace=\"pay\\\"roll\",of=\"1\"} 0.5\n";
         assert_eq!(Redactor::new(Vec::new(), true).redact(text), text);
-        let expected = "INFO started\nuse{limit=\"leases_max\",namespace=\"(removed)\",of=\"1\"} 0.5\n";
+        let expected = "use{limit=\"leases_max\",namespace=\"(removed)\",of=\"1\"} 0.5\n";
         assert_eq!(Redactor::new(Vec::new(), false).redact(text), expected);
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use leasehold_platform::settings::shown_path;
+use leasehold_platform::settings::{Secret, read_text, shown_path};
 use toml::{Table, Value};
 
 const CONFIG_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
@@ -40,7 +40,8 @@ const HARMLESS: [&str; 27] = [
     "redis.set-without-ttl",
     "tls-names",
 ];
-/// All keys of this table are harmless.
+/// Keys of this table are copied if their value is a number, a size, a duration or a boolean. A line that is appended to
+/// a config file often ends up in it by mistake.
 const TUNING: &str = "tuning.";
 /// What the name of a setting has that holds a secret, or names its file.
 const CONFIDENTIAL: [&str; 4] = ["password", "secret", "token", "tls-key"];
@@ -52,6 +53,8 @@ pub(super) struct Settings {
     /// Texts that must not appear in any part of it.
     pub(super) secrets: Vec<String>,
     files: BTreeSet<PathBuf>,
+    /// The working directory of the process whose settings are being read. Empty: that of this process.
+    directory: PathBuf,
 }
 
 pub(super) fn find(config: Option<PathBuf>) -> Settings {
@@ -65,6 +68,7 @@ pub(super) fn find(config: Option<PathBuf>) -> Settings {
     for process in processes {
         settings.process(&process.path());
     }
+    settings.directory.clear();
     for file in std::mem::take(&mut settings.files) {
         settings.file(&file);
     }
@@ -89,6 +93,7 @@ impl Settings {
             return;
         }
         self.head(&format!("process {}", folder.file_name().unwrap_or_default().display()));
+        self.directory = fs::read_link(folder.join("cwd")).unwrap_or_default();
         let mut words = words.iter().skip(2).peekable();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--") else { continue };
@@ -115,11 +120,11 @@ impl Settings {
 
     fn file(&mut self, path: &Path) {
         self.head(&format!("config file {}", shown_path(path)));
-        match fs::read_to_string(path).map(|text| text.parse::<Table>()) {
+        match read_text(path).map(|text| text.parse::<Table>()) {
             Ok(Ok(table)) => self.table("", &table),
             // The error would show the line.
             Ok(Err(_)) => self.head("not valid TOML"),
-            Err(error) => self.head(&format!("cannot be read: {error}")),
+            Err(error) => self.head(&error),
         }
     }
 
@@ -140,17 +145,27 @@ impl Settings {
 
     fn setting(&mut self, key: &str, value: &str) {
         // The flags and variables of the table "redis" have a dash.
-        let name = key.replace("redis-", "redis.");
-        let is_harmless = HARMLESS.contains(&name.as_str()) || name.starts_with(TUNING);
-        let _infallible = writeln!(self.text, "{name} = {}", if is_harmless { value } else { "(set)" });
+        let name = key.to_lowercase().replace('_', "-").replace("redis-", "redis.");
+        let is_confidential = |part: &str| CONFIDENTIAL.iter().any(|word| part.contains(word));
+        let is_quantity = value.starts_with(|c: char| c.is_ascii_digit()) || value.parse::<bool>().is_ok();
+        let is_tuning = name.starts_with(TUNING) && is_quantity && !is_confidential(&name);
+        // A URL can have a password before the @.
+        let is_harmless = (HARMLESS.contains(&name.as_str()) || is_tuning) && !value.contains('@');
+        // A key in a table of passwords may itself be one, in a file that the node rejects.
+        let parts: Vec<&str> = name.split('.').collect();
+        let shown = parts.split_inclusive(|part| is_confidential(part)).next().unwrap_or_default().join(".");
+        let _infallible = writeln!(self.text, "{shown} = {}", if is_harmless { value } else { "(set)" });
+        let path = self.directory.join(value);
         if name == "config" {
-            self.files.insert(value.into());
-        }
+            self.files.insert(path);
         // Beside a password stand the names of its user and namespace.
-        let last = name.rsplit('.').next().unwrap_or_default();
-        if CONFIDENTIAL.iter().any(|part| last.contains(part)) {
-            let text = fs::read_to_string(value).unwrap_or_else(|_| value.to_owned());
-            self.secrets.extend(text.lines().map(|line| line.trim().to_owned()));
+        } else if parts.last().is_some_and(|last| is_confidential(last)) {
+            // Reading a pipe could block.
+            let content = path.is_file().then(|| read_text(&path).ok()).flatten();
+            for line in content.as_deref().unwrap_or(value).lines() {
+                let Secret { as_written, meant } = line.trim().into();
+                self.secrets.extend(std::iter::once(as_written).chain(meant));
+            }
         }
     }
 }
