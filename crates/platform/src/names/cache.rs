@@ -89,6 +89,23 @@ impl AddressCache {
         Ok(())
     }
 
+    /// Returns whether a connection to `HOST:PORT` would have to wait for a lookup.
+    #[must_use]
+    pub fn needs_lookup(&self, address: &str) -> bool {
+        literal(address).is_none() && self.inspect(address, |known| known.addresses.is_empty()).unwrap_or(true)
+    }
+
+    /// Returns whether connections to `HOST:PORT` are waiting for a lookup that is in progress.
+    #[must_use]
+    pub fn is_resolving(&self, address: &str) -> bool {
+        self.inspect(address, |known| known.addresses.is_empty() && known.lookup == Lookup::Running) == Some(true)
+    }
+
+    fn inspect<T>(&self, address: &str, read: impl FnOnce(&Known) -> T) -> Option<T> {
+        let name = split(address).ok()?.0.to_ascii_lowercase();
+        self.hosts.lock().get(&name).map(|host| read(&host.known.borrow()))
+    }
+
     /// Returns the hosts with known addresses.
     #[must_use]
     pub fn known(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {

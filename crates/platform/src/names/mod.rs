@@ -1,21 +1,25 @@
 //! The addresses of hosts.
 //!
 //! A look-up can take seconds while a name server is down. So a connection goes to the last known addresses of its host,
-//! and the look-up runs beside it ([`AddressCache`]). Names are resolved here and not by the C library (`system`): it
-//! would hold up a thread, and a static program cannot use it on every machine.
+//! and the look-up runs beside it ([`AddressCache`]). Names are resolved here (`glibc`) and not by the C library, which
+//! would block a thread, and which a static program cannot use on every machine.
 
 mod cache;
+#[cfg(target_os = "linux")]
+mod glibc;
+mod literal;
 mod race;
 mod system;
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
 
 pub use self::cache::AddressCache;
+pub(crate) use self::literal::literal;
 use self::system::SystemResolver;
 
 /// Finds the addresses of hosts.
@@ -29,8 +33,10 @@ pub trait Resolve: Send + Sync + 'static {
 pub enum ResolveError {
     /// There is no such name, or it has no address.
     Unknown,
-    /// The name servers do not answer, or cannot tell.
+    /// The name servers do not respond.
     Unanswered,
+    /// The name servers respond with an error, such as SERVFAIL or REFUSED.
+    ServerFailure,
 }
 
 impl fmt::Display for ResolveError {
@@ -38,6 +44,7 @@ impl fmt::Display for ResolveError {
         f.write_str(match self {
             Self::Unknown => "cannot resolve the host name: no such host",
             Self::Unanswered => "cannot resolve the host name: no response from any name server",
+            Self::ServerFailure => "cannot resolve the host name: the name servers returned an error",
         })
     }
 }
@@ -67,35 +74,19 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 
 /// Listens on `HOST:PORT`, on the first address of the host that this machine has.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
-    if let Some(address) = literal(address) {
-        return TcpListener::bind(address).await;
-    }
-    let (host, port) = split(address)?;
-    let found = SystemResolver.resolve(host.to_owned()).await?;
-    let addresses: Vec<SocketAddr> = found.into_iter().map(|ip| (ip, port).into()).collect();
+    let addresses: Vec<SocketAddr> = match literal(address) {
+        Some(address) => vec![address],
+        None => {
+            let (host, port) = split(address)?;
+            SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect()
+        }
+    };
     TcpListener::bind(&addresses[..]).await
 }
 
 fn split(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not HOST:PORT")))
-}
-
-/// Reads an address without a name in it. As the C library does, it takes `127.1` for `127.0.0.1`, and `0` for
-/// `0.0.0.0`.
-fn literal(address: &str) -> Option<SocketAddr> {
-    address.parse().ok().or_else(|| {
-        let (host, port) = split(address).ok()?;
-        let parts: Vec<&str> = host.split('.').collect();
-        let (last, first) = parts.split_last().filter(|(_, first)| first.len() < 4)?;
-        let mut ip: u32 = 0;
-        for (part, shift) in first.iter().zip([24, 16, 8]) {
-            ip |= u32::from(part.parse::<u8>().ok()?) << shift;
-        }
-        let room = 32 - 8 * u32::try_from(first.len()).ok()?;
-        let last: u32 = last.parse().ok().filter(|last: &u32| u64::from(*last) < 1 << room)?;
-        Some((Ipv4Addr::from(ip | last), port).into())
-    })
 }
 
 /// Returns whether a name always stands for this machine (RFC 6761).

@@ -1,0 +1,59 @@
+//! Resolves names by the rules of glibc's `files` and `dns` services, without blocking a thread on the network.
+//!
+//! A name that `getent ahosts` resolves has the same addresses here; `tests/scenarios.txt` compares the two. The
+//! exceptions are the reserved names of RFC 6761: `localhost` is always this machine, and `invalid` is not queried.
+
+mod config;
+mod hosts;
+mod query;
+mod resolv_conf;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+
+use self::config::{Config, Family};
+use super::system::LOOPBACK;
+use super::{ResolveError, is_localhost};
+
+pub(super) async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+    let config = tokio::task::spawn_blocking(Config::read).await.map_err(|_| ResolveError::Unanswered)?;
+    let relative = host.strip_suffix('.').unwrap_or(host);
+    if is_localhost(host) {
+        // Both families, whatever the interfaces have: a node may listen on either.
+        let listed = hosts::find(&config.hosts, relative, Family::Any);
+        return Ok(if listed.is_empty() { LOOPBACK.to_vec() } else { listed });
+    }
+    if !config.dns_first
+        && let Some(listed) = files(&config, host)
+    {
+        return Ok(listed);
+    }
+    // glibc does not match a name with a trailing dot against /etc/hosts, so that is only a last resort.
+    dns(&config, host).await.or_else(|error| files(&config, host).or_else(|| files(&config, relative)).ok_or(error))
+}
+
+fn files(config: &Config, host: &str) -> Option<Vec<IpAddr>> {
+    let mut listed = config.families.iter().map(|family| hosts::find(&config.hosts, host, *family));
+    let mut listed = listed.find(|addresses| !addresses.is_empty())?;
+    if !config.multi {
+        listed.truncate(1);
+    }
+    Some(listed)
+}
+
+async fn dns(config: &Config, host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+    let mut result = Err(ResolveError::Unknown);
+    if host.trim_end_matches('.').to_ascii_lowercase().ends_with(".invalid") {
+        return result;
+    }
+    for family in if config.dns.no_aaaa { &[Family::V4] } else { config.families } {
+        result = search::search(&config.dns, config.alias(host).as_deref().unwrap_or(host), *family).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    // A machine without configured name servers has no outage to wait out.
+    result.map_err(|error| if config.dns.servers.is_empty() { ResolveError::Unknown } else { error })
+}

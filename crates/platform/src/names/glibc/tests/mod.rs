@@ -1,0 +1,117 @@
+//! Compares the resolver with `getent ahosts` in each scenario of `scenarios.txt`.
+
+mod server;
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::process::{Command, Stdio};
+
+use futures_util::future::join_all;
+
+use self::server::Servers;
+use crate::names::literal;
+
+const SCENARIOS: &str = include_str!("scenarios.txt");
+/// Set for the copy of this test that runs inside the namespaces of one scenario.
+const SCENARIO_VARIABLE: &str = "LEASEHOLD_TEST_SCENARIO";
+const SETUP_FAILED: i32 = 77;
+const PRELUDE: &str = r#"
+trap 'exit 77' EXIT
+PATH=$PATH:/usr/sbin:/sbin
+unset RES_OPTIONS LOCALDOMAIN HOSTALIASES RESOLV_MULTI RESOLV_HOST_CONF
+ip link set lo up
+[ ! -d /run/nscd ] || mount -t tmpfs none /run/nscd
+mount -t tmpfs none /etc
+cd /etc
+echo 'hosts: files dns' >nsswitch.conf
+conf() { printf '%b\n' "$@" >>resolv.conf; }
+hosts() { printf '%b\n' "$@" >>hosts; }
+servers() { for n; do conf "nameserver 127.0.0.$n"; done; }
+"#;
+
+#[test]
+fn resolves_the_same_addresses_as_glibc() {
+    if let Ok(scenario) = std::env::var(SCENARIO_VARIABLE) {
+        return compare(&scenario);
+    }
+    let Some(flags) = ["-nmu", "-rnmu"].into_iter().find(|flags| output("unshare", &[flags, "true"]).is_some()) else {
+        return report_skipped("it needs root or user namespaces");
+    };
+    let version = output("getconf", &["GNU_LIBC_VERSION"]).unwrap_or_default();
+    if version.trim().split('.').nth(1).and_then(|minor| minor.parse().ok()) < Some(36) {
+        return report_skipped("it needs glibc 2.36 or later");
+    }
+    let test = std::thread::current().name().unwrap().to_owned();
+    let start = |scenario| {
+        let setup = directives(scenario, "$").collect::<Vec<_>>().join("\n");
+        let mut command = Command::new("unshare");
+        command.args([flags, "sh", "-ec", &format!("{PRELUDE}{setup}\nexec \"$@\""), "sh"]);
+        command.arg(std::env::current_exe().unwrap()).args(["--exact", &test]).env(SCENARIO_VARIABLE, scenario);
+        (scenario, command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    };
+    let running: Vec<_> = SCENARIOS.split("\n\n").skip(1).map(start).collect();
+    let mut failures = String::new();
+    for (scenario, child) in running {
+        let ended = child.wait_with_output().unwrap();
+        let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+        if ended.status.code() == Some(SETUP_FAILED) {
+            report_skipped(&format!("{}: {}", scenario.lines().next().unwrap(), printed.trim()));
+        } else if !printed.contains("ok. 1 passed") {
+            failures.extend([scenario, "\n", &printed]);
+        }
+    }
+    assert!(failures.is_empty(), "{failures}");
+}
+
+fn compare(scenario: &str) {
+    nix::unistd::sethostname(directives(scenario, "hostname").next().unwrap_or("box")).unwrap();
+    let names: Vec<&str> = directives(scenario, "resolve").flat_map(str::split_whitespace).collect();
+    let hosts = || names.iter().map(|name| name.trim_start_matches(['!', '+']));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (expected, actual) = runtime.block_on(async {
+        let servers = Servers::start(directives(scenario, "dns")).await;
+        let expected = join_all(hosts().map(getent)).await;
+        servers.reset();
+        (expected, join_all(hosts().map(resolve)).await)
+    });
+    let mut differences = Vec::new();
+    for ((name, expected), actual) in names.iter().zip(expected).zip(actual) {
+        let is_right = match name.chars().next() {
+            Some('!') => expected.is_empty() && actual.is_empty(),
+            Some('+') => !actual.is_empty() && (expected.is_empty() || actual == expected),
+            _ => !expected.is_empty() && actual == expected,
+        };
+        differences.extend((!is_right).then(|| format!("{name}: glibc {expected:?}, Leasehold {actual:?}")));
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+async fn getent(host: &str) -> BTreeSet<IpAddr> {
+    let ended = tokio::process::Command::new("getent").args(["ahosts", "--", host]).output().await.unwrap();
+    let address = |line: &str| line.split(' ').next().unwrap().parse::<IpAddr>().unwrap().to_canonical();
+    String::from_utf8_lossy(&ended.stdout).lines().map(address).collect()
+}
+
+/// Resolves as the static binary does, without the fallback to the C library.
+async fn resolve(host: &str) -> BTreeSet<IpAddr> {
+    let addresses = match literal(&format!("{host}:1")) {
+        Some(address) => vec![address.ip()],
+        None => super::resolve(host).await.unwrap_or_default(),
+    };
+    addresses.iter().map(IpAddr::to_canonical).collect()
+}
+
+fn directives<'a>(scenario: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
+    scenario.lines().filter_map(move |line| line.strip_prefix(keyword)?.strip_prefix(' '))
+}
+
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let ended = Command::new(program).args(arguments).output().ok().filter(|ended| ended.status.success())?;
+    String::from_utf8(ended.stdout).ok()
+}
+
+/// Writes past the output capture of the test harness.
+fn report_skipped(why: &str) {
+    writeln!(std::io::stderr(), "SKIPPED: the comparison with glibc: {why}").unwrap();
+}
