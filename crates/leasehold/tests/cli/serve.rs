@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{eventually, eventually_or};
+use crate::support::{eventually, eventually_or, report_skipped};
 
 fn leasehold() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
@@ -113,6 +113,32 @@ fn a_port_in_use_is_named() {
         let (code, said) = refusal(&mut command);
         assert_eq!(code, 64);
         assert!(said.contains(&format!("{flag}: cannot listen on {address}")), "{said}");
+    }
+}
+
+#[test]
+fn every_listener_queues_a_burst_of_connections() {
+    const BURST: usize = 500;
+    let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
+    if limit.trim().parse().unwrap_or(0) < BURST {
+        return report_skipped("the listen backlog: net.core.somaxconn is too low");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("leasehold.toml");
+    let dapr = "[[dapr.stores]]\nname = 'locks'\n[[dapr.listeners]]\ngrpc = '127.0.0.1:0'\nhttp = '127.0.0.1:0'\n";
+    std::fs::write(&config, dapr).unwrap();
+    let mut command = serve(&folder.path().join("data"));
+    command.args(["--redis-listen", "stack_locks.localhost:0", "--config"]).arg(config);
+    let (mut server, node) = Server::start(command);
+    let mut lines = server.log.as_mut().unwrap().lines().map(Result::unwrap);
+    let dapr = lines.find(|line| line.contains("Dapr-only listener started")).unwrap();
+    let dapr = &serde_json::from_str::<serde_json::Value>(&dapr).unwrap()["fields"];
+    // A stopped node accepts nothing, so each connection stays in the backlog, even after it is closed.
+    kill_process(Pid::from_child(&server.child), Signal::STOP).unwrap();
+    for listener in [&node["client"], &node["peer"], &node["http"], &node["redis"], &dapr["grpc"], &dapr["http"]] {
+        let address = listener.as_str().unwrap().parse().unwrap();
+        let connections = (0..BURST).map_while(|_| TcpStream::connect_timeout(&address, Duration::from_secs(10)).ok());
+        assert_eq!(connections.count(), BURST, "{listener} of {node} and {dapr}");
     }
 }
 

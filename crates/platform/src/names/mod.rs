@@ -16,11 +16,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::BoxFuture;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
 pub use self::cache::AddressCache;
 pub(crate) use self::literal::literal;
 use self::system::SystemResolver;
+
+/// The kernel lowers this to its limit, `net.core.somaxconn`. When a node dies, its clients reconnect at once, and each
+/// one that does not fit into the backlog waits a second for its SYN to be resent. Tokio's default is 128.
+const BACKLOG: i32 = i32::MAX;
 
 /// Finds the addresses of hosts.
 pub trait Resolve: Send + Sync + 'static {
@@ -81,7 +86,9 @@ pub async fn bind(address: &str) -> io::Result<TcpListener> {
             SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect()
         }
     };
-    TcpListener::bind(&addresses[..]).await
+    let listener = TcpListener::bind(&addresses[..]).await?;
+    SockRef::from(&listener).listen(BACKLOG)?;
+    Ok(listener)
 }
 
 fn split(address: &str) -> io::Result<(&str, u16)> {
