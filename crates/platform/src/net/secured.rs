@@ -16,8 +16,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::port::{Plaintext, Security};
 use super::{ByteStream, Dial, Dialer, connect, host_of, look_up};
-use crate::names::AddressCache;
 use crate::tls::{ClientTls, NodeTls, Proof, describe};
+use crate::names::{AddressCache, literal};
 
 impl Dialer {
     /// Returns a dialer that encrypts its connections, and goes on only with a node that `tls` trusts.
@@ -130,10 +130,9 @@ async fn handshake(
     address: &str,
 ) -> io::Result<io::Result<TlsStream<TcpStream>>> {
     let tcp = connect(hosts, address).await?;
-    let host = host_of(address);
-    let name = match host.parse::<std::net::IpAddr>() {
-        Ok(address) => ServerName::IpAddress(IpAddr::from(address)),
-        Err(_) => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
+    let name = match literal(address) {
+        Some(address) => ServerName::IpAddress(IpAddr::from(address.ip())),
+        None => ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?,
     };
     Ok(TlsConnector::from(config).connect(name, tcp).await)
 }

@@ -87,6 +87,20 @@ async fn one_line_lets_nodes_and_clients_in_and_others_not() {
     ask(&with_authority(&ours), &peers).await.expect_err("a client without the secret is no node");
 }
 
+#[tokio::test]
+async fn tls_accepts_underscores_and_numeric_forms_in_host_names() {
+    let secret = secret();
+    let tls = NodeTls::of_secrets(std::slice::from_ref(&secret), vec!["stack_locks.localhost".to_owned()]).unwrap();
+    let security = Security::new(tls, Plaintext::Refused);
+    let clients = port(Some(security.port(Protocol::Grpc, "grpc"))).await;
+    let peers = port(Some(security.port(Protocol::Peers, "peers"))).await;
+    for host in ["stack_locks.localhost", "stack_locks.localhost.", "127.1"] {
+        for (dialer, address) in [(with_authority(&secret), &clients), (Dialer::between_peers(&security), &peers)] {
+            assert_eq!(ask(&dialer, &address.replace("127.0.0.1", host)).await.as_ref(), Ok(b"PING"), "{host}");
+        }
+    }
+}
+
 /// The dialer of a client that has only the public half of a secret.
 fn with_authority(secret: &ClusterSecret) -> Dialer {
     let file = tempfile::NamedTempFile::new().unwrap();
