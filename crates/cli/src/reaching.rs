@@ -49,7 +49,7 @@ pub fn connect_as(options: ClientOptions, reach: &ReachArgs) -> BoxFuture<'stati
 
 /// Asks the cluster for its state.
 async fn look() -> Option<Result<StatusResponse, Error>> {
-    let options = ClientOptions { connect_timeout: EXPLAIN_MAX, ..ASKED.get()?.clone() };
+    let options = ClientOptions { connect_timeout: EXPLAIN_MAX, call_timeout: EXPLAIN_MAX, ..ASKED.get()?.clone() };
     Some(cluster_status(&options).await)
 }
 

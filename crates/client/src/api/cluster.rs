@@ -31,8 +31,9 @@ pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, E
     let mut answers: FuturesUnordered<_> = options.endpoints.iter().map(|address| ask(options, address)).collect();
     let mut leaderless = None;
     let mut problems = Vec::new();
+    let first_wait = options.connect_timeout.saturating_mul(3).saturating_add(options.call_timeout);
     loop {
-        let patience = if leaderless.is_some() { LEADER_WAIT } else { options.connect_timeout.saturating_mul(3) };
+        let patience = if leaderless.is_some() { LEADER_WAIT } else { first_wait };
         match within(patience, answers.next()).await.flatten() {
             Some(Ok(status)) if status.leader.is_some() => return Ok(status),
             Some(Ok(status)) => leaderless = Some(status),
@@ -44,8 +45,11 @@ pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, E
 }
 
 async fn ask(options: &ClientOptions, address: &str) -> Result<StatusResponse, String> {
-    let asked = transport::cluster_status(&options.dialer, address, options.connect_timeout).await;
-    asked.map_err(|problem| format!("{address}: {problem}"))
+    let asked = async {
+        transport::resolve(&options.dialer, address, options.call_timeout).await?;
+        transport::cluster_status(&options.dialer, address, options.connect_timeout).await
+    };
+    asked.await.map_err(|problem| format!("{address}: {problem}"))
 }
 
 /// Raises the cluster's format level to `level`, or to the highest that all members support. Rejected if a member is
@@ -142,6 +146,10 @@ where
     let mut problems = Vec::new();
     let mut attempts = Attempts::new(kind != CallKind::Read);
     for address in &options.endpoints {
+        if let Err(problem) = transport::resolve(&options.dialer, address, options.call_timeout).await {
+            problems.push(format!("{address}: {problem}"));
+            continue;
+        }
         let bounds = (options.connect_timeout, options.call_timeout);
         let status = match transport::ask_alone(&options.dialer, address, bounds, &ask).await {
             Ok(response) => return Ok(response),

@@ -3,6 +3,7 @@
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use leasehold_platform::names::ResolveError;
 use leasehold_platform::net::{Bearer, Diagnosis, Dialer, NamedChannel};
 use leasehold_proto::CLUSTER_HEADER;
 use leasehold_proto::v1::ConnectResponse;
@@ -124,6 +125,16 @@ where
     }
 }
 
+/// Waits up to `bound` for the first lookup of a host. A call that dials only once needs this, because a lookup can take
+/// longer than the connect timeout: a silent first name server costs 5 s.
+pub(crate) async fn resolve(dialer: &Dialer, address: &str, bound: Duration) -> Result<(), String> {
+    if !dialer.hosts().needs_lookup(address) {
+        return Ok(());
+    }
+    let resolved = within(bound, dialer.look_up(address)).await;
+    resolved.unwrap_or_else(|| Err(ResolveError::Unanswered.into())).map_err(|error| error.to_string())
+}
+
 fn silent_for(bound: Duration) -> String {
     format!("connected, but no response within {bound:?}: is the process stopped or overloaded?")
 }
@@ -143,6 +154,7 @@ async fn dial(
     let diagnosis = Diagnosis::default();
     match within(bound, dialer.connect_diagnosed(&endpoint, &diagnosis)).await {
         Some(Ok(channel)) => Ok((NamedChannel::new(channel, bearer.clone()), diagnosis)),
+        _ if dialer.hosts().is_resolving(address) => Err(ResolveError::Unanswered.to_string()),
         Some(Err(error)) if !failure::is_dial_timeout(&error) => Err(failure::dial_text(&error, &diagnosis)),
         _ => Err(failure::dial_timeout_text(dialer, bound)),
     }

@@ -1,11 +1,14 @@
-//! Endpoints that are host names, whose last known address may be that of somebody else by now.
+//! Endpoints that are host names: stale addresses and slow lookups.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use leasehold_client::{Client, ClientOptions};
+use leasehold_client::{Client, ClientOptions, cluster_status, raise_level};
+use leasehold_platform::names::{AddressCache, Resolve, ResolveError};
 use leasehold_platform::net::{ByteStream, Dial, Dialer};
 use tokio::net::TcpStream;
 
@@ -49,4 +52,57 @@ async fn a_client_does_not_stray_to_another_cluster() {
     assert_eq!(asked.node, 2, "node 1 is of another cluster");
     asked.released(true, leasehold_proto::v1::LossReason::Unspecified).await;
     assert!(releasing.await.unwrap().unwrap().released);
+}
+
+/// Resolves every name to the loopback address, after this delay.
+struct SlowResolver(Duration);
+
+impl Resolve for SlowResolver {
+    fn resolve(&self, _: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
+        tokio::time::sleep(self.0).map(|()| Ok(vec![Ipv4Addr::LOCALHOST.into()])).boxed()
+    }
+}
+
+struct Tcp(AddressCache);
+
+impl Dial for Tcp {
+    fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let hosts = self.0.clone();
+        async move { Ok(Box::new(hosts.connect(&address, TcpStream::connect).await?) as Box<dyn ByteStream>) }.boxed()
+    }
+
+    fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        let hosts = self.0.clone();
+        async move { hosts.look_up(&address).await }.boxed()
+    }
+}
+
+fn with_slow_lookup(cluster: &FakeCluster, delay: Duration) -> ClientOptions {
+    let hosts = AddressCache::new(Arc::new(SlowResolver(delay)));
+    ClientOptions {
+        dialer: Dialer::new(Arc::new(Tcp(hosts.clone()))).with_hosts(hosts),
+        connect_timeout: Duration::from_secs(1),
+        ..ClientOptions::new([cluster.endpoints[0].replace("127.0.0.1", "stack_locks")])
+    }
+}
+
+#[tokio::test]
+async fn a_lookup_may_take_longer_than_the_connect_timeout() {
+    let cluster = FakeCluster::start(1).await;
+    let [first, second, third] = [(); 3].map(|()| with_slow_lookup(&cluster, Duration::from_millis(1_200)));
+    let (client, status, raised) =
+        tokio::join!(Client::connect(first), cluster_status(&second), raise_level(&third, None));
+    client.unwrap();
+    status.unwrap();
+    // The fake node does not implement this call, so its rejection proves that it was reached.
+    let rejection = raised.unwrap_err().to_string();
+    assert!(rejection.contains("does not support this call"), "{rejection}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_during_the_lookup_names_the_name_servers() {
+    let options = with_slow_lookup(&FakeCluster::start(1).await, Duration::from_secs(3_600));
+    for error in [cluster_status(&options).await.unwrap_err(), Client::connect(options).await.unwrap_err()] {
+        assert!(error.to_string().contains("no response from any name server"), "{error}");
+    }
 }
