@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
 use leasehold_json::StatusJson;
-use leasehold_platform::names;
 use leasehold_platform::settings::holds_credential;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Part;
@@ -41,13 +41,13 @@ pub(super) async fn ask(options: &ClientOptions, http: &[String]) -> Vec<Part> {
     };
     let parts: Vec<Part> = nodes.iter().zip(answers).map(part).collect();
     let http = if http.is_empty() { nodes.iter().filter_map(|node| http_port(node)).collect() } else { http.to_vec() };
-    let pages = join_all(http.iter().filter(is_address).map(|address| pages(address))).await;
+    let pages = join_all(http.iter().filter(is_address).map(|address| pages(options, address))).await;
     parts.into_iter().chain(pages.into_iter().flatten()).collect()
 }
 
 /// Fetches the pages of a node. The port is a guess, and the responses of another service are not copied.
-async fn pages(address: &str) -> Vec<Part> {
-    let responses = join_all(PAGES.map(|page| get(address, page))).await;
+async fn pages(options: &ClientOptions, address: &str) -> Vec<Part> {
+    let responses = join_all(PAGES.map(|page| get(options, address, page))).await;
     let is_node = responses.iter().flatten().any(|response| NODE_MARKS.iter().any(|mark| response.contains(mark)));
     let part = |(page, response): (&str, Result<String, String>)| {
         let text = match response {
@@ -80,9 +80,9 @@ fn http_port(client: &str) -> Option<String> {
     Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(HTTP_OFFSET)?))
 }
 
-async fn get(address: &str, page: &str) -> Result<String, String> {
+async fn get(options: &ClientOptions, address: &str, page: &str) -> Result<String, String> {
     let asked = async {
-        let mut stream = names::connect(address).await?;
+        let mut stream = options.dialer.hosts().connect(address, TcpStream::connect).await?;
         stream.write_all(format!("GET /{page} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes()).await?;
         let mut answer = Vec::new();
         stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
