@@ -87,8 +87,8 @@ pub struct IdentifyResponse {
     pub last: ::core::option::Option<LogId>,
     #[prost(uint64, repeated, tag = "22")]
     pub followers: ::prost::alloc::vec::Vec<u64>,
-    #[prost(uint64, optional, tag = "23")]
-    pub unix_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "23")]
+    pub unix_ms: u64,
     #[prost(message, repeated, tag = "24")]
     pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
     #[prost(sint64, optional, tag = "25")]
