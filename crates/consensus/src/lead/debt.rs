@@ -14,6 +14,7 @@ use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
 use crate::apply::applier::Raft;
+use crate::apply::shared::Shared;
 use crate::lead::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::membership::slot::slot_of;
@@ -71,6 +72,7 @@ pub(crate) struct Recall {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) transport: Arc<Transport>,
     pub(crate) debt: Arc<Debt>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Recall {
@@ -134,7 +136,10 @@ impl Recall {
     async fn ask(&self, members: &[(NodeId, Member)]) -> Vec<pb::IdentifyResponse> {
         let asked = members.iter().map(|(id, member)| async move {
             let answer = self.transport.identify(&self.transport.book.address(*id, member)).await.ok()?;
-            (slot_of(answer.node_id) == slot_of(*id)).then_some(answer)
+            let answer = Some(answer).filter(|answer| slot_of(answer.node_id) == slot_of(*id))?;
+            // The first election after a start may come before the next periodic probe.
+            self.shared.peer_clocks.record(*id, answer.unix_ms, &self.shared.clock);
+            Some(answer)
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

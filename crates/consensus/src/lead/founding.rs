@@ -3,13 +3,17 @@
 //! Resources that are guarded by fencing tokens outlive the cluster that made the tokens. A cluster that is founded in
 //! its place, with empty folders, has to go on above them. The wall clock tells it where that is. A backup tells it,
 //! too: the clock may have been ahead when the lost cluster was founded, and may have been set right since.
+//!
+//! A restore begins on one node, with one clock. So its counters start at a lower bound that needs no clock, and are
+//! raised to the current time when the cluster opens: by then all nodes have joined, and nothing has been granted.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_state_machine::{ClusterId, Found, Limits, Operation, Refound};
+use leasehold_state_machine::{COUNTERS_RAISED_MAX, ClusterId, Found, LEVEL_COUNTERS, Limits, Operation, Refound};
 
-use crate::Anew;
+use crate::apply::shared::Shared;
+use crate::{Anew, Backup};
 
 /// How many tokens, and as many leases, one second of the wall clock is worth. No cluster makes more, because it takes
 /// longer than that to apply a grant. So a cluster starts above everything that an earlier one gave out, however soon
@@ -19,6 +23,9 @@ const PER_SECOND: u128 = 1 << 20;
 /// 2026-04-14 UTC, since 1970. No build of this is older, so a clock that shows less is wrong. Raise it with a release,
 /// and never above the day of that release.
 pub(super) const BUILT_AFTER: Duration = Duration::from_secs(1_776_124_800);
+
+/// A backup's timestamp is rounded down to this.
+const BACKUP_TIME_STEP: Duration = Duration::from_secs(1);
 
 /// The clock is too wrong to tell where counters start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +64,7 @@ impl Founding {
             return Err(ClockBehind::Backup { seconds: (made - unix).as_secs().max(1) });
         };
         // The lost cluster may have gone on after the backup. The time of that has no fractions.
-        Ok(start.max(backup.next_number.saturating_add(numbers_in(since + Duration::from_secs(1)))))
+        Ok(start.max(backup.next_number.saturating_add(numbers_in(since + BACKUP_TIME_STEP))))
     }
 
     /// The command that founds the cluster. `level` is the highest that all its first members support.
@@ -67,6 +74,7 @@ impl Founding {
             return Ok(Operation::Found(Found { cluster, counter_start, limits: Limits::default(), level }));
         };
         let backup = anew.backup.as_ref();
+        let counter_start = provisional_start(backup).filter(|_| level >= LEVEL_COUNTERS).unwrap_or(counter_start);
         let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
         let quiet = anew.quiet.unwrap_or_else(|| {
             let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
@@ -82,6 +90,22 @@ impl Founding {
             access_required: backup.is_some_and(|backup| backup.access_required),
         }))
     }
+}
+
+/// Where the counters of a restored cluster can stay until [`opening_counter`] applies. None if the backup's tokens
+/// were ahead of its timestamp: the leader that opens the cluster may not have the backup, and so not that offset.
+fn provisional_start(backup: Option<&Backup>) -> Option<u64> {
+    let Some(backup) = backup else { return Some(numbers_in(BUILT_AFTER)) };
+    let bound = numbers_in(Duration::from_secs(backup.time) + BACKUP_TIME_STEP);
+    (backup.next_number <= bound).then_some(bound)
+}
+
+/// The lowest token and lease number with which a restored cluster may open.
+pub(crate) fn opening_counter(shared: &Shared) -> u64 {
+    let known = time_of(shared.state.read().next_number());
+    let present = shared.peer_clocks.present(&shared.clock, known).unwrap_or_else(|| shared.clock.unix());
+    // `provisional_start` allows the lost cluster's tokens to be this far ahead.
+    numbers_in(present + BACKUP_TIME_STEP).min(COUNTERS_RAISED_MAX)
 }
 
 /// Where a cluster starts that knows nothing of an earlier one.
@@ -107,7 +131,6 @@ pub(super) fn time_of(numbers: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Backup;
 
     #[test]
     fn clusters_that_are_founded_one_after_the_other_share_no_number() {
@@ -153,6 +176,10 @@ mod tests {
             panic!("it takes the place of a lost cluster")
         };
         assert_eq!(refound.quiet_ms, 86_400_000 + 172_800, "a day, and what clocks may drift");
+        let Ok(Operation::Refound(ahead)) = founding.operation(ClusterId(5), Duration::from_secs(time + 9), 4) else {
+            panic!("not a restore")
+        };
+        assert_eq!(ahead.found.counter_start, next_number + (10 << 20), "the offset is not left to the opening");
         assert_eq!((refound.found.limits.leases_max, refound.replaced.len()), (7, 1));
     }
 

@@ -4,6 +4,7 @@
 //! This folder writes and reads through `apply`, and asks other nodes through `peers`. Of `node` it uses only
 //! `identity`.
 
+pub(crate) mod clock_probe;
 pub(crate) mod debt;
 pub(crate) mod founding;
 pub(crate) mod hand_over;

@@ -27,7 +27,7 @@ use in_flight::{EntryInFlight, InFlight};
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
-use crate::lead::founding::{BUILT_AFTER, Founding};
+use crate::lead::founding::Founding;
 use crate::lead::leadership::is_only_voter;
 use crate::lead::queue::{Fate, Proposal, ProposerHandle, Reply};
 use crate::membership::current;
@@ -262,9 +262,7 @@ impl Proposer {
     /// The command that founds the cluster. None while the cluster cannot be founded.
     fn found(&mut self) -> Option<Bytes> {
         let cluster = self.identity.get().cluster?;
-        let own = self.shared.clock.unix();
-        let present = self.shared.peer_clocks.present(&self.shared.clock, BUILT_AFTER);
-        let unix = present.map_or(own, |present| present.min(own));
+        let unix = self.shared.peer_clocks.median_or_own(&self.shared.clock);
         let operation = match self.founding.operation(cluster, unix, self.found_level()) {
             Ok(operation) => operation,
             Err(behind) => {
@@ -285,8 +283,13 @@ impl Proposer {
     /// Proposes one entry: the founding, waiting commands, or nothing but the time. Returns false if there is nothing
     /// to propose now.
     async fn propose_entry(&mut self) -> Result<bool, RaftStopped> {
-        let real = self.shared.clock.monotonic();
         let needs_found = self.needs_found();
+        if needs_found {
+            self.shared.peer_clocks.settle(&self.shared.clock).await;
+        } else if let Some(leader) = self.leading {
+            self.counters.update_target(&self.shared, leader).await;
+        }
+        let real = self.shared.clock.monotonic();
         let found = if needs_found && real >= self.found_after { self.found() } else { None };
         let Taken { mut commands, mut replies, ends_much } = match found {
             Some(found) => {

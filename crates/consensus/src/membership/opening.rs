@@ -6,11 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_state_machine::{Command, Operation, codec, opens};
+use leasehold_state_machine::{Command, LEVEL_COUNTERS, Operation, RaiseCounters, codec, opens};
 use tokio::sync::oneshot;
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
+use crate::lead::clock_probe;
+use crate::lead::founding::opening_counter;
 use crate::lead::queue::{Proposal, ProposerHandle, Reply};
 use crate::membership::changes::{Changes, is_joint};
 use crate::membership::current;
@@ -56,13 +58,30 @@ impl Opening {
     }
 
     async fn open(&self) {
-        let command = codec::encode_command(&Command { principal: None, not_after: None, operation: Operation::Open });
-        let (reply, fate) = oneshot::channel();
-        self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
-        // The tables tell what came of it.
-        if fate.await.is_ok() && self.shared.state.read().quiet_left_ms().is_none() {
+        if self.shared.level_in_force() >= LEVEL_COUNTERS && !self.raise_counters().await {
+            return;
+        }
+        self.propose(Operation::Open).await;
+        if self.shared.state.read().quiet_left_ms().is_none() {
             tracing::info!("the grace period has ended: the cluster now grants locks");
         }
+    }
+
+    /// Raises the counters from their provisional start (RULES.md, M86). Returns whether that was applied.
+    async fn raise_counters(&self) -> bool {
+        clock_probe::read_all(&self.raft, &self.shared, &self.transport).await;
+        self.shared.peer_clocks.settle(&self.shared.clock).await;
+        let to = opening_counter(&self.shared);
+        self.propose(Operation::RaiseCounters(RaiseCounters { to })).await;
+        self.shared.state.read().counts_from(to)
+    }
+
+    /// Returns once the command was applied or has failed. The state shows which.
+    async fn propose(&self, operation: Operation) {
+        let command = codec::encode_command(&Command { principal: None, not_after: None, operation });
+        let (reply, outcome) = oneshot::channel();
+        self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
+        let _outcome = outcome.await;
     }
 }
 

@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::applier::Raft;
-use crate::lead::founding::Founding;
+use crate::apply::shared::Shared;
+use crate::lead::clock_probe;
+use crate::lead::founding::{ClockBehind, Founding};
 use crate::membership::place::Place;
 use crate::membership::slot::{SLOT_MAX, is_joined, list, slot_of};
 use crate::node::founding_anew::{forget_lost, founds_anew};
@@ -40,6 +42,7 @@ pub(crate) struct Formation {
     pub(crate) transport: Arc<Transport>,
     pub(crate) options: NodeOptions,
     pub(crate) founding: Founding,
+    pub(crate) shared: Arc<Shared>,
     /// When this node started, in monotonic time.
     pub(crate) since: Duration,
     pub(crate) standing: Arc<Mutex<Standing>>,
@@ -241,11 +244,18 @@ impl Formation {
                 return Step::Wait("checking whether an existing cluster has this node as a member".to_owned());
             }
         }
-        // The first leader founds the cluster by its wall clock, and that is most likely this node.
-        if let Err(behind) = self.founding.counter_start(self.options.clock.unix()) {
+        if let Err(behind) = self.check_clocks().await {
             return Step::Hindered(behind.to_string());
         }
         self.initialize(answers).await
+    }
+
+    /// Reads the peers' clocks, and checks that the first leader can seed the counters from them.
+    pub(super) async fn check_clocks(&self) -> Result<(), ClockBehind> {
+        let Shared { peer_clocks, clock, .. } = &*self.shared;
+        clock_probe::read_all(&self.raft, &self.shared, &self.transport).await;
+        peer_clocks.settle(clock).await;
+        self.founding.counter_start(peer_clocks.median_or_own(clock)).map(drop)
     }
 
     /// Finds out what this node is to a cluster that is formed, and joins it if it has no place there yet.

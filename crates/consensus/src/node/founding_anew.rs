@@ -77,8 +77,8 @@ impl Formation {
         {
             return Some(Step::Hindered(why));
         }
-        Some(match self.founding.counter_start(self.options.clock.unix()) {
-            Ok(_) => self.initialize(Answers::new()).await,
+        Some(match self.check_clocks().await {
+            Ok(()) => self.initialize(Answers::new()).await,
             Err(behind) => Step::Hindered(behind.to_string()),
         })
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use leasehold_consensus::clock::{Clock, deadline_after};
+use leasehold_consensus::clock::{Clock, TimeSource, deadline_after};
 use leasehold_consensus::{
     Anew, ApplyObserver, Node, NodeOptions, Readiness, StartError, StopReason, SubmitError, Tuning,
 };
@@ -31,6 +32,26 @@ impl ApplyObserver for Deaf {
     fn reset(&self, _: &StateMachine) {}
 }
 
+/// Seconds by which a wrong wall clock is off: within the 30 days beyond which a clock is ignored in any case.
+pub(crate) const SKEW_S: i64 = 25 * 24 * 60 * 60;
+
+struct SkewedClock {
+    base: Clock,
+    skew_s: Arc<AtomicI64>,
+}
+
+impl TimeSource for SkewedClock {
+    fn monotonic(&self) -> Duration {
+        self.base.monotonic()
+    }
+
+    fn unix(&self) -> Duration {
+        let (unix, skew_s) = (self.base.unix(), self.skew_s.load(Ordering::Relaxed));
+        let skew = Duration::from_secs(skew_s.unsigned_abs());
+        if skew_s < 0 { unix.saturating_sub(skew) } else { unix + skew }
+    }
+}
+
 /// Nodes 1 to n, some of them running.
 pub(crate) struct Cluster {
     pub(crate) folders: BTreeMap<u64, TempDir>,
@@ -43,8 +64,7 @@ pub(crate) struct Cluster {
     pub(crate) joins: bool,
     /// Nodes that are told to found the cluster anew.
     pub(crate) anew: BTreeMap<u64, Anew>,
-    /// Of nodes that are started from now on.
-    pub(crate) clock: Clock,
+    skews_s: BTreeMap<u64, Arc<AtomicI64>>,
     disks: SlowDisks,
     next_request: u64,
 }
@@ -113,13 +133,39 @@ impl Cluster {
     ) -> Self {
         let folders = peers.keys().map(|id| (*id, TempDir::new().unwrap())).collect();
         let level_max = level_max.iter().copied().collect();
-        let (running, anew, clock) = (BTreeMap::new(), BTreeMap::new(), Clock::system());
+        let (running, anew, skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut cluster =
-            Self { folders, peers, running, level_max, tuning, joins: false, anew, clock, disks, next_request: 1 };
+            Self { folders, peers, running, level_max, tuning, joins: false, anew, skews_s, disks, next_request: 1 };
         for (id, listener) in listeners {
             cluster.launch(id, listener).await.unwrap();
         }
         cluster
+    }
+
+    /// Sets a node's wall clock this many seconds ahead of the real time, whether or not the node is running.
+    pub(crate) fn skew_clock(&mut self, id: u64, skew_s: i64) {
+        self.skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
+    }
+
+    /// Acquires a lock, and asserts that its token and the term follow the real time and not a skewed clock.
+    pub(crate) async fn grant_at_real_time(&mut self, through: u64, name: &str) -> FencingToken {
+        let token = self.grant(through, name).await;
+        let now_s = Clock::system().unix().as_secs();
+        let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
+        assert!(is_now(token.0 >> 20), "{name}: the token is from {}, at {now_s}", token.0 >> 20);
+        // The term of a cluster's first leader has no time in it.
+        let term_s = (self.running[&through].state().applied().unwrap().leader.term >> 20) / 1_000;
+        assert!(term_s == 0 || is_now(term_s), "{name}: the term is from {term_s}, at {now_s}");
+        token
+    }
+
+    pub(crate) async fn transfer_leader(&self, to: u64) {
+        let deadline = deadline_after(SOON);
+        // On a busy machine, another node may win the election.
+        while let Err(error) = self.running[&to].transfer_leader(Some(to), deadline).await {
+            assert!(deadline_after(Duration::ZERO) < deadline, "node {to} does not lead: {error}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     pub(crate) fn data_dir(&self, id: u64) -> PathBuf {
@@ -135,6 +181,7 @@ impl Cluster {
     }
 
     pub(crate) async fn launch(&mut self, id: u64, listener: TcpListener) -> Result<(), StartError> {
+        let clock = SkewedClock { base: Clock::system(), skew_s: Arc::clone(self.skews_s.entry(id).or_default()) };
         let options = NodeOptions {
             node_id: id,
             data_dir: self.data_dir(id),
@@ -147,7 +194,7 @@ impl Cluster {
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
             leader_priority: 0,
             tuning: self.tuning.clone(),
-            clock: self.clock.clone(),
+            clock: Clock::new(Arc::new(clock)),
             storage: self.disks.of(id),
             dialer: Dialer::tcp(),
         };

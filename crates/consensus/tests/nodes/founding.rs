@@ -1,30 +1,9 @@
 //! Clusters that are founded one after the other, with nothing left of the one before.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
-use leasehold_consensus::clock::{Clock, TimeSource};
 use leasehold_consensus::{Readiness, Tuning};
 use leasehold_state_machine::FencingToken;
 
-use crate::cluster::{Cluster, SOON};
-
-/// The clocks of this machine, but the day is another one.
-struct OtherDay {
-    real: Clock,
-    behind_s: AtomicU64,
-}
-
-impl TimeSource for OtherDay {
-    fn monotonic(&self) -> Duration {
-        self.real.monotonic()
-    }
-
-    fn unix(&self) -> Duration {
-        self.real.unix().saturating_sub(Duration::from_secs(self.behind_s.load(Ordering::Relaxed)))
-    }
-}
+use crate::cluster::{Cluster, SKEW_S, SOON};
 
 /// Stops the only node and starts it without its data, as a container without a volume does.
 async fn begin_anew(cluster: &mut Cluster) {
@@ -52,18 +31,31 @@ async fn a_node_that_begins_anew_at_once_gives_out_no_token_twice() {
 async fn a_clock_that_is_behind_the_build_founds_nothing_until_it_is_set() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let before = cluster.grant(1, "a").await;
-    let time = Arc::new(OtherDay { real: Clock::system(), behind_s: AtomicU64::new(u64::MAX) });
-    cluster.clock = Clock::new(Arc::clone(&time) as Arc<dyn TimeSource>);
+    cluster.skew_clock(1, i64::MIN);
     begin_anew(&mut cluster).await;
     match cluster.running[&1].readiness() {
         Readiness::NotReady(why) => assert!(why.contains("clock") && why.contains("days behind"), "{why}"),
         other => panic!("founded in 1970: {other:?}"),
     }
     assert!(cluster.running[&1].state().cluster().is_none());
-    time.behind_s.store(0, Ordering::Relaxed);
+    cluster.skew_clock(1, 0);
     let after = tokio::time::timeout(SOON, async {
         cluster.leader().await;
         cluster.grant(1, "a").await
     });
     assert!(after.await.expect("it is founded then") > before);
+}
+
+/// Node 1 forms the cluster, and usually leads first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_ignores_one_wrong_clock_of_three() {
+    for (wrong, skew_s) in [(1, -SKEW_S), (1, SKEW_S), (1, i64::MIN), (3, -SKEW_S)] {
+        let mut cluster = Cluster::place(3).await;
+        cluster.skew_clock(wrong, skew_s);
+        for id in 1..=3 {
+            cluster.restart(id).await;
+        }
+        cluster.ready(2).await;
+        cluster.grant_at_real_time(2, &format!("node {wrong} is off by {skew_s} s")).await;
+    }
 }

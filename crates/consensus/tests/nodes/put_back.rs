@@ -1,9 +1,11 @@
 //! Nodes on older copies of their data folders: nobody knows which tokens were given out since.
 
+use std::time::Duration;
+
 use leasehold_consensus::{StopReason, Tuning};
 use leasehold_state_machine::{FencingToken, LEVEL_COUNTERS, LEVEL_MAX};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SKEW_S};
 use crate::recovery::copy;
 
 /// Keeps a copy of the folder of a node that does not run.
@@ -58,6 +60,8 @@ async fn a_majority_goes_on_without_what_only_one_node_still_knows() {
     cluster.stop(3).await;
     cluster.stop(2).await;
     put_back(&cluster, 3);
+    // A reverted virtual machine may have the time of its snapshot. Of two clocks, the later one must count.
+    cluster.skew_clock(3, -SKEW_S);
     for id in [3, 1] {
         cluster.restart(id).await;
     }
@@ -119,4 +123,51 @@ async fn a_node_on_an_older_copy_gets_the_rest_from_the_leader() {
     cluster.ready(follower).await;
     cluster.agree().await;
     assert!(crate::cluster::holds(&cluster.running[&follower], "a", last));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_clock_that_jumps_ahead_moves_neither_tokens_nor_terms() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.grant(1, "first").await;
+    for (role, leader) in [("follower", 2), ("candidate", 1), ("leader", 1), ("former leader", 3)] {
+        cluster.skew_clock(1, SKEW_S);
+        cluster.transfer_leader(leader).await;
+        cluster.grant_at_real_time(leader, role).await;
+        cluster.skew_clock(1, 0);
+        cluster.grant_at_real_time(leader, &format!("corrected {role}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_clock_jumps_waits_for_the_clocks_of_distant_peers() {
+    let second = Duration::from_secs(1);
+    let tuning = Tuning { heartbeat: second / 2, election_min: second, election_max: second * 2, ..Tuning::default() };
+    let mut cluster = Cluster::start_far_apart(3, tuning, Duration::from_millis(150)).await;
+    let leader = cluster.leader().await;
+    cluster.grant(leader, "before").await;
+    cluster.skew_clock(leader, SKEW_S);
+    cluster.grant_at_real_time(leader, "after").await;
+}
+
+/// In the failover, the last reading of the stopped leader is the third one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
+    let mut cluster = Cluster::place(3).await;
+    cluster.skew_clock(3, SKEW_S);
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.ready(1).await;
+    cluster.transfer_leader(1).await;
+    cluster.grant_at_real_time(1, "first").await;
+    cluster.agree().await;
+    cluster.stop(1).await;
+    cluster.grant_at_real_time(2, "failover").await;
+    for id in [2, 3] {
+        cluster.stop(id).await;
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.grant_at_real_time(3, "restart").await;
 }

@@ -1,14 +1,13 @@
 //! Clusters that take the place of a lost one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_consensus::clock::{Clock, TimeSource, deadline_after};
+use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::debug::{DumpError, backup_of};
 use leasehold_consensus::{Anew, Backup, StartError, StopReason, Tuning};
 use leasehold_state_machine::{ChangeLimits, LEVEL_MAX, Limit, LimitChange, Operation, Outcome, Refusal};
 
-use crate::cluster::{Cluster, SOON, open_session};
+use crate::cluster::{Cluster, SKEW_S, SOON, open_session};
 
 const QUIET: Duration = Duration::from_millis(300);
 
@@ -229,19 +228,6 @@ async fn the_data_of_another_cluster_are_not_restored_into() {
     cluster.ready(1).await;
 }
 
-/// The clock of this machine, set back.
-struct Behind(Clock, Duration);
-
-impl TimeSource for Behind {
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic()
-    }
-
-    fn unix(&self) -> Duration {
-        self.0.unix().saturating_sub(self.1)
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_restored_by_a_clock_that_is_behind_the_backup() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
@@ -250,11 +236,11 @@ async fn nothing_is_restored_by_a_clock_that_is_behind_the_backup() {
     cluster.stop(1).await;
     cluster.take_folder(1);
     cluster.anew.insert(1, anew(&backup, Some(Duration::ZERO)));
-    cluster.clock = Clock::new(Arc::new(Behind(Clock::system(), Duration::from_secs(3_600))));
+    cluster.skew_clock(1, -3_600);
     cluster.restart(1).await;
     cluster.hindered(1, "behind the backup's timestamp").await;
     cluster.stop(1).await;
-    cluster.clock = Clock::system();
+    cluster.skew_clock(1, 0);
     cluster.restart(1).await;
     cluster.ready(1).await;
     assert!(cluster.grant(1, "a").await > before);
@@ -278,4 +264,32 @@ async fn a_stopped_node_tells_as_much_as_a_running_one_at_every_level() {
     let nothing = tempfile::tempdir().unwrap();
     assert!(matches!(backup_of(nothing.path()), Err(DumpError::Folder(why)) if why.contains("it has no log")));
     assert_eq!(std::fs::read_dir(nothing.path()).unwrap().count(), 0, "nothing was made there");
+}
+
+/// Node 1 takes the backup and restores it. As in the runbook, it starts before the others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_and_restore_ignore_one_wrong_clock_of_three() {
+    for (skew_s, waits_for) in [(SKEW_S, "have joined"), (-SKEW_S, "behind the backup's timestamp")] {
+        let mut cluster = Cluster::start(3, Tuning::default()).await;
+        cluster.grant(1, "a").await;
+        cluster.skew_clock(1, skew_s);
+        let backup = save(&cluster, 1).await;
+        cluster.skew_clock(1, 0);
+        assert!(backup.time.abs_diff(backup.next_number >> 20) < SKEW_S.unsigned_abs() / 2, "{backup:?}");
+        cluster.transfer_leader(cluster.leader().await % 3 + 1).await;
+        let after_backup = cluster.grant(1, "b").await;
+        for id in 1..=3 {
+            cluster.stop(id).await;
+            cluster.take_folder(id);
+        }
+        cluster.skew_clock(1, skew_s);
+        cluster.anew.insert(1, anew(&backup, Some(Duration::ZERO)));
+        cluster.restart(1).await;
+        cluster.hindered(1, waits_for).await;
+        for id in [2, 3] {
+            cluster.restart(id).await;
+        }
+        cluster.ready(1).await;
+        assert!(cluster.grant_at_real_time(1, "a").await > after_backup);
+    }
 }

@@ -29,18 +29,23 @@ pub(super) struct Counters {
 }
 
 impl Counters {
+    /// Decides how high the counters must be. Call it before each entry. It waits only after a clock has stepped.
+    pub(super) async fn update_target(&mut self, shared: &Shared, leader: LeaderStamp) {
+        let lead = wall_clock_lead(shared);
+        let is_current = self.leader == Some(leader) && lead.abs_diff(self.lead) <= LEAP;
+        // A restored cluster may have a single clock until it opens, and `membership::opening` raises the counters.
+        if is_current || shared.level_in_force() < LEVEL_COUNTERS || shared.state.read().quiet_left_ms().is_some() {
+            return;
+        }
+        shared.peer_clocks.settle(&shared.clock).await;
+        *self = Self { leader: Some(leader), lead, awaited: present(shared) };
+    }
+
     /// What the next entry has to begin with. openraft may refuse an entry and go on. So each one has it, until one of
     /// them was applied. A leader that founds the cluster has done it by that.
     pub(super) fn raise(&mut self, shared: &Shared, leader: LeaderStamp, founds: bool) -> Option<Bytes> {
-        let lead = shared.clock.unix().saturating_sub(shared.clock.monotonic());
         if founds && self.leader != Some(leader) {
-            *self = Self { leader: Some(leader), lead, awaited: None };
-        }
-        if shared.level_in_force() < LEVEL_COUNTERS {
-            return None;
-        }
-        if self.leader != Some(leader) || lead.abs_diff(self.lead) > LEAP {
-            *self = Self { leader: Some(leader), lead, awaited: present(shared) };
+            *self = Self { leader: Some(leader), lead: wall_clock_lead(shared), awaited: None };
         }
         let to = self.awaited?;
         if shared.state.read().counts_from(to) {
@@ -50,6 +55,10 @@ impl Counters {
         let operation = Operation::RaiseCounters(RaiseCounters { to });
         Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
     }
+}
+
+fn wall_clock_lead(shared: &Shared) -> Duration {
+    shared.clock.unix().saturating_sub(shared.clock.monotonic())
 }
 
 /// The number that belongs to the present time.
