@@ -335,7 +335,9 @@ impl Node {
     /// cluster is founded.
     pub async fn backup(&self, deadline: Instant) -> Result<Option<Backup>, ReadError> {
         // Before the tables are read: tokens that are given out meanwhile count to the time after the backup.
-        let time = self.parts.options.clock.unix();
+        let Shared { peer_clocks, clock, .. } = &*self.parts.shared;
+        peer_clocks.settle(clock).await;
+        let time = peer_clocks.median_or_own(clock);
         self.read_barrier(deadline).await?;
         let parts = self.parts();
         let members = {

@@ -104,6 +104,7 @@ impl Parts {
             transport: Arc::clone(&self.transport),
             options: self.options.clone(),
             founding: self.founding.clone(),
+            shared: Arc::clone(&self.shared),
             since: self.options.clock.monotonic(),
             standing: Arc::clone(&self.standing),
         };
@@ -274,6 +275,7 @@ impl Parts {
             leadership: Arc::clone(&self.leadership),
             transport: Arc::clone(&self.transport),
             debt: Arc::clone(&self.debt),
+            shared: Arc::clone(&self.shared),
         };
         self.spawn_until_stopped(recall.run())
     }

@@ -85,8 +85,8 @@ impl AddressBook {
     }
 
     /// The same, with their addresses.
-    pub(crate) fn listed_peers(&self) -> impl Iterator<Item = (u64, String)> {
-        self.listed.clone().into_iter()
+    pub(crate) fn listed_addresses(&self) -> &BTreeMap<u64, String> {
+        &self.listed
     }
 
     /// Whether this node's settings have this address.

@@ -254,7 +254,11 @@ impl PeerLink {
             Ok(Ok(response)) => {
                 failpoint!("peer_vote::answer::after", pass);
                 let response = response.into_inner();
-                self.shared.peer_clocks.note(self.target, response.unix_ms, &self.shared.clock);
+                self.shared.peer_clocks.record(self.target, response.unix_ms, &self.shared.clock);
+                if response.granted && pre_vote {
+                    // openraft chooses the term as soon as it has this response.
+                    self.shared.peer_clocks.settle(&self.shared.clock).await;
+                }
                 if response.granted && !pre_vote {
                     self.shared.promises.note(self.target, Promise { to: request.vote.leader_id, last: None });
                 }

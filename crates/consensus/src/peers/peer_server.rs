@@ -21,6 +21,7 @@ use crate::lead::debt::Debt;
 use crate::lead::hand_over::{Initiator, hand_over_to};
 use crate::lead::leader_loss::LeaderLoss;
 use crate::lead::leadership::Leadership;
+use crate::lead::present_time;
 use crate::lead::queue::ProposerHandle;
 use crate::lead::quorum::Quorum;
 use crate::lead::read_index;
@@ -270,7 +271,7 @@ impl Peer for PeerService {
             promise,
             last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
             followers: self.followers(),
-            unix_ms: u64::try_from(self.shared.clock.unix().as_millis()).ok(),
+            unix_ms: present_time::unix_ms(&self.shared.clock),
             round_trips: measurements.round_trips_to_pb(),
             clock_skew_ms: measurements.clock_skew_ms,
             leader_priority: self.leader_priority,
@@ -347,7 +348,7 @@ impl Peer for PeerService {
         };
         let answer = self.unless_stopped(answer).await?;
         failpoint!("peer_vote::answer::before", pass);
-        let unix_ms = u64::try_from(self.shared.clock.unix().as_millis()).unwrap_or(0);
+        let unix_ms = present_time::unix_ms(&self.shared.clock);
         Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&answer) }))
     }
 
@@ -377,6 +378,8 @@ impl Peer for PeerService {
             self.shared.manual_transfers.receive(from);
         }
         let transfer = TransferLeaderRequest::new(from, message.to, last);
+        // The successor chooses its term immediately, without a pre-vote.
+        self.shared.peer_clocks.settle(&self.shared.clock).await;
         let answer = self.raft.handle_transfer_leader(transfer).await.map_err(fatal)?;
         answer.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(pb::TransferLeaderResponse {}))

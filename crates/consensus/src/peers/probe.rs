@@ -45,7 +45,8 @@ impl Prober {
         let (mut running, mut probed) = (FuturesUnordered::new(), BTreeSet::new());
         let mut reported_skew = false;
         loop {
-            let peers = self.peers();
+            let peers = targets(&self.raft, &self.shared, &self.transport);
+            self.shared.peer_clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| slot_of(*id) != node));
             self.shared.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
             self.update_timing();
             self.log_clock_skew(&mut reported_skew);
@@ -58,20 +59,11 @@ impl Prober {
             }
             tokio::select! {
                 biased;
+                () = self.shared.peer_clocks.invalidated() => (running, probed) = Default::default(),
                 Some(id) = running.next() => drop(probed.remove(&id)),
                 () = tokio::time::sleep(INTERVAL) => {}
             }
         }
-    }
-
-    /// The other members. A node that is bootstrapping or joining has none yet, and probes the peers in its settings.
-    fn peers(&self) -> Vec<(NodeId, String)> {
-        let (book, own) = (&self.transport.book, *self.raft.node_id());
-        let members = current::members(&self.raft);
-        if members.is_empty() {
-            return book.listed_peers().filter(|(node, _)| *node != slot_of(own)).collect();
-        }
-        members.iter().filter(|(id, _)| *id != own).map(|(id, member)| (*id, book.address(*id, member))).collect()
     }
 
     async fn probe(&self, id: NodeId, address: &str) {
@@ -93,7 +85,9 @@ impl Prober {
         let mut report = None;
         for number in 0..REQUESTS_MAX {
             let (needed, sent) = (self.leadership.needed(), times::now());
-            let response = self.request(client.clone()).await?;
+            let response = self.request(client.clone()).await;
+            record_clock(&self.shared, id, response.as_ref());
+            let response = response?;
             let sample = sent.elapsed();
             report = self.report(id, &response, sample, needed);
             if number > 0 || !links.is_outlier(id, sample) {
@@ -126,7 +120,7 @@ impl Prober {
             .filter(|member| (id, member.incarnation) == (response.node_id, response.incarnation))?;
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         let own_ms = i64::try_from(self.shared.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
-        let peer_ms = response.unix_ms.and_then(|ms| i64::try_from(ms).ok()).filter(|_| is_voter);
+        let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
         let voters = current::voter_slots(&self.raft);
         let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
         let has_same_leader = response.leader.is_some() && response.leader == *self.leadership.known().borrow();
@@ -157,5 +151,31 @@ impl Prober {
             _ => {}
         }
         *reported = wrong.is_some();
+    }
+}
+
+/// The other members and their addresses. During a bootstrap, a join or a restore, also the configured peers that are not
+/// members yet.
+pub(crate) fn targets(raft: &Raft, shared: &Shared, transport: &Transport) -> Vec<(NodeId, String)> {
+    let (book, own) = (&transport.book, *raft.node_id());
+    let members = current::members(raft);
+    let others = members.iter().filter(|(id, _)| slot_of(*id) != slot_of(own));
+    let mut targets: Vec<_> = others.map(|(id, member)| (*id, book.address(*id, member))).collect();
+    let is_open = {
+        let state = shared.state.read();
+        state.cluster().is_some() && state.quiet_left_ms().is_none()
+    };
+    if !is_open {
+        let is_new = |node: u64| node != slot_of(own) && members.iter().all(|(id, _)| slot_of(*id) != node);
+        targets.extend(book.listed_addresses().clone().into_iter().filter(|(node, _)| is_new(*node)));
+    }
+    targets
+}
+
+/// Records the wall clock in a response, for tokens and terms. `response` is None if the request failed.
+pub(crate) fn record_clock(shared: &Shared, id: NodeId, response: Option<&pb::IdentifyResponse>) {
+    match response.filter(|response| slot_of(response.node_id) == slot_of(id) && response.unix_ms > 0) {
+        Some(response) => shared.peer_clocks.record(id, response.unix_ms, &shared.clock),
+        None => shared.peer_clocks.mark_unreachable(|node| node == slot_of(id)),
     }
 }
