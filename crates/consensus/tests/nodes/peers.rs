@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::{Stream, stream};
 use leasehold_consensus::Tuning;
 use leasehold_proto::peer::peer_client::PeerClient;
 use leasehold_proto::peer::{
-    AppendRequest, IdentifyRequest, IdentifyResponse, LeaderId, LogId, ReadIndexRequest, Vote,
+    AppendRequest, AppendResponse, IdentifyRequest, IdentifyResponse, LeaderId, LogId, ReadIndexRequest, Vote,
 };
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 use crate::cluster::{Cluster, applied};
 
@@ -39,15 +39,25 @@ impl Stranger {
 
     /// Sends one heartbeat again and again in the name of `from`, until the node stops.
     async fn repeats(mut self, from: IdentifyResponse, heartbeat: AppendRequest) {
-        let mut request = Request::new(stream::repeat(heartbeat).throttle(Duration::from_micros(500)));
+        let heartbeats = stream::repeat(heartbeat).throttle(Duration::from_micros(500));
+        let mut answers = self.append(&from, heartbeats).await.unwrap();
+        while let Ok(Some(_)) = answers.message().await {}
+    }
+
+    /// Opens a stream of heartbeats in the name of `from`.
+    async fn append(
+        &mut self,
+        from: &IdentifyResponse,
+        heartbeats: impl Stream<Item = AppendRequest> + Send + 'static,
+    ) -> Result<Streaming<AppendResponse>, Status> {
+        let mut request = Request::new(heartbeats);
         let metadata = request.metadata_mut();
-        for (header, node) in [("leasehold-from", &from), ("leasehold-to", &self.node)] {
+        for (header, node) in [("leasehold-from", from), ("leasehold-to", &self.node)] {
             metadata.insert(header, format!("{}-{:016x}", node.node_id, node.incarnation).parse().unwrap());
         }
-        metadata.insert("leasehold-cluster", from.cluster_id.unwrap().parse().unwrap());
+        metadata.insert("leasehold-cluster", from.cluster_id.as_ref().unwrap().parse().unwrap());
         metadata.insert("leasehold-heartbeats", "1".parse().unwrap());
-        let mut answers = self.client.append(request).await.unwrap().into_inner();
-        while let Ok(Some(_)) = answers.message().await {}
+        Ok(self.client.append(request).await?.into_inner())
     }
 }
 
@@ -104,4 +114,33 @@ async fn a_new_leader_does_not_apply_what_only_a_former_one_had() {
     cluster.ready(1).await;
     cluster.grant(1, "after").await;
     assert!(cluster.running.values().all(|node| applied(node) < 1_000));
+}
+
+/// The test plays node 2 on a reverted data directory. The real node 2 is that node after the repair.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_conflicting_log_was_repaired_can_lead() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    for needs_vote_of_3 in [false, true] {
+        cluster.grant(2, &format!("before {needs_vote_of_3}")).await;
+        cluster.agree().await;
+        let reverted = Stranger::dial(&cluster, 2).await.node;
+        cluster.stop(2).await;
+        let leader = Some(LeaderId { term: u64::MAX / 2, node: 2 });
+        let vote = Some(Vote { leader, committed: true });
+        // After the conflict, even a heartbeat that names no entry is rejected in that term.
+        for prev in [Some(LogId { leader, index: 1 }), None] {
+            let message = stream::iter([AppendRequest { vote, prev, ..Default::default() }]);
+            if let Ok(mut responses) = Stranger::dial(&cluster, 3).await.append(&reverted, message).await {
+                assert_eq!(responses.message().await.unwrap(), None);
+            }
+        }
+        cluster.restart(2).await;
+        cluster.ready(2).await;
+        if needs_vote_of_3 {
+            cluster.stop(1).await;
+        }
+        cluster.transfer_leader(2).await;
+        cluster.grant(3, &format!("after {needs_vote_of_3}")).await;
+        cluster.agree().await;
+    }
 }
