@@ -333,11 +333,10 @@ impl Peer for PeerService {
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         self.check(request.metadata())?;
-        let candidate = peer_of(request.metadata(), FROM_HEADER)?.node;
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
         let vote = convert::vote_request_from_pb(message).map_err(malformed)?;
-        if self.debt.forbids(&vote) || self.contradictions.is_outcast(candidate) {
+        if self.debt.forbids(&vote) || self.contradictions.forbids(&vote) {
             return Err(Status::failed_precondition(
                 "vote rejected: this node may have acknowledged entries that the candidate lacks",
             ));
