@@ -16,6 +16,7 @@ use crate::lead::leader_clock::LeaderClock;
 use crate::lead::present_time::PeerClocks;
 use crate::lead::priority::ManualTransfers;
 use crate::lead::unwritten_time::UnwrittenTime;
+use crate::peers::ack_fence::AckFences;
 use crate::peers::commit_notices::Awaited;
 use crate::peers::links::Links;
 use crate::peers::memory::Memory;
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) links: Links,
     pub(crate) timing: Arc<Timing>,
     pub(crate) manual_transfers: ManualTransfers,
+    pub(crate) ack_fences: AckFences,
     /// The earliest pending deadline after the last applied entry. `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
     /// Applied log time, for readers that need nothing else of the tables.
@@ -107,6 +109,7 @@ impl Shared {
             links: Links::default(),
             timing: Arc::default(),
             manual_transfers: ManualTransfers::default(),
+            ack_fences: AckFences::default(),
             earliest_deadline: AtomicU64::new(u64::MAX),
             now: AtomicU64::new(0),
             level_in_force: AtomicU32::new(0),

@@ -4,6 +4,7 @@
 //! The server and `forward` hand commands to the queue in `lead`. The server also answers with what `lead`, `apply`
 //! and `membership` know. Of `node` this folder uses only `identity`.
 
+pub(crate) mod ack_fence;
 pub(crate) mod address_book;
 mod append_exchange;
 mod commit_bound;

@@ -7,6 +7,7 @@ use leasehold_platform::net::Dialer;
 use leasehold_state_machine::{LEVEL_MAX, StateMachine};
 use openraft::errors::RPCError;
 use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
+use openraft::raft::StreamAppendError;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -124,4 +125,39 @@ async fn a_heartbeat_that_was_given_up_does_not_answer_the_next_one() {
     assert!(matches!(answer, Some(Ok(Err(_)))), "{answer:?}");
     drop(answers);
     node.shutdown().await;
+}
+
+/// To the leader, this is a follower that acknowledged entries, was rolled back, and then rejected a heartbeat.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledgement_that_a_heartbeat_conflict_overtakes_is_rejected() {
+    let Pair { node, mut link, mut heartbeats, _folders } = node_and_link().await;
+    let mut overtaken = link.stream_append(stream::once(ready(append())), option()).await.unwrap();
+    let mut conflict = heartbeats.stream_append(stream::once(ready(conflicting())), option()).await.unwrap();
+    assert!(matches!(conflict.next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
+    let stale = overtaken.next().await;
+    assert!(!matches!(stale, Some(Ok(Ok(_)))), "{stale:?}");
+    drop(overtaken);
+    let fresh = link.stream_append(stream::once(ready(append())), option()).await.unwrap().next().await;
+    assert!(matches!(fresh, Some(Ok(_))), "{fresh:?}");
+    node.shutdown().await;
+}
+
+/// openraft has passed an acknowledgement to its core only when it polls for the next one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_conflict_waits_for_an_acknowledgement_that_openraft_is_handling() {
+    let Pair { node, mut link, mut heartbeats, _folders } = node_and_link().await;
+    let mut responses = link.stream_append(stream::once(ready(append())), option()).await.unwrap();
+    assert!(matches!(responses.next().await, Some(Ok(Ok(_)))));
+    let mut conflict = heartbeats.stream_append(stream::once(ready(conflicting())), option());
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut conflict).await.is_err());
+    assert!(responses.next().await.is_none());
+    assert!(matches!(conflict.await.unwrap().next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
+    node.shutdown().await;
+}
+
+/// Names an entry that the node does not have.
+fn conflicting() -> AppendEntriesRequest<TypeConfig> {
+    let leader_id = LeaderId { term: Term(LATER + 1_000), node_id: 2 };
+    let prev_log_id = Some(LogId { leader_id, index: 1_000_000 });
+    AppendEntriesRequest { vote: Vote { leader_id, committed: true }, prev_log_id, ..append() }
 }
