@@ -282,15 +282,18 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
     {
+        let fence = self.shared.ack_fences.of(self.target);
         if self.purpose == Purpose::Control {
             return Box::pin(async move {
                 let results = self.send_heartbeats(input).await?;
+                fence.observe(&results).await;
                 let results: BoxStream<'s, _> = Box::pin(stream::iter(results));
                 Ok(results)
             });
         }
         Box::pin(async move {
             self.pause_after_failure().await;
+            let acks = fence.filter().await;
             let exchange = AppendExchange::new(self.times(), STORE_TIMEOUT);
             let requests = self.shared.awaited.gather(input, self.heartbeat);
             let opened = self.open_append(exchange.requests(requests, self.shared())).await;
@@ -318,7 +321,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                 let go_on = matches!(result, Ok(Ok(_)));
                 Some((result, go_on.then_some((answers, exchange, answered + 1))))
             });
-            let results: BoxStream<'s, _> = Box::pin(results);
+            let results: BoxStream<'s, _> = Box::pin(acks.apply(results));
             Ok(results)
         })
     }
