@@ -10,7 +10,7 @@ use anyhow::Context;
 use leasehold_cli::exit::{Exit, Failure, report};
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
-use leasehold_consensus::{Node, StartError, StopReason, runtime};
+use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError};
 use leasehold_platform::descriptors;
 use leasehold_platform::names;
@@ -65,7 +65,8 @@ async fn serve(args: ServeArgs) -> Result<Exit, Failure> {
         if let Some(why) = refused {
             return Err(Failure::usage(why));
         }
-        settings.remarks.iter().for_each(|remark| output::note(&format!("leasehold: {remark}")));
+        let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
+        settings.remarks.iter().chain(&warnings).for_each(|remark| output::note(&format!("leasehold: {remark}")));
         output::data(&settings.summary());
         return Ok(Exit::Ok);
     }

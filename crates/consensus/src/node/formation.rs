@@ -22,7 +22,7 @@ use crate::lead::clock_probe;
 use crate::lead::founding::{ClockBehind, Founding};
 use crate::membership::place::Place;
 use crate::membership::slot::{SLOT_MAX, is_joined, list, slot_of};
-use crate::node::founding_anew::{forget_lost, founds_anew};
+use crate::node::founding_anew::take_founders;
 use crate::node::identity::{self, Identity, IdentityFile};
 use crate::node::joining::doubt;
 use crate::peers::transport::Transport;
@@ -182,10 +182,7 @@ impl Formation {
                 Err(status) => silent.push(format!("node {id} at {address}: {}", status.message())),
             }
         }
-        forget_lost(&mut answers);
-        let founders: BTreeSet<u64> =
-            answers.iter().filter(|(_, answer)| founds_anew(answer)).map(|(id, _)| *id).collect();
-        answers.retain(|id, _| !founders.contains(id));
+        let founders = take_founders(&mut answers);
         if let Some(anew) = self.options.anew.as_ref().filter(|_| !is_joined(own.node_id))
             && let Some(step) = self.found_anew(anew, &answers, &founders).await
         {

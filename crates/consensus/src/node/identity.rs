@@ -63,29 +63,38 @@ impl IdentityFile {
     /// Reads the identity of a data folder, or gives a new folder one.
     pub(crate) fn open(data_dir: &Path, node_id: u64) -> Result<Self, StartError> {
         let path = data_dir.join(FILE);
-        let data = |text: String| StartError::Data(text);
-        let found = files::read_record(&path, MAGIC, VERSION).map_err(|error| data(remedy::of_record(&error)))?;
-        let identity = match found {
-            Some(payload) => {
-                codec::decode(&payload).map_err(|error| data(format!("{}: {error}. {REPLACE}", path.display())))?
-            }
+        let identity = match Self::read(data_dir, node_id)? {
+            Some(identity) => identity,
             None => {
-                let occupied = ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists());
-                if occupied {
-                    return Err(data(format!(
-                        "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
-                         copied. Restore the file if you have a copy. {REPLACE}",
-                        path.display()
-                    )));
-                }
                 let identity = Identity { node_id, incarnation: random::rng().random(), cluster: None };
-                let io = |error: io::Error| data(format!("{}: {error}", path.display()));
+                let io = |error: io::Error| StartError::Data(format!("{}: {error}", path.display()));
                 failpoint!("identity::create::before").map_err(io)?;
-                write(&path, &identity).map_err(|error| data(format!("{}: {error}", path.display())))?;
+                write(&path, &identity).map_err(|error| StartError::Data(format!("{}: {error}", path.display())))?;
                 failpoint!("identity::create::after").map_err(io)?;
                 identity
             }
         };
+        let has_voted = AtomicBool::new(data_dir.join(VOTED).exists());
+        Ok(Self { path, current: Mutex::new(identity), has_voted, intended: Mutex::default() })
+    }
+
+    /// Reads and checks the identity of a data directory. None if the directory is new.
+    pub(crate) fn read(data_dir: &Path, node_id: u64) -> Result<Option<Identity>, StartError> {
+        let path = data_dir.join(FILE);
+        let data = |text: String| StartError::Data(text);
+        let found = files::read_record(&path, MAGIC, VERSION).map_err(|error| data(remedy::of_record(&error)))?;
+        let Some(payload) = found else {
+            if ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists()) {
+                return Err(data(format!(
+                    "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
+                     copied. Restore the file if you have a copy. {REPLACE}",
+                    path.display()
+                )));
+            }
+            return Ok(None);
+        };
+        let identity: Identity =
+            codec::decode(&payload).map_err(|error| data(format!("{}: {error}. {REPLACE}", path.display())))?;
         let owner = slot_of(identity.node_id);
         if owner != node_id && identity.node_id != node_id {
             return Err(StartError::Identity(format!(
@@ -94,8 +103,13 @@ impl IdentityFile {
                 data_dir.display(),
             )));
         }
-        let has_voted = AtomicBool::new(data_dir.join(VOTED).exists());
-        Ok(Self { path, current: Mutex::new(identity), has_voted, intended: Mutex::default() })
+        Ok(Some(identity))
+    }
+
+    /// An identity without a file or a cluster, which is enough to call `Identify` on other nodes.
+    pub(crate) fn detached(node_id: u64) -> Self {
+        let current = Mutex::new(Identity { node_id, incarnation: 0, cluster: None });
+        Self { path: PathBuf::new(), current, has_voted: AtomicBool::new(false), intended: Mutex::default() }
     }
 
     pub(crate) fn get(&self) -> Identity {

@@ -360,3 +360,53 @@ fn a_console_password_on_the_command_line_gets_a_warning() {
     assert!(warning.contains("console-password-file") && !warning.contains("sesame"), "{warning}");
     assert!(!remarks(&[]).contains("console-password"));
 }
+
+#[test]
+fn check_rejects_and_delays_the_same_restores_as_a_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let restore = |data_dir: &str| {
+        let mut command = serve(&path(data_dir));
+        command.arg("--holders-stopped").arg("--restore").arg(path("backup"));
+        command
+    };
+    let run_until_ready = |command: Command| {
+        let (server, started) = Server::start(command);
+        until_ready(started["http"].as_str().unwrap());
+        (server, started)
+    };
+    let warnings = |command: &mut Command| {
+        let checked = command.arg("--check").output().unwrap();
+        assert!(checked.status.success(), "{checked:?}");
+        String::from_utf8(checked.stderr).unwrap()
+    };
+    let (mut lost, started) = run_until_ready(serve(&path("lost")));
+    let endpoint = started["client"].as_str().unwrap();
+    let backup = leasehold().args(["cluster", "backup", "--endpoints", endpoint]).output().unwrap();
+    std::fs::write(path("backup"), backup.stdout).unwrap();
+
+    let peers = format!("1=127.0.0.1:1,2={}", started["peer"].as_str().unwrap());
+    let mut beside_lost = leasehold();
+    beside_lost.args(["serve", "--node-id", "1", "--bootstrap", "--peers", &peers, "--data-dir"]).arg(path("new"));
+    let warning = warnings(beside_lost.arg("--restore").arg(path("backup")));
+    assert!(warning.contains("would wait") && warning.contains("still running"), "{warning}");
+    lost.end_by(Signal::TERM);
+
+    std::fs::write(path("clock"), "0 -3600").unwrap();
+    let warning = warnings(restore("new").arg("--test-clock").arg(path("clock")));
+    assert!(warning.contains("would wait") && warning.contains("behind the backup's timestamp"), "{warning}");
+    assert!(!warnings(&mut restore("new")).contains("would wait"));
+    assert!(!path("new").exists(), "a check creates nothing");
+
+    run_until_ready(serve(&path("unrelated"))).0.end_by(Signal::TERM);
+    for data_dir in ["lost", "unrelated"] {
+        let (code, error) = refusal(restore(data_dir).arg("--check"));
+        let (start_code, start_error) = refusal(&mut restore(data_dir));
+        assert!(error.contains("not restored from this backup") && start_error.contains(error.trim()), "{error}");
+        assert_eq!(code, start_code);
+    }
+
+    run_until_ready(restore("new")).0.end_by(Signal::TERM);
+    let restored = warnings(restore("new").arg("--test-clock").arg(path("clock")));
+    assert!(!restored.contains("would wait"), "{restored}");
+}
