@@ -46,6 +46,7 @@ pub use node::identity::{belongs_to_cluster, is_data_folder};
 pub use node::options::{Anew, NodeOptions, OptionsError, Tuning};
 pub use node::raise_level::{RaiseLevelError, RaisedLevel};
 pub use node::readings::{DiskUse, Readings};
+pub use node::restore_check::check_restore;
 pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{TransferLeaderError, TransferredLeader};
 pub use node::{Node, RedisNode, RemoveError, Settled, Submissions, Submitted};

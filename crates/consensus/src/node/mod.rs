@@ -23,6 +23,7 @@ pub(crate) mod readings;
 pub(crate) mod recovery;
 mod redis_nodes;
 mod removing;
+pub(crate) mod restore_check;
 mod set_aside;
 mod shorter_quiet;
 mod start;
