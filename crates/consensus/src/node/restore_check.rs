@@ -19,7 +19,7 @@ use crate::peers::transport::Transport;
 use crate::{Backup, NodeOptions, StartError};
 
 /// Returns the error with which a start would reject the backup in `options`, or else warnings about why it would
-/// wait. Queries the peers and the members in the backup, and creates no files.
+/// wait. Queries the peers and the members in the backup, and creates no data directory.
 pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartError> {
     let Some(backup) = options.anew.as_ref().and_then(|anew| anew.backup.as_ref()) else { return Ok(Vec::new()) };
     let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), Vec::new());
@@ -41,26 +41,21 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
     Ok(reasons.into_iter().map(|reason| format!("restore: a start would wait: {reason}")).collect())
 }
 
-/// The clusters that the data directory's cluster has replaced. None if the directory has no state yet.
+/// The clusters that the data directory's cluster has replaced. None if the directory has no state yet. If its
+/// node is running, that node reports them.
 async fn replaced_by(
     own: ClusterId,
     options: &NodeOptions,
     transport: &Transport,
 ) -> Result<Option<Vec<String>>, StartError> {
-    // A running node has locked the directory.
-    if let Ok(running) = transport.identify(&options.peer_address).await
-        && running.cluster_id == Some(own.to_string())
-        && !running.members.is_empty()
-    {
-        return Ok(Some(running.replaced));
-    }
-    if !options.data_dir.join("log").exists() {
-        return Ok(None);
+    if let Err(locked) = DataDir::lock(&options.data_dir).map(drop) {
+        let running = transport.identify(&options.peer_address).await.ok();
+        let running = running.filter(|running| running.cluster_id == Some(own.to_string())).ok_or(locked)?;
+        return Ok((!running.members.is_empty()).then_some(running.replaced));
     }
     match backup_of(&options.data_dir) {
         Ok(stored) => Ok(Some(stored.replaced.iter().map(|lost| lost.cluster.to_string()).collect())),
-        // Either it has no state, or it is locked.
-        Err(DumpError::Folder(_)) => DataDir::lock(&options.data_dir).map(|_| None),
+        Err(DumpError::Folder(_)) => Ok(None),
         Err(error) => Err(StartError::Data(error.to_string())),
     }
 }

@@ -385,9 +385,9 @@ fn check_rejects_and_delays_the_same_restores_as_a_start() {
     let backup = leasehold().args(["cluster", "backup", "--endpoints", endpoint]).output().unwrap();
     std::fs::write(path("backup"), backup.stdout).unwrap();
 
-    let peers = format!("1=127.0.0.1:1,2={}", started["peer"].as_str().unwrap());
+    let peers = format!("1={},2=127.0.0.1:1", started["peer"].as_str().unwrap());
     let mut beside_lost = leasehold();
-    beside_lost.args(["serve", "--node-id", "1", "--bootstrap", "--peers", &peers, "--data-dir"]).arg(path("new"));
+    beside_lost.args(["serve", "--node-id", "2", "--bootstrap", "--peers", &peers, "--data-dir"]).arg(path("new"));
     let warning = warnings(beside_lost.arg("--restore").arg(path("backup")));
     assert!(warning.contains("would wait") && warning.contains("still running"), "{warning}");
     lost.end_by(Signal::TERM);
