@@ -76,7 +76,7 @@ fn a_refused_second_send_does_not_hide_the_effect_of_the_first() {
 /// Level 3 applies holds as the builds did that had these bugs. The seed has no access tokens, so it has the client.
 #[test]
 fn broken_promises_of_holds_are_found() {
-    let calm = ["--seed", "6", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
+    let calm = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
     let (_, summary) = sim(&[&calm[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
     let problems = problems(&summary);
     for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
