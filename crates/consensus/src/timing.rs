@@ -11,6 +11,7 @@ use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -63,6 +64,13 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// For a process that does not probe its peers. Its calls allow for the longest round trip.
+    pub(crate) fn unmeasured() -> Self {
+        let timing = Self::default();
+        timing.0.lock().is_measuring = true;
+        timing
+    }
+
     /// Adapts all timeouts to the longest round trip. The configured election timeouts are minimums.
     pub(crate) fn set(&self, round_trip: Duration, is_measuring: bool, election_min: Duration, election_max: Duration) {
         let round_trip = round_trip.min(ROUND_TRIP_MAX);
@@ -95,6 +103,15 @@ impl Timing {
         CURRENT.scope(self, task)
     }
 
+    /// The same for a stream of openraft that another task polls. The stream of append requests reads the clock to
+    /// timestamp them, and the HTTP/2 connection polls it.
+    pub(crate) fn scope_stream<S: Stream + Unpin>(
+        self: Arc<Self>,
+        mut inner: S,
+    ) -> impl Stream<Item = S::Item> + Unpin {
+        stream::poll_fn(move |cx| CURRENT.sync_scope(Arc::clone(&self), || inner.poll_next_unpin(cx)))
+    }
+
     /// None outside of openraft's tasks.
     pub(crate) fn with_current<T>(read: impl FnOnce(&Arc<Self>) -> T) -> Option<T> {
         CURRENT.try_with(read).ok()
@@ -106,7 +123,7 @@ pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Durati
     base.saturating_add(round_trip.saturating_mul(ROUND_TRIPS_PER_CALL))
 }
 
-/// A reading of openraft's clock. Outside of openraft's tasks, use only [`Self::real_elapsed`].
+/// A reading of openraft's clock. Outside of openraft's tasks, use only `elapsed`.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftInstant {
     raft: Instant,
@@ -118,11 +135,6 @@ impl RaftInstant {
     fn unscaled() -> Self {
         let real = times::now();
         Self { raft: real, real }
-    }
-
-    /// The real time since the clock was read.
-    pub(crate) fn real_elapsed(self) -> Duration {
-        times::now().saturating_duration_since(self.real)
     }
 
     /// When openraft's clock reaches this instant, at its current rate.
@@ -139,6 +151,11 @@ impl RaftInstant {
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         Timing::with_current(|timing| timing.0.lock().at(times::now())).unwrap_or_else(Self::unscaled)
+    }
+
+    /// The real time since the clock was read, in any task. openraft itself uses this only in its metrics.
+    fn elapsed(&self) -> Duration {
+        times::now().saturating_duration_since(self.real)
     }
 }
 
@@ -239,12 +256,12 @@ mod tests {
             let start = RaftInstant::now();
             tokio::time::sleep(ms(100)).await;
             set(&timing, 400);
-            assert_eq!(start.elapsed(), ms(100));
+            assert_eq!(RaftInstant::now() - start, ms(100));
             tokio::time::sleep_until((start + ms(200)).deadline()).await;
-            assert_eq!((start.elapsed(), start.real_elapsed()), (ms(200), ms(500)));
+            assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(200), ms(500)));
             set(&timing, 0);
             tokio::time::sleep(ms(100)).await;
-            assert_eq!((start.elapsed(), start.real_elapsed()), (ms(300), ms(600)));
+            assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(300), ms(600)));
         };
         Arc::clone(&timing).scope(test).await;
     }

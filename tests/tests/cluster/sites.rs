@@ -50,8 +50,15 @@ async fn default_settings_with_tls_bootstrap_and_fail_over_at_the_longest_round_
         let round_trips = status.nodes.iter().flat_map(|node| &node.round_trips);
         status.leader.is_some() && round_trips.filter(|to| Duration::from_micros(to.micros) >= ROUND_TRIP).count() == 6
     };
-    let leader = status_where(&cluster, 1, "all round trips are measured", is_measured).await?.leader();
-    let follower = leader % 3 + 1;
+    let status = status_where(&cluster, 1, "all round trips are measured", is_measured).await?;
+    let (leader, follower) = (status.leader(), status.leader() % 3 + 1);
+
+    // Only heartbeats keep an idle cluster's leader in office. These take longer than an election timeout.
+    let name = format!("leasehold_peer_seconds_count{{peer=\"{follower}\"}}");
+    let has_idled = || async { metric(&cluster, leader, &name).await.ok().filter(|count| *count >= 10.0) };
+    eventually(PATIENCE, "the leader sends heartbeats", has_idled).await.with_context(|| cluster.words())?;
+    ensure!(metric(&cluster, leader, "leasehold_term").await? == status.term as f64, "{}", cluster.words());
+
     let name = format!("leasehold_peer_round_trip_seconds{{peer=\"{leader}\"}}");
     ensure!(metric(&cluster, follower, &name).await? >= ROUND_TRIP.as_secs_f64());
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use crate::apply::shared::Shared;
 use crate::lead::lag::Commits;
 use crate::membership::slot::slot_of;
 use crate::runtime::spawn;
-use crate::timing::RaftInstant;
 use crate::types::Member;
 
 /// How often the age of the last contact is checked.
@@ -132,7 +132,7 @@ impl Leadership {
                 self.shared.note_alone(false);
                 return true;
             }
-            let age = leader.last_quorum_acked().map(RaftInstant::real_elapsed);
+            let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
             let age = age.unwrap_or_else(|| Unheard::since(unheard, self.term(), self.shared.clock.monotonic()));
             // The followers that still hear from this node are told so, too.
             self.shared.note_alone(age > contact_max);

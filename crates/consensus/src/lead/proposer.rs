@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -223,7 +223,7 @@ impl Proposer {
             return;
         }
         let acked =
-            || self.raft.as_leader().ok()?.last_quorum_acked().map(|acked| real.saturating_sub(acked.real_elapsed()));
+            || self.raft.as_leader().ok()?.last_quorum_acked().map(|acked| real.saturating_sub(acked.elapsed()));
         let heard = if is_only_voter(&self.raft) { Some(real) } else { acked() };
         if let Some(heard) = heard.filter(|heard| *heard > self.last_word) {
             self.last_word = heard;

@@ -16,6 +16,7 @@ use crate::lead::present_time::PeerClocks;
 use crate::membership::slot::slot_of;
 use crate::peers::address_book::AddressBook;
 use crate::peers::transport::Transport;
+use crate::timing::Timing;
 use crate::{Backup, NodeOptions, StartError};
 
 /// Returns the error with which a start would reject the backup in `options`, or else warnings about why it would
@@ -23,7 +24,9 @@ use crate::{Backup, NodeOptions, StartError};
 pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartError> {
     let Some(backup) = options.anew.as_ref().and_then(|anew| anew.backup.as_ref()) else { return Ok(Vec::new()) };
     let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), Vec::new());
-    let transport = Transport::new(Arc::new(IdentityFile::detached(options.node_id)), options.dialer.clone(), book);
+    let timing = Arc::new(Timing::unmeasured());
+    let transport =
+        Transport::new(Arc::new(IdentityFile::detached(options.node_id)), options.dialer.clone(), book, timing);
     // With this mark, a start begins by setting the data aside.
     if options.data_dir.is_dir() && marker::read(&options.data_dir, Mark::Outrun)?.is_none() {
         marker::check(&options.data_dir)?;

@@ -295,6 +295,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
             self.pause_after_failure().await;
             let acks = fence.filter().await;
             let exchange = AppendExchange::new(self.times(), STORE_TIMEOUT);
+            let input = Arc::clone(&self.shared.timing).scope_stream(input);
             let requests = self.shared.awaited.gather(input, self.heartbeat);
             let opened = self.open_append(exchange.requests(requests, self.shared())).await;
             self.note_opened(opened.is_ok());
