@@ -64,6 +64,14 @@ fn a_disk_that_pauses_moves_no_leadership() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
+#[test]
+fn a_distant_cluster_keeps_its_leader() {
+    let calm = ["--seeds", "3", "--seed", "1", "--once", "--fixed-members", "--only", "client-kill", "--steps", "5000"];
+    let (output, summary) = sim(&[&calm[..], &["--round-trip", "300"]].concat()).unwrap();
+    assert!(output.status.success(), "{}", problems(&summary));
+    assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
+}
+
 /// In both, a node sends a command twice and the second copy is refused: a release in 746, a revocation in 801.
 #[test]
 fn a_refused_second_send_does_not_hide_the_effect_of_the_first() {

@@ -26,6 +26,11 @@ pub(crate) fn elapsed() -> Duration {
     now
 }
 
+/// The true time since 1970.
+pub(super) fn unix() -> Duration {
+    EPOCH + elapsed()
+}
+
 /// Time begins, or has come so far without anybody looking.
 pub(super) fn set(now: Duration) {
     LAST.set(now);

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::disk::Loss;
 use super::host::endpoint;
-use super::run::{HEAL_MAX, Run};
+use super::run::Run;
 use super::stage::Stage;
 use super::world::NODES;
 use crate::audit::{Audit, take};
@@ -133,8 +133,8 @@ impl Run<'_> {
     fn audited(&mut self, auditor: &Auditor, grants: u64, when: &str) -> Result<()> {
         let (since, goal) = (Moment::now(), auditor.grants() + grants);
         while auditor.grants() < goal {
-            if since.elapsed() > HEAL_MAX {
-                self.world.stage.violation(format!("C13: no lock is granted within {HEAL_MAX:?} {when}"));
+            if since.elapsed() > self.heal_max {
+                self.world.stage.violation(format!("C13: no lock is granted within {:?} {when}", self.heal_max));
                 return Ok(());
             }
             self.step()?;
@@ -147,7 +147,7 @@ impl Run<'_> {
         let healed = Moment::now();
         let is_ready =
             |run: &Self, id: &u64| run.world.stage.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
-        while healed.elapsed() <= HEAL_MAX && !self.world.nodes.keys().all(|id| is_ready(self, id)) {
+        while healed.elapsed() <= self.heal_max && !self.world.nodes.keys().all(|id| is_ready(self, id)) {
             self.step()?;
         }
         let before = auditor.grants();
@@ -156,13 +156,13 @@ impl Run<'_> {
         auditor.audit().1 = true;
         loop {
             let nodes = self.world.node_ends();
-            let ending = Ending { healed, settled: Moment::now(), within: HEAL_MAX, fresh_grants, nodes };
+            let ending = Ending { healed, settled: Moment::now(), within: self.heal_max, fresh_grants, nodes };
             let mut report = Report::default();
             check_progress(&ending, &mut report);
             if report.violations().is_empty() {
                 return Ok(());
             }
-            if healed.elapsed() > HEAL_MAX {
+            if healed.elapsed() > self.heal_max {
                 for violation in report.violations() {
                     self.world.stage.violation(format!("after older copies were put back: {violation}"));
                 }

@@ -27,7 +27,7 @@ use crate::clock::Moment;
 
 /// After the faults everything has to work again within so long: clients get grants, let go of what they hold, and the
 /// nodes agree.
-pub(super) const HEAL_MAX: Duration = Duration::from_secs(30);
+const HEAL_MS_MAX: u64 = 30_000;
 /// Grants that show that it does.
 const GRANTS_AFTER_HEAL: u64 = 20;
 /// Steps between two faults, on average: drawn for each seed, so that some are calm enough for long queues and others
@@ -185,6 +185,8 @@ pub(super) struct Run<'a> {
     only: Option<SimFault>,
     random: StdRng,
     pub(super) step: u64,
+    /// Longer between distant sites, where a node that rejoins needs dozens of round trips.
+    pub(super) heal_max: Duration,
     fault_every: u64,
     next_fault: u64,
     drawn: Vec<Drawn>,
@@ -201,10 +203,12 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     let folder = temporary_folder()?;
     let mut random = StdRng::seed_from_u64(options.seed);
     let mut world = World::new(options, folder.path(), &mut random);
-    let fault_every = random.random_range(FAULT_EVERY_STEPS);
-    let next_fault = random.random_range(300..1_500);
+    let fault_every = world.sites.stretch(random.random_range(FAULT_EVERY_STEPS));
+    let next_fault = world.sites.stretch(random.random_range(300..1_500));
+    let steps = world.sites.stretch(options.steps);
     let members = (!options.fixed_members).then(|| Members::new(options.seed, &mut world));
     let mut run = Run {
+        heal_max: Duration::from_millis(world.sites.stretch(HEAL_MS_MAX)),
         world,
         without: options.without.clone(),
         only: options.only,
@@ -218,12 +222,13 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
         names: NameServers::new(options.seed),
         hits: Vec::new(),
     };
-    run.faults(options.steps)?;
+    run.faults(steps)?;
     let ending = run.heal()?;
     let (history, nodes) = run.finish(folder.path())?;
     let calls = history.records.len();
     let cells = run.cells(&history);
     run.judge(history, nodes, &ending);
+    run.check_wrong_clock();
     run.put_back(options.seed)?;
     let all = run.world.stage.trace();
     if let Some(path) = trace {
@@ -461,7 +466,7 @@ impl Run<'_> {
         self.world.set_links(wanted);
     }
 
-    /// Ends all faults; then clients get grants again, let go, and the nodes agree, or `HEAL_MAX` is over (C13).
+    /// Ends all faults; then clients get grants again, let go, and the nodes agree, or `heal_max` is over (C13).
     fn heal(&mut self) -> Result<Ending> {
         self.world.stage.note(format_args!("the faults end"));
         self.end_faults(|_, _| true);
@@ -478,10 +483,11 @@ impl Run<'_> {
         let (healed, granted) = (Moment::now(), self.world.granted());
         self.until(healed, "clients get grants again", |world| world.granted() >= granted + GRANTS_AFTER_HEAL)?;
         self.until_settled(healed)?;
+        let within = self.heal_max;
         let ending = |world: &World<'_>| Ending {
             healed,
             settled: Moment::now(),
-            within: HEAL_MAX,
+            within,
             fresh_grants: world.granted() - granted,
             nodes: world.node_ends(),
         };
@@ -498,10 +504,10 @@ impl Run<'_> {
     /// Goes on until the last change of the members is done.
     fn until_settled(&mut self, healed: Moment) -> Result<()> {
         while self.members.as_ref().is_some_and(|members| !members.are_settled()) {
-            if healed.elapsed() > HEAL_MAX {
+            if healed.elapsed() > self.heal_max {
                 self.world
                     .stage
-                    .violation(format!("the members did not settle within {HEAL_MAX:?} of the faults' end"));
+                    .violation(format!("the members did not settle within {:?} of the faults' end", self.heal_max));
                 return Ok(());
             }
             self.step()?;
@@ -512,8 +518,8 @@ impl Run<'_> {
     /// Goes on until this is done; when the time for healing is over, a little longer than it, so that this is seen.
     fn until(&mut self, healed: Moment, what: &str, mut done: impl FnMut(&mut World<'_>) -> bool) -> Result<()> {
         while !done(&mut self.world) {
-            if healed.elapsed() > HEAL_MAX {
-                self.world.stage.note(format_args!("not within {HEAL_MAX:?} of the faults' end: {what}"));
+            if healed.elapsed() > self.heal_max {
+                self.world.stage.note(format_args!("not within {:?} of the faults' end: {what}", self.heal_max));
                 return Ok(());
             }
             self.step()?;

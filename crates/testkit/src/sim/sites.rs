@@ -44,6 +44,17 @@ impl Sites {
         }
     }
 
+    /// The longest round trip between sites, with jitter.
+    pub(super) fn round_trip_max_ms(&self) -> u64 {
+        u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX) * u64::from(100 + self.jitter_percent) / 100
+    }
+
+    /// Lengthens a number of steps, up to twice at the longest round trip. Otherwise most faults would hit a distant
+    /// cluster before it has bootstrapped or recovered.
+    pub(super) fn stretch(&self, steps: u64) -> u64 {
+        steps + steps * u64::try_from(self.round_trip.as_millis()).unwrap_or(0) / ROUND_TRIP_MS_MAX
+    }
+
     /// The round trip between two nodes, without jitter.
     pub(super) fn between(&self, a: u64, b: u64) -> Duration {
         let site = |id: u64| self.sites[((id - 1) % NODES) as usize];

@@ -5,8 +5,11 @@ use std::path::Path;
 use anyhow::Result;
 use leasehold_consensus::debug::dump_log_on;
 
+use super::clock;
 use super::disk::SimDisk;
+use super::faults::SimFault;
 use super::host::data_dir;
+use super::members::{MemberChange, Members};
 use super::run::{Hit, Run};
 use crate::chaos::phase::{Phase, Phases};
 use crate::checker::{Bounds, Ending, Evidence, check, check_progress};
@@ -17,6 +20,12 @@ use crate::history::History;
 const HIT_MS: u64 = 20;
 /// While members change, whoever waits may be told of the grant so late, in ms. Most clients wait longer.
 const JOINING_TOLD_SLACK_MS: u64 = 4_000;
+/// An expiry is committed, and then reaches the node of the waiter.
+const ROUND_TRIPS_PER_NOTICE: u64 = 2;
+/// The last entries, the transfer or pre-vote, the vote, and the new leader's first entry (RULES.md, M40).
+const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
+/// Fencing tokens are this many times the Unix time in seconds (RULES.md, M58).
+const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 impl Run<'_> {
     /// What clients saw, and what the logs say.
@@ -83,10 +92,31 @@ impl Run<'_> {
             // A node that joins may take a call before it has the log, and hears of the grant only then.
             bounds.told_slack_ms = JOINING_TOLD_SLACK_MS;
         }
+        let round_trip_ms = self.world.sites.round_trip_max_ms();
+        bounds.late_slack_ms += ROUND_TRIPS_PER_NOTICE * round_trip_ms;
+        bounds.told_slack_ms += ROUND_TRIPS_PER_NOTICE * round_trip_ms;
+        bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
         let mut report = check(&Evidence { history, nodes, bounds });
         check_progress(ending, &mut report);
         for violation in report.violations() {
             self.world.stage.violation(violation.to_string());
+        }
+    }
+
+    /// One wrong clock must not move fencing tokens (RULES.md, M100). That needs three readings, which a node may lack
+    /// after a restart.
+    pub(super) fn check_wrong_clock(&self) {
+        let Some(wrong) = self.world.wrong_clock else { return };
+        let changes = self.members.as_ref().map(Members::made).unwrap_or_default();
+        if self.hits.iter().any(|hit| hit.fault.is_crash() || hit.fault == SimFault::FailingDisk)
+            || changes.keys().any(|change| *change != MemberChange::Transferred)
+        {
+            return;
+        }
+        let Some(node) = self.world.stage.node(wrong.node) else { return };
+        let (tokens_s, now_s) = (node.state().next_number() / TOKENS_PER_SECOND, clock::unix().as_secs());
+        if tokens_s > now_s + 1 {
+            self.world.stage.violation(format!("M100: tokens are {} s ahead because of {wrong:?}", tokens_s - now_s));
         }
     }
 }
