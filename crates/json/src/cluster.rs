@@ -1,7 +1,5 @@
 //! The cluster and its nodes.
 
-use std::collections::BTreeMap;
-
 use leasehold_proto::v1::{NodeStatus, StatusResponse};
 use serde::Serialize;
 
@@ -53,11 +51,17 @@ struct NodeJson<'a> {
     /// The public names of the secrets that it trusts; it uses the first. `own`: it has a certificate of an own
     /// authority. Absent if it has no TLS, or does not tell them.
     secrets: Option<&'a [String]>,
-    /// The round trip to each member that the node can reach, by node number.
-    round_trips_ms: BTreeMap<u64, f64>,
+    /// The round trip to each member that the node can reach.
+    round_trips: Vec<RoundTripJson>,
     /// Its wall clock minus the median of the voters' wall clocks. Absent if it is unknown.
     clock_skew_ms: Option<i64>,
     leader_priority: u32,
+}
+
+#[derive(Debug, Serialize)]
+struct RoundTripJson {
+    node: u64,
+    micros: u64,
 }
 
 impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
@@ -79,7 +83,7 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
             catching_up: node.catching_up,
             encryption: some_text(&node.encryption),
             secrets: (!node.secrets.is_empty()).then_some(&node.secrets),
-            round_trips_ms: node.round_trips.iter().map(|to| (to.node, to.micros as f64 / 1e3)).collect(),
+            round_trips: node.round_trips.iter().map(|to| RoundTripJson { node: to.node, micros: to.micros }).collect(),
             clock_skew_ms: node.clock_skew_ms,
             leader_priority: node.leader_priority,
         }
