@@ -16,8 +16,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::port::{Plaintext, Security};
 use super::{ByteStream, Dial, Dialer, connect, host_of, look_up};
-use crate::tls::{ClientTls, NodeTls, Proof, describe};
 use crate::names::{AddressCache, literal};
+use crate::tls::{ClientTls, NodeTls, Proof, describe};
 
 impl Dialer {
     /// Returns a dialer that encrypts its connections, and goes on only with a node that `tls` trusts.
