@@ -40,12 +40,15 @@ const PROBE_PAUSE: Duration = Duration::from_millis(10);
 const PROBE_MAX: Duration = Duration::from_millis(100);
 /// How many heartbeats a leader may miss before a follower checks on it.
 const SILENT_HEARTBEATS: u32 = 3;
-/// How long an election takes on a busy machine, with two votes synced and without its round trips. A longer one may run
-/// into the turn of the next follower.
+/// How long an election takes on a busy machine, with two votes synced. A longer one may run into the turn of the next
+/// follower.
 const TURN: Duration = Duration::from_millis(40);
 /// When a follower campaigns in its turn. The others may notice the loss a little later, and refuse until then. That
 /// costs nothing.
 const CAMPAIGNS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(15)];
+/// `TURN` and `CAMPAIGNS` have room for this round trip. Probes take a few ms on any busy machine, and adding those
+/// delayed a failover on one machine by 4 ms.
+const ROUND_TRIP_INCLUDED: Duration = Duration::from_millis(10);
 /// A follower that lags further with applying leaves the campaign to the others, or to the election time-outs. A new
 /// leader takes no commands before it has caught up.
 const APPLY_LAG_MAX: u64 = 1_000;
@@ -133,7 +136,7 @@ impl Watch {
             return;
         }
         // A turn has room for two pre-votes and a vote. A pre-vote that started earlier would cancel the previous one.
-        let round_trip = self.shared.timing.round_trip();
+        let round_trip = self.shared.timing.round_trip().saturating_sub(ROUND_TRIP_INCLUDED);
         let turn = TURN + 3 * round_trip;
         let campaigns = [CAMPAIGNS[0], CAMPAIGNS[1] + round_trip * 5 / 4];
         let mut waited = Duration::ZERO;
