@@ -187,8 +187,11 @@ fn class_of(word: &str, before: &[String]) -> String {
     let span = unit.len() < word.len() && ["ms", "s", "m", "h"].contains(&unit);
     // In JSON: "left_ms":226.
     let key = if last(1) == "\":" { last(2) } else { "" };
-    if span {
+    let is_round_trip = last(1) == ":" && before.iter().any(|word| word == "trips") && word.parse::<f64>().is_ok();
+    if span || is_round_trip {
         "<span>".to_owned()
+    } else if last(1) == "+" && word.len() == 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        "<build>".to_owned()
     } else if number && (key.ends_with("_ms") || key == "revision" || key == "applied" || key == "term") {
         "<number>".to_owned()
     } else if ["leader", "follower"].contains(&word) {
