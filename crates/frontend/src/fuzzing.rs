@@ -12,6 +12,7 @@ use leasehold_state_machine::{
 use prost::Message;
 
 use crate::dapr::fuzzing as dapr;
+use crate::http::v1::connect::fuzzing as websocket;
 use crate::redis::fuzzing as redis;
 use crate::{CallError, calls, convert, validate};
 
@@ -23,6 +24,7 @@ pub const TARGETS: &[Target] = &[
     ("requests", requests, seeds_of_requests),
     ("texts", texts, seeds_of_texts),
     ("dapr_bodies", dapr::run_bodies, dapr::seeds_of_bodies),
+    ("websocket", websocket::run, websocket::seeds),
 ];
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };

@@ -49,6 +49,8 @@ pub(crate) enum Door {
     Redis,
     /// Leasehold's own API over HTTP. Connections to its port have this label, too, whatever they are used for.
     Http,
+    /// A request on the WebSocket of the HTTP port.
+    WebSocket,
 }
 
 impl Door {
@@ -61,6 +63,7 @@ impl Door {
             Self::DaprHttp => "dapr-http",
             Self::Redis => "redis",
             Self::Http => "http",
+            Self::WebSocket => "websocket",
         }
     }
 
@@ -68,14 +71,15 @@ impl Door {
     pub(crate) fn protocol(self) -> Protocol {
         match self {
             Self::Grpc | Self::Connect | Self::DaprGrpc => Protocol::Grpc,
-            Self::DaprHttp | Self::Http => Protocol::Http,
+            Self::DaprHttp | Self::Http | Self::WebSocket => Protocol::Http,
             Self::Redis => Protocol::Redis,
         }
     }
 }
 
 /// The doors whose calls take rights.
-const GUARDED: [Door; 6] = [Door::Grpc, Door::Connect, Door::DaprGrpc, Door::DaprHttp, Door::Redis, Door::Http];
+const GUARDED: [Door; 7] =
+    [Door::Grpc, Door::Connect, Door::DaprGrpc, Door::DaprHttp, Door::Redis, Door::Http, Door::WebSocket];
 
 /// Numbers of calls, by door. Those of unnamed callers are counted for each call, so it must cost next to nothing.
 #[derive(Debug)]

@@ -53,6 +53,7 @@ pub(crate) use self::cancel::CancelGuard;
 use self::cancel::Cancels;
 pub(crate) use self::followers::{Followers, News};
 use self::generated_ids::RequestIds;
+pub(crate) use self::hold::{PendingHold, end_hold_response};
 use self::memory::MemoryLimit;
 use self::quotas::Quotas;
 #[cfg(test)]

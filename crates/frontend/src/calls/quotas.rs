@@ -17,13 +17,13 @@ const UNAUTHENTICATED_PER_SECOND: usize = 200;
 /// The rate grows by so much for each lease that was acquired anonymously, because its holder may still renew it (M92).
 const UNAUTHENTICATED_PER_SECOND_AND_LEASE: usize = 2;
 const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
-/// Principals share so many `Connect` streams for each connection that a listener accepts. A client opens one.
+/// Principals share so many `Connect` streams and WebSockets for each connection that a listener accepts. A client opens one.
 const STREAMS_PER_CONNECTION: usize = 2;
 
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) streams: Shares,
-    pub(super) waits: Shares,
+    pub(crate) waits: Shares,
     pub(super) watches: Shares,
     pub(super) events: Throttles,
     unauthenticated: Arc<Pace>,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
+use axum::http::StatusCode;
+use axum::http::header::UPGRADE;
 use futures_util::TryFutureExt;
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
@@ -15,6 +17,7 @@ use leasehold_consensus::runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::v1::connect::{self, Shutdown};
 use crate::accept::connections::{Connection, Connections, Peer};
 use crate::accept::gate;
 use crate::calls::Calls;
@@ -28,24 +31,30 @@ pub(crate) async fn serve(mut connections: Connections, routes: Router, calls: A
     let routes = gate::guard(routes, &calls).with_state(());
     let open = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(connections.next()).await {
-        let (peer, routes, stop, open) = (connection.peer(address), routes.clone(), stop.clone(), open.subscribe());
-        runtime::spawn(async move {
-            serve_connection(connection, peer, routes, stop).await;
-            drop(open);
-        });
+        let (peer, shutdown) = (connection.peer(address), Shutdown { stop: stop.clone(), _open: open.subscribe() });
+        runtime::spawn(serve_connection(connection, peer, routes.clone(), shutdown));
     }
     drop(connections);
     open.closed().await;
 }
 
-async fn serve_connection(connection: Connection, peer: Peer, routes: Router, stop: CancellationToken) {
+async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: Shutdown) {
+    let stop = shutdown.stop.clone();
     let (requests, routes) = (connection.requests(), TowerToHyperService::new(routes));
     let reported = Arc::clone(&requests);
     let service = service_fn(move |mut request: Request<Incoming>| {
         let requests = Arc::clone(&reported);
         requests.begin();
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
-        routes.call(request).inspect_ok(move |response| requests.answer(response.status().is_client_error()))
+        if request.headers().contains_key(UPGRADE) {
+            connect::prepare(&mut request, shutdown.clone());
+        }
+        routes.call(request).inspect_ok(move |response| {
+            // An upgraded request never ends: the bytes that follow are not headers.
+            if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                requests.answer(response.status().is_client_error());
+            }
+        })
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(BUFFER_BYTES_MAX);
@@ -54,7 +63,7 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, st
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
+    let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
     // An error means that the connection broke, which is up to its client.
     if stop.run_until_cancelled(serving.as_mut()).await.is_none() {
         requests.stop();

@@ -22,7 +22,7 @@ use bytes::BufMut;
 use leasehold_consensus::clock::deadline_after;
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -94,9 +94,17 @@ impl AsyncRead for ClientStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(self.0.stream.poll_read_ready(context))?;
-            match self.try_read_buf(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => return Poll::Ready(read.map(drop)),
+            let (room, mut has_read) = (buffer.remaining(), false);
+            let read = self.0.stream.try_io(Interest::READABLE, || {
+                let bytes = self.try_read_buf(buffer)?;
+                has_read = true;
+                // A short read has emptied the socket. Clearing the readiness now saves a read that would block.
+                if (1..room).contains(&bytes) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+            });
+            match read {
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Poll::Ready(Err(error)),
+                _ if has_read => return Poll::Ready(Ok(())),
+                _ => {}
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Writes why a request is refused.
 
-use axum::http::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
+use axum::http::header::{ALLOW, HeaderValue, UPGRADE, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use leasehold_json::RevisionText;
@@ -19,6 +19,13 @@ pub(super) enum HttpError {
     Call(#[from] CallError),
     #[error("no such call. Available calls: {}", names())]
     UnknownCall,
+    #[error("no such call on this connection. Available calls: hold, release")]
+    UnknownOperation,
+    #[error(
+        "this is a WebSocket endpoint: send a GET request over HTTP/1.1 with `Upgrade: websocket`. A proxy must pass \
+         on the Upgrade and Connection headers"
+    )]
+    NotWebSocket,
     #[error("use POST with a JSON object as the body (e.g. curl -d '{{}}'). See /v1/openapi.json for the fields")]
     NotPost,
     #[error(
@@ -40,7 +47,7 @@ pub(super) enum HttpError {
 
 /// An error, as clients see it.
 #[derive(Debug, Serialize)]
-struct ErrorJson {
+pub(super) struct ErrorJson {
     reason: &'static str,
     message: String,
     /// Where a watch can go on.
@@ -64,13 +71,22 @@ impl HttpError {
         match self {
             Self::Call(error) => (status_of(error), status::reason(error)),
             // A node of a newer build may have it.
-            Self::UnknownCall => (StatusCode::NOT_FOUND, "UNKNOWN_CALL"),
+            Self::UnknownCall | Self::UnknownOperation => (StatusCode::NOT_FOUND, "UNKNOWN_CALL"),
+            Self::NotWebSocket => (StatusCode::UPGRADE_REQUIRED, "NOT_WEBSOCKET"),
             Self::NotPost => (StatusCode::METHOD_NOT_ALLOWED, "NOT_POST"),
             Self::InUrl => (StatusCode::BAD_REQUEST, "IN_URL"),
             Self::NotJson(_) => (StatusCode::BAD_REQUEST, "NOT_JSON"),
             Self::Encoded => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "BODY_ENCODED"),
             Self::TooLong { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "BODY_TOO_LONG"),
             Self::Slow | Self::Broken(_) => (StatusCode::REQUEST_TIMEOUT, "BODY_BROKEN"),
+        }
+    }
+
+    pub(super) fn to_json(&self) -> (StatusCode, ErrorJson) {
+        let (status, reason) = self.parts();
+        match self {
+            Self::Call(error) => (status, ErrorJson::of(error)),
+            other => (status, ErrorJson { reason, message: other.to_string(), revision: None }),
         }
     }
 
@@ -126,14 +142,11 @@ impl ErrorJson {
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        let (status, reason) = self.parts();
-        let told = match &self {
-            Self::Call(error) => ErrorJson::of(error),
-            other => ErrorJson { reason, message: other.to_string(), revision: None },
-        };
+        let (status, told) = self.to_json();
         let header: Option<(HeaderName, HeaderValue)> = match status {
             StatusCode::METHOD_NOT_ALLOWED => Some((ALLOW, HeaderValue::from_static("POST"))),
             StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+            StatusCode::UPGRADE_REQUIRED => Some((UPGRADE, HeaderValue::from_static("websocket"))),
             _ => None,
         };
         let mut response = json(status, &told);
@@ -161,6 +174,7 @@ mod tests {
         let page = include_str!("../../../../../docs/reference/errors.md");
         let own = [
             HttpError::UnknownCall,
+            HttpError::NotWebSocket,
             HttpError::NotPost,
             HttpError::InUrl,
             HttpError::NotJson(String::new()),

@@ -25,7 +25,7 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn new(place: String, object: Map<String, Value>) -> Self {
-        Self { place, left: object.into_iter().collect(), known: Vec::new() }
+        Self { place, left: object.into_iter().collect(), known: Vec::with_capacity(16) }
     }
 
     /// What stands in a field, unless that is null.
@@ -108,11 +108,21 @@ impl Fields {
 
 /// A name without what does not matter in it.
 fn plain(name: &str) -> String {
-    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+    plain_characters(name).collect()
 }
 
+fn plain_characters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
+}
+
+/// Runs about a hundred times per request, so the usual pairs are decided by their bytes.
 fn is_same(written: &str, name: &str) -> bool {
-    written == name || plain(written) == plain(name)
+    let difference = written.bytes().zip(name.bytes()).find(|(a, b)| a != b);
+    match difference {
+        None if written.len() == name.len() => true,
+        Some((a, b)) if a.is_ascii_lowercase() && b.is_ascii_lowercase() => false,
+        _ => plain_characters(written).eq(plain_characters(name)),
+    }
 }
 
 /// 15, 15.0 and 1.5e1 are the same number.

@@ -16,7 +16,7 @@ use crate::CallError;
 /// What has become of a hold.
 #[derive(Debug, Serialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
-enum HoldJson<'a> {
+pub(super) enum HoldJson<'a> {
     Held { locks: Vec<GrantJson<'a>>, ttl_ms: u64 },
     Waiting { ahead: u32, ttl_ms: u64 },
     Lost { reason: String, note: &'a str },
@@ -25,13 +25,13 @@ enum HoldJson<'a> {
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "reason", rename_all = "lowercase")]
-enum RefusedJson<'a> {
+pub(super) enum RefusedJson<'a> {
     Held { name: &'a str, holders: Vec<HolderJson<'a>>, waiters: u32, delay_left_ms: u64 },
     Deadlock { cycle: Vec<StepJson<'a>> },
 }
 
 #[derive(Debug, Serialize)]
-struct ReleasedJson {
+pub(super) struct ReleasedJson {
     released: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
@@ -49,17 +49,20 @@ impl Handler<'_> {
         Ok(Answer { result: result(&state), ..Answer::ok(&HoldJson::from(&state)) })
     }
 
-    pub(super) async fn release(&self, mut fields: Fields) -> Result<Answer, HttpError> {
-        let id = fields.text("id")?;
-        fields.end()?;
-        let ended = self.calls.end_hold(v1::EndHoldRequest { id }, self.time, self.caller.who).await?;
-        let reason = (!ended.released).then(|| reason_or_unknown(ended.reason()));
-        Ok(Answer::ok(&ReleasedJson { released: ended.released, reason }))
+    pub(super) async fn release(&self, fields: Fields) -> Result<Answer, HttpError> {
+        let ended = self.calls.end_hold(end_hold_request(fields)?, self.time, self.caller.who).await?;
+        Ok(Answer::ok(&ReleasedJson::from(ended)))
+    }
+}
+
+impl From<v1::EndHoldResponse> for ReleasedJson {
+    fn from(ended: v1::EndHoldResponse) -> Self {
+        Self { released: ended.released, reason: (!ended.released).then(|| reason_or_unknown(ended.reason())) }
     }
 }
 
 /// The word by which an answer is counted.
-fn result(state: &State) -> &'static str {
+pub(super) fn result(state: &State) -> &'static str {
     match state {
         State::Held(_) => "ok",
         State::Waiting(_) => "waiting",
@@ -97,7 +100,13 @@ impl<'a> From<&'a State> for HoldJson<'a> {
     }
 }
 
-fn hold_request(mut fields: Fields) -> Result<v1::HoldRequest, CallError> {
+pub(super) fn end_hold_request(mut fields: Fields) -> Result<v1::EndHoldRequest, CallError> {
+    let id = fields.text("id")?;
+    fields.end()?;
+    Ok(v1::EndHoldRequest { id })
+}
+
+pub(super) fn hold_request(mut fields: Fields) -> Result<v1::HoldRequest, CallError> {
     let message = v1::HoldRequest {
         id: fields.text("id")?,
         locks: locks(&mut fields)?,
@@ -126,24 +135,24 @@ fn locks(fields: &mut Fields) -> Result<Vec<v1::LockRequest>, CallError> {
     };
     match value {
         Value::Array(several) => {
-            let one = |(at, value)| lock(format!("{field}[{at}]"), value);
+            let one = |(at, value)| lock(|| format!("{field}[{at}]"), value);
             several.into_iter().enumerate().map(one).collect()
         }
-        one => Ok(vec![lock(field.to_owned(), one)?]),
+        one => Ok(vec![lock(|| field.to_owned(), one)?]),
     }
 }
 
 /// A name, or an object with a name and a mode.
-fn lock(place: String, value: Value) -> Result<v1::LockRequest, CallError> {
+fn lock(place: impl Fn() -> String, value: Value) -> Result<v1::LockRequest, CallError> {
     let mut fields = match value {
         Value::String(name) => return Ok(v1::LockRequest { name, ..Default::default() }),
         Value::Number(name) if !name.is_f64() => {
             return Ok(v1::LockRequest { name: name.to_string(), ..Default::default() });
         }
-        Value::Object(object) => Fields::new(format!("{place}."), object),
+        Value::Object(object) => Fields::new(place() + ".", object),
         other => {
             let problem = format!("must be a lock name or an object with a `name` field, not {}", kind(&other));
-            return Err(CallError::invalid(place, problem));
+            return Err(CallError::invalid(place(), problem));
         }
     };
     let name = fields.text("name")?;

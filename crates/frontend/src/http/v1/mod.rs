@@ -5,6 +5,7 @@
 
 mod body;
 mod caller;
+pub(crate) mod connect;
 mod error;
 mod event_cache;
 mod events;
@@ -122,6 +123,7 @@ async fn serve(State(api): State<Arc<Api>>, ConnectInfo(peer): ConnectInfo<Peer>
     let asked = CALLS.iter().find(|(known, _)| *known == name).map(|(_, asked)| *asked);
     let asked = match asked {
         _ if request.uri().query().is_some() => Err(HttpError::InUrl),
+        None if name == connect::NAME => return connect::accept(&api.calls, peer, request).into_response(),
         None => Err(HttpError::UnknownCall),
         Some(_) if request.method() != Method::POST => Err(HttpError::NotPost),
         Some(asked) => Ok(asked),

@@ -9,3 +9,4 @@ mod holds;
 mod looks;
 mod operators;
 mod schema;
+mod websocket;

@@ -1,0 +1,104 @@
+//! The JSON messages on the WebSocket.
+
+use std::collections::VecDeque;
+
+use axum::http::StatusCode;
+use leasehold_proto::v1;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::http::v1::body;
+use crate::http::v1::error::HttpError;
+use crate::http::v1::hold::{end_hold_request, hold_request};
+
+/// A message is complete once it has this size. One more response may exceed it.
+const MESSAGE_BYTES: usize = 256 * 1024;
+
+/// One element of a client's message.
+#[derive(Debug, Deserialize)]
+pub(super) struct Request {
+    pub(super) n: u64,
+    call: CallName,
+    #[serde(default)]
+    body: Value,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum CallName {
+    Hold,
+    Release,
+    /// A newer client may send it, so it fails alone and the connection stays open.
+    #[serde(other)]
+    Unknown,
+}
+
+pub(super) enum Operation {
+    Hold(v1::HoldRequest),
+    Release(v1::EndHoldRequest),
+}
+
+pub(super) fn parse(message: &[u8]) -> Result<Vec<Request>, serde_json::Error> {
+    serde_json::from_slice(message)
+}
+
+impl Request {
+    /// The name of the call in metrics, and its operation.
+    pub(super) fn read(self) -> (&'static str, Result<Operation, HttpError>) {
+        let fields = body::fields(self.body);
+        match self.call {
+            CallName::Hold => match fields.and_then(|fields| Ok(hold_request(fields)?)) {
+                Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),
+                hold => ("hold", hold.map(Operation::Hold)),
+            },
+            CallName::Release => {
+                ("end_hold", fields.and_then(|fields| Ok(Operation::Release(end_hold_request(fields)?))))
+            }
+            CallName::Unknown => ("unknown", Err(HttpError::UnknownOperation)),
+        }
+    }
+}
+
+/// Responses that have not been sent, as the contents of the lists of one or more messages.
+#[derive(Default)]
+pub(super) struct Responses {
+    lists: VecDeque<Vec<u8>>,
+}
+
+#[derive(Serialize)]
+struct Response<'a, T> {
+    n: u64,
+    status: u16,
+    body: &'a T,
+}
+
+impl Responses {
+    pub(super) fn is_empty(&self) -> bool {
+        self.lists.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.lists.iter().map(Vec::len).sum()
+    }
+
+    pub(super) fn push<T: Serialize>(&mut self, n: u64, status: StatusCode, body: &T) {
+        match self.lists.back_mut() {
+            Some(list) if list.len() < MESSAGE_BYTES => list.push(b','),
+            _ => self.lists.push_back(Vec::with_capacity(1024)),
+        }
+        let list = self.lists.back_mut().expect("a list was just added");
+        serde_json::to_writer(list, &Response { n, status: status.as_u16(), body }).expect("all keys are strings");
+    }
+
+    pub(super) fn push_error(&mut self, n: u64, error: &HttpError) {
+        let (status, body) = error.to_json();
+        self.push(n, status, &body);
+    }
+
+    /// Removes the oldest responses. Without any, the message has an empty list.
+    pub(super) fn next_message(&mut self, is_leader: bool) -> String {
+        let start = if is_leader { r#"{"leader":true,"responses":["# } else { r#"{"leader":false,"responses":["# };
+        let list = self.lists.pop_front().unwrap_or_default();
+        [start, str::from_utf8(&list).expect("serde_json writes UTF-8"), "]}"].concat()
+    }
+}
