@@ -3,7 +3,6 @@
 //	redsync behaviours   what their documentation says; a line for each that was seen, an error at the first that was not
 //	redsync contend      workers on different nodes contend for few locks until standard input ends
 //	redsync tls          the same libraries over TLS
-//	redsync speed NODES REDIS   the Go driver of tests/clients/speed
 package main
 
 import (
@@ -29,9 +28,7 @@ func main() {
 		run()
 	case len(os.Args) == 2 && os.Args[1] == "tls":
 		overTLS()
-	case len(os.Args) == 4 && os.Args[1] == "speed":
-		speed(os.Args[2], os.Args[3])
 	default:
-		contend.Check(false, "usage: redsync behaviours|contend|tls|speed NODES REDIS")
+		contend.Check(false, "usage: redsync behaviours|contend|tls")
 	}
 }
