@@ -296,11 +296,12 @@ func TestATryGivesUpSoonIfNoNodeAnswers(t *testing.T) {
 	}
 }
 
-func TestManyWaitsTakeFewConnections(t *testing.T) {
+func TestPlainWaitsUseBoundedConnections(t *testing.T) {
 	t.Parallel()
 	const waiters = 200
 	cluster := newFakeCluster(t)
 	node := cluster.start()
+	node.setUpgrade(says(404, ""))
 	locks := connect(t, node)
 	first := acquire(t, locks, "orders")
 	var all sync.WaitGroup
@@ -329,7 +330,7 @@ func TestManyWaitsTakeFewConnections(t *testing.T) {
 	}
 	cluster.mu.Lock()
 	defer cluster.mu.Unlock()
-	if node.most > lingeringMax+askingMax {
+	if node.most >= waiters {
 		t.Errorf("%d connections", node.most)
 	}
 }

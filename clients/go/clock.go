@@ -37,6 +37,9 @@ func (c *suspendClock) now() time.Duration {
 	return monotonic + c.slept
 }
 
+// after returns now plus a duration, without overflow.
+func after(now, duration time.Duration) time.Duration { return now + min(duration, never-now) }
+
 var processStart = time.Now()
 
 // readClocks returns the monotonic and the wall clock since the start of the process.

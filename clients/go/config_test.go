@@ -1,10 +1,12 @@
 package leasehold
 
 import (
+	"encoding/binary"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode/utf16"
 )
 
 func TestFromEnvReadsTheVariablesOfAllClients(t *testing.T) {
@@ -25,11 +27,13 @@ func TestFromEnvReadsTheVariablesOfAllClients(t *testing.T) {
 
 func TestAddressesOfNodes(t *testing.T) {
 	for address, want := range map[string]string{
-		"10.0.0.1:7402":                 "http://10.0.0.1:7402",
-		" locks.internal ":              "http://locks.internal:7402",
-		"[::1]:80":                      "http://[::1]:80",
-		"https://locks.internal/":       "https://locks.internal",
-		"https://locks.internal/locks/": "https://locks.internal/locks",
+		"10.0.0.1:7402":                       "http://10.0.0.1:7402",
+		" locks.internal ":                    "http://locks.internal:7402",
+		`;'HTTP://lock_1.internal.:81//', ""`: "http://lock_1.internal.:81",
+		"[::1]":                               "http://[::1]:7402",
+		"[::1]:80":                            "http://[::1]:80",
+		"https://locks.internal/":             "https://locks.internal",
+		"https://locks.internal/locks/":       "https://locks.internal/locks",
 	} {
 		nodes, err := Config{Nodes: []string{address}}.endpoints()
 		if err != nil || len(nodes) != 1 || nodes[0].String() != want {
@@ -51,6 +55,10 @@ func TestMistakesInTheConfigAreNamed(t *testing.T) {
 		`"ftp://a" is not a valid node address`:              {Nodes: []string{"ftp://a"}},
 		`"a:b" is not a valid node address`:                  {Nodes: []string{"a:b"}},
 		"contains a user name or password":                   {Nodes: []string{"http://bob:secret@a"}},
+		"user name or password":                              {Nodes: []string{"http://bob:secret;x@a"}},
+		"it has a query":                                     {Nodes: []string{"a?token=secret"}},
+		"it has a fragment":                                  {Nodes: []string{"a#b"}},
+		"not between 1 and 65535":                            {Nodes: []string{"a:1 b:65536"}},
 		"would be sent to 10.0.0.1:7402 in plaintext":        {Nodes: []string{"10.0.0.1:7402"}, Token: "lht_x"},
 		"the access token contains spaces":                   {Token: "lht_x y"},
 		"TokenFile (LEASEHOLD_TOKEN_FILE): open ":            {TokenFile: file + "-not"},
@@ -61,6 +69,40 @@ func TestMistakesInTheConfigAreNamed(t *testing.T) {
 		_, err := New(config).Acquire(testContext(t), "orders")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("want %q, got %v", want, err)
+		}
+	}
+}
+
+func TestReadTextDecodesWindowsFiles(t *testing.T) {
+	for _, text := range []string{"lht_x\r\n", "\ufefflht_x\r\n", "lht_x\r"} {
+		var little, big []byte
+		for _, unit := range utf16.Encode([]rune(text)) {
+			little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)
+		}
+		for _, data := range []string{text, string(little), string(big)} {
+			if got, err := readText(write(t, data)); got != "lht_x\n" {
+				t.Errorf("%q: got %q, %v", data, got, err)
+			}
+		}
+	}
+}
+
+func TestBrieflyInvalidTokenFileDoesNoHarm(t *testing.T) {
+	cluster, file := newFakeCluster(t), write(t, "not a token")
+	replace := func(text string) {
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	locks := cluster.connect(Config{Nodes: []string{cluster.start().address}, TokenFile: file})
+	if _, err := locks.Acquire(testContext(t), "orders"); err == nil {
+		t.Fatal("an invalid token was accepted")
+	}
+	replace("lht_1")
+	acquire(t, locks, "orders").Release()
+	for _, text := range []string{"", "lht_\x00"} {
+		if replace(text); locks.transport.token.reload("lht_1") {
+			t.Fatalf("%q has replaced the token", text)
 		}
 	}
 }

@@ -71,10 +71,15 @@ type fakeNode struct {
 	connections int  // guarded by cluster.mu
 	most        int  // the most connections at a time
 	gone        chan struct{}
+
+	// Guarded by cluster.mu.
+	upgrade  mood // replaces mood for the upgrade
+	isLeader bool
+	sockets  map[net.Conn]bool
 }
 
 func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
-	n := &fakeNode{cluster: c, gone: make(chan struct{})}
+	n := &fakeNode{cluster: c, gone: make(chan struct{}), sockets: map[net.Conn]bool{}}
 	n.server = httptest.NewUnstartedServer(http.HandlerFunc(n.serve))
 	c.reservePort(n.server.Listener)
 	n.server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
@@ -133,6 +138,7 @@ func (n *fakeNode) kill() {
 	n.cluster.mu.Unlock()
 	n.server.Listener.Close()
 	n.server.CloseClientConnections()
+	n.cutSockets()
 	n.server.Close()
 }
 
@@ -163,6 +169,10 @@ func keepsLocks(w http.ResponseWriter, r *http.Request) bool {
 }
 
 func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == connectPath {
+		n.connect(w, r)
+		return
+	}
 	c := n.cluster
 	text, err := io.ReadAll(r.Body)
 	var body map[string]any
@@ -210,7 +220,10 @@ func (c *fakeCluster) hold(body map[string]any, r *http.Request) any {
 	if h == nil {
 		h = &fakeHold{id: body["id"].(string), owner: body["owner"].(string)}
 		for _, lock := range body["locks"].([]any) {
-			h.names = append(h.names, lock.(map[string]any)["name"].(string))
+			if object, isObject := lock.(map[string]any); isObject {
+				lock = object["name"]
+			}
+			h.names = append(h.names, lock.(string))
 		}
 		c.holds = append(c.holds, h)
 	}

@@ -7,21 +7,29 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // Lock is held until it is released or lost. Its methods are safe for concurrent use.
 type Lock struct {
 	hold   *hold
-	ctx    *lockContext
+	ctx    lockContext
+	parent context.Context // as passed to Acquire
 	locks  []lockRequest
 	tokens []int64
-	outer  *Lock     // the lock whose end also ends this context
-	keep   time.Time // Release waits until then
+	outer  *Lock         // the lock whose end also ends this context
+	keep   time.Duration // with AtLeast, the lock is held until then
 
+	releasedBy atomic.Int32 // the first of the two methods to be called
 	releasing  sync.Once
 	releaseErr error
 }
+
+const (
+	byRelease = iota + 1
+	byReleaseInBackground
+)
 
 // Context is for the work under the lock. It ends when the lock is lost or released, or with the context that was passed to Acquire.
 // [context.Cause] tells these apart: after a loss it returns a [*LostError]. Its Err method also checks the clock, so it is right
@@ -32,7 +40,7 @@ type Lock struct {
 //
 // Some steps must not be interrupted, such as undoing half of a transfer. Run them with [context.WithoutCancel], and let the storage
 // check the [Lock.Token], because somebody else may have the lock by then.
-func (l *Lock) Context() context.Context { return l.ctx }
+func (l *Lock) Context() context.Context { return &l.ctx }
 
 // Token returns the fencing token: a number that grows with every grant. Send it with each write, and let the storage reject a token
 // that is lower than the greatest it has seen. Only this stops a program that was paused between a check and a write.
@@ -60,15 +68,51 @@ func (l *Lock) Remaining() time.Duration { return l.hold.left() }
 // [*LostError] if the lock was lost before. If no node confirms the release within 3 s, the error matches [ErrUnavailable], and the
 // client keeps trying in the background. The lock ends with its [TTL] at the latest.
 //
-// Further calls return the same result, so Release can be both deferred and called earlier.
+// Further calls return the same result, so Release can be both deferred and called earlier. After [Lock.ReleaseInBackground], it
+// returns at once, with an error only if the lock is known to have been lost.
 func (l *Lock) Release() error {
+	if !l.releasedBy.CompareAndSwap(0, byRelease) && l.releasedBy.Load() == byReleaseInBackground {
+		if err := l.Err(); errors.Is(err, ErrLost) {
+			return err
+		}
+		return nil
+	}
 	l.releasing.Do(func() {
-		if left := time.Until(l.keep); left > 0 {
-			pause(l.ctx, left)
+		if left := l.keepFor(); left > 0 {
+			pause(&l.ctx, left)
 		}
 		l.releaseErr = l.hold.giveBack()
 	})
 	return l.releaseErr
+}
+
+// ReleaseInBackground ends [Lock.Context] and releases the lock without waiting for the cluster. This client's next acquire of the
+// same lock waits for the release. A failure is only logged. Call [Locks.Close] before the program exits, or the lock may stay held
+// for its [TTL]. With [AtLeast], the lock stays held in the background for the rest of that time.
+func (l *Lock) ReleaseInBackground() {
+	if !l.releasedBy.CompareAndSwap(0, byReleaseInBackground) {
+		return
+	}
+	left := l.keepFor()
+	if left <= 0 || l.ctx.Err() != nil {
+		l.hold.releaseInBackground()
+		return
+	}
+	l.hold.mu.Lock()
+	l.hold.markReleased(l.hold.client.now())
+	l.hold.unlock()
+	go func() {
+		l.hold.waitOver(l.parent, left)
+		l.hold.releaseInBackground()
+	}()
+}
+
+// keepFor returns the rest of the time that [AtLeast] has set.
+func (l *Lock) keepFor() time.Duration {
+	if l.keep == 0 {
+		return 0
+	}
+	return l.keep - l.hold.client.now()
 }
 
 // FromContext returns the lock to whose [Lock.Context] ctx belongs, or nil.
@@ -103,9 +147,10 @@ func (c *lockContext) Value(key any) any {
 func (h *hold) handOver(ctx context.Context, w *spec) (*Lock, error) {
 	h.mu.Lock()
 	defer h.unlock()
-	if now := h.client.now(); h.checkLoss(now) {
+	now := h.client.now()
+	if h.checkLoss(now) {
 		h.machine.release(now)
-		h.step()
+		h.step(now)
 		return nil, h.loss
 	}
 	if h.machine.state != held {
@@ -113,25 +158,34 @@ func (h *hold) handOver(ctx context.Context, w *spec) (*Lock, error) {
 	}
 	inner, cancel := context.WithCancelCause(ctx)
 	h.cancel = cancel
-	lock := &Lock{hold: h, locks: w.locks, tokens: h.machine.tokens, outer: outerLock(ctx), keep: time.Now().Add(w.atLeast)}
-	lock.ctx = &lockContext{inner, lock}
-	h.log(slog.LevelDebug, "acquired lock", "names", h.names, "token", lock.Token(), "node", h.node(h.machine.node).Host)
+	lock := &Lock{hold: h, locks: w.locks, tokens: h.machine.tokens, parent: ctx, outer: outerLock(ctx)}
+	lock.ctx = lockContext{inner, lock}
+	if w.atLeast > 0 {
+		lock.keep = after(now, w.atLeast)
+	}
+	if h.client.log.Enabled(ctx, slog.LevelDebug) {
+		h.log(slog.LevelDebug, "acquired lock", "names", h.names, "token", lock.Token(), "node", h.responder.url.Host)
+	}
 	return lock, nil
 }
 
 // giveBack releases the locks. It waits for the cluster, unless they are lost.
 func (h *hold) giveBack() error {
-	h.release()
-	if err := h.err(); !errors.Is(err, ErrReleased) {
-		return err
+	h.mu.Lock()
+	now := h.client.now()
+	h.markReleased(now)
+	h.machine.release(now)
+	h.step(now)
+	isDone := h.loss != nil || h.waitOverLocked(context.Background(), now, now+releaseMax)
+	loss := h.loss // the response to the release can report one, too
+	h.unlock()
+	if loss != nil {
+		return loss
 	}
-	if !h.waitOver(releaseMax) {
+	if !isDone {
 		err := h.unconfirmed()
 		h.client.log.Warn("release not confirmed", "error", err)
 		return err
-	}
-	if err := h.err(); !errors.Is(err, ErrReleased) {
-		return err // the cluster had ended them before
 	}
 	return nil
 }
@@ -148,26 +202,12 @@ func (h *hold) giveUp(cause error) error {
 	h.unlock()
 	h.release()
 	if isReachable { // a program that ends right after this has left the queue
-		h.waitOver(cancelMax)
+		h.waitOver(context.Background(), cancelMax)
 	}
 	return err
 }
 
-// waitOver waits until the cluster has nothing of the hold any more. It returns false if that takes too long.
-func (h *hold) waitOver(limit time.Duration) bool {
-	timeout := time.NewTimer(limit)
-	defer timeout.Stop()
-	select {
-	case <-h.over:
-		return true
-	case <-timeout.C:
-		return false
-	}
-}
-
 func (h *hold) unconfirmed() error {
-	h.mu.Lock()
-	defer h.unlock()
 	names := strings.Join(h.names, ", ")
 	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }

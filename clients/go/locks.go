@@ -6,33 +6,25 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
-const (
-	// Without an answer from any node, a try fails after this time: one node may be silent, and another one takes over.
-	tryMax = 3 * time.Second
-	// Release waits this long for the cluster, and a cancelled wait for a lock this long. The rest happens in the background.
-	releaseMax, cancelMax = 3 * time.Second, 250 * time.Millisecond
-)
+// Release waits this long for the cluster, and a cancelled wait for a lock this long. The rest happens in the background.
+const releaseMax, cancelMax = 3 * time.Second, 250 * time.Millisecond
 
 // Locks is the client of a cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
 type Locks struct {
 	config    Config
 	err       error // what is wrong with the config
 	transport *transport
-	waits     *waits
 	now       func() time.Duration
 	log       *slog.Logger
-	first     atomic.Int32 // the node that answered last: new holds begin there
 
-	mu       sync.Mutex
-	holds    map[*hold]bool
-	isClosed bool
+	holds     schedule
+	releases  pendingReleases
+	starting  gate // holds that wait for their first response
+	longPolls gate // holds that may long-poll with plain requests
 }
 
 // New returns a client. It does not connect yet, and does not fail: if the config is invalid, Acquire returns the error.
@@ -43,13 +35,12 @@ func New(config Config) *Locks {
 	if config.Owner == "" {
 		config.Owner = defaultOwner()
 	}
-	l := &Locks{config: config, waits: newWaits(), now: systemClock(), log: config.Logger, holds: map[*hold]bool{}}
+	l := &Locks{config: config, now: systemClock(), log: config.Logger}
 	if l.log == nil {
 		l.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.Level(127)}))
 	}
-	if l.transport, l.err = newTransport(config); l.err == nil {
-		l.first.Store(int32(rand.Intn(len(l.transport.nodes))))
-	}
+	l.holds.now = func() time.Duration { return l.now() }
+	l.transport, l.err = newTransport(config)
 	return l
 }
 
@@ -62,12 +53,7 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 	if err != nil {
 		return nil, err
 	}
-	deadline := never
-	if w.maxWait == 0 {
-		deadline = l.now() + tryMax
-	} else if w.maxWait > 0 {
-		deadline = l.now() + w.maxWait
-	}
+	deadline := w.deadline(l.now())
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, fmt.Errorf("leasehold: waiting for %s: %w", strings.Join(w.names(), ", "), err)
@@ -77,11 +63,13 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 				return nil, err
 			}
 		}
-		h := newHold(l, w, deadline)
-		if !l.keep(h) {
+		if err := l.releases.await(ctx, w); err != nil {
+			return nil, err
+		}
+		h := newHold(l, w)
+		if !h.start(w, deadline) {
 			return nil, ErrClosed
 		}
-		h.wake()
 		select {
 		case <-h.settled:
 		case <-ctx.Done():
@@ -90,14 +78,17 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 			return nil, h.giveUp(err)
 		}
 		lock, err := h.handOver(ctx, w)
+		if err == nil {
+			return lock, nil
+		}
 		if errors.Is(err, ErrHeld) {
-			h.waitOver(cancelMax) // so that a program may end right after this
+			h.waitOver(context.Background(), cancelMax) // so that a program may end right after this
 		}
 		// A client that was suspended has lost its place in the queue, and takes another one.
 		if lost := (*LostError)(nil); errors.As(err, &lost) && (lost.Reason == "expired" || lost.Reason == "unknown") {
 			continue
 		}
-		return lock, err
+		return nil, err
 	}
 }
 
@@ -106,31 +97,26 @@ func (l *Locks) TryAcquire(ctx context.Context, name string, options ...Option) 
 	return l.Acquire(ctx, name, append(options[:len(options):len(options)], MaxWait(0))...)
 }
 
-// Close releases all locks and closes all connections. If no node confirms a release within 3 s, the error matches [ErrUnavailable], and
-// the lock ends with its [TTL]. A program that has released its locks can end without Close.
+// Close releases all locks, waits for the releases of [Lock.ReleaseInBackground], and closes all connections. If no node confirms a
+// release within 3 s, the error matches [ErrUnavailable], and the lock ends with its [TTL]. A program that has released its locks
+// with [Lock.Release] can end without Close.
 func (l *Locks) Close() error {
 	if l.err != nil {
 		return nil
 	}
-	l.mu.Lock()
-	l.isClosed = true
-	holds := make([]*hold, 0, len(l.holds))
-	for h := range l.holds {
-		holds = append(holds, h)
-	}
-	l.mu.Unlock()
+	holds := l.holds.close()
 	for _, h := range holds {
 		h.release()
 	}
 	var err error
 	end := time.Now().Add(releaseMax)
 	for _, h := range holds {
-		if !h.waitOver(time.Until(end)) {
+		if !h.waitOver(context.Background(), time.Until(end)) {
 			err = h.unconfirmed()
 			h.abandon()
 		}
 	}
-	l.transport.http.CloseIdleConnections()
+	l.transport.close()
 	return err
 }
 
@@ -138,25 +124,12 @@ func (l *Locks) spec(name string, options []Option) (*spec, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
+	if err := l.transport.token.load(); err != nil {
+		return nil, err
+	}
 	w := &spec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner}
 	for _, option := range options {
 		option.apply(w)
 	}
 	return w, w.check()
-}
-
-// keep returns false if the client is closed.
-func (l *Locks) keep(h *hold) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.isClosed {
-		l.holds[h] = true
-	}
-	return !l.isClosed
-}
-
-func (l *Locks) forget(h *hold) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.holds, h)
 }

@@ -131,7 +131,7 @@ func TestOptionsReachTheNode(t *testing.T) {
 	delete(body, "id")
 	got := jsonOf(body)
 	want := `{"lock_delay_ms":1000,"locks":[{"mode":"shared","name":"stock"},{"limit":5,"mode":"permits","name":"printer","permits":1},` +
-		`{"name":"prices"}],"metadata":"run 7","owner":"bob","send":1,"ttl_ms":60000,"wait_ms":0}`
+		`"prices"],"metadata":"run 7","owner":"bob","send":1,"ttl_ms":60000,"wait_ms":0}`
 	if got != want {
 		t.Fatalf("got  %s\nwant %s", got, want)
 	}
@@ -265,11 +265,11 @@ func TestCloseLeavesNoGoroutineBehind(t *testing.T) {
 	silent, well := cluster.start(), cluster.start()
 	locks := connect(t, silent, well)
 	silent.set(hangs)
-	locks.first.Store(0) // begin at the silent node
+	locks.transport.first.Store(0) // begin at the silent node
 	acquire(t, locks, "orders", TTL(time.Second)).Release()
 	acquire(t, locks, "stock")
 	locks.Close()
-	if left := goroutinesIn("leasehold.(*hold)", "leasehold.(*transport)", "http.(*persistConn)", "http.(*Transport)"); left != "" {
+	if left := goroutinesIn("leasehold.(*hold)", "leasehold.(*transport)", "leasehold.(*socket)", "http.(*persistConn)", "http.(*Transport)"); left != "" {
 		t.Errorf("goroutines are left:\n%s", left)
 	}
 }
@@ -289,5 +289,23 @@ func TestCloseReleasesAndRefuses(t *testing.T) {
 	}
 	if _, err := locks.Acquire(testContext(t), "orders"); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestWaitLimitDoesNotApplyToFirstAttempt(t *testing.T) {
+	cluster := newFakeCluster(t)
+	dead := cluster.start()
+	dead.kill()
+	locks := connect(t, dead, cluster.start())
+	locks.transport.first.Store(0)
+	defer acquire(t, locks, "orders", MaxWait(time.Nanosecond)).Release()
+	if _, err := locks.Acquire(testContext(t), "orders", MaxWait(time.Nanosecond)); !errors.Is(err, ErrHeld) {
+		t.Fatalf("got %v", err)
+	}
+}
+
+func TestLongestWaitDoesNotOverflow(t *testing.T) {
+	if deadline := (&spec{maxWait: never}).deadline(time.Hour); deadline != never {
+		t.Fatalf("the deadline is %s", deadline)
 	}
 }

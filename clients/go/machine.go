@@ -4,7 +4,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"strconv"
 	"time"
 )
 
@@ -36,37 +35,10 @@ const (
 	retryPauseMin   = 50 * time.Millisecond
 	// Without the locks, a hold fails when no node has answered for this long.
 	unreachableAfter = 10 * time.Second
-	openMax          = 4
+	// Without a response from any node, a try-lock fails after this time. It allows for one unresponsive node.
+	tryMax  = 3 * time.Second
+	openMax = 4
 )
-
-// holdParams are the fields of a hold request that never change.
-type holdParams struct {
-	Locks     any    `json:"locks"`
-	TTL       int64  `json:"ttl_ms"`
-	Namespace string `json:"namespace,omitempty"`
-	Owner     string `json:"owner,omitempty"`
-	Metadata  string `json:"metadata,omitempty"`
-	LockDelay int64  `json:"lock_delay_ms,omitempty"`
-}
-
-type requestBody struct {
-	ID string `json:"id"`
-	*holdParams
-	Send  int    `json:"send,omitempty"`
-	Token string `json:"token,omitempty"`
-	Wait  *int64 `json:"wait_ms,omitempty"`
-}
-
-// request is to be sent now.
-type request struct {
-	number int
-	node   int
-	path   string
-	body   requestBody
-	sent   time.Duration
-	wait   time.Duration // how long the node may delay the answer
-	lateAt time.Duration // from then on, another node is asked, too
-}
 
 // severity ranks failures by what they say about the cluster.
 type severity int
@@ -87,22 +59,23 @@ type failure struct {
 // or clocks: callers pass in the time and what came back. tests/vectors/README.md has the rules that all clients share.
 type machine struct {
 	id     string
-	params *holdParams
+	params []byte // the JSON fields that all hold requests share
 	nodes  int
 	ttl    time.Duration
 	waits  bool // queues for the locks; otherwise it is a try
 
-	state  state
-	reason string // why it is neither waiting nor held
-	answer answer // what a node last said about it
-	tokens []int64
-	until  time.Duration // the locks are held until then
-	began  time.Duration // when the first request was sent
-	over   bool          // nothing is left to do
+	state    state
+	reason   string   // why it is neither waiting nor held
+	response response // what a node last said about it
+	tokens   []int64
+	until    time.Duration // the locks are held until then
+	began    time.Duration // when the first request was sent
+	over     bool          // nothing is left to do
 	// The most telling failure since a node last helped.
 	failure failure
 
-	mayBegin  bool // whether the first request may be sent
+	addresses int  // IP addresses of all nodes
+	mayBegin  bool // whether the first request may be sent before the deadline
 	mayLinger bool // whether a node may delay an answer until there is news, which occupies a connection
 
 	open    []*request // their answers count; the newest is last
@@ -116,16 +89,17 @@ type machine struct {
 	deadline      time.Duration
 	unreachableAt time.Duration
 
-	requests, holds int
-	releasing       bool
-	releaseTried    bool
-	endsAt          time.Duration // then the cluster has ended the hold, whatever it had granted
+	requests, holds    int
+	releasing          bool
+	releaseTried       bool
+	isReleaseConfirmed bool
+	endsAt             time.Duration // then the cluster has ended the hold, whatever it had granted
 }
 
 // newMachine starts a hold that gives up waiting at the deadline.
-func newMachine(id string, params *holdParams, nodes int, waits bool, now, deadline time.Duration) *machine {
-	return &machine{
-		id: id, params: params, nodes: nodes, waits: waits, ttl: time.Duration(params.TTL) * time.Millisecond,
+func newMachine(id string, params []byte, ttl time.Duration, nodes int, waits bool, now, deadline time.Duration) machine {
+	return machine{
+		id: id, params: params, nodes: nodes, addresses: nodes, waits: waits, ttl: ttl.Truncate(time.Millisecond),
 		mayBegin: true, mayLinger: true,
 		sendAt: now, began: now, endsAt: now, deadline: deadline, unreachableAt: never,
 	}
@@ -154,7 +128,7 @@ func (m *machine) wakeAt() time.Duration {
 	case m.state == held:
 		return min(soonest, m.until)
 	case m.state == waiting:
-		return min(soonest, m.deadline, m.unreachableAt)
+		return min(soonest, m.giveUpAt(), m.unreachableAt)
 	case m.releaseTried && m.awaited == nil:
 		return min(soonest, m.endsAt)
 	}
@@ -167,7 +141,7 @@ func (m *machine) dueAt() time.Duration {
 	case m.last == nil && m.mayBegin:
 		return m.sendAt
 	case m.last == nil:
-		return never
+		return m.deadline
 	case !m.mayLinger:
 		return m.last.sent + m.linger()
 	case m.state == held:
@@ -177,6 +151,20 @@ func (m *machine) dueAt() time.Duration {
 	}
 	return m.last.sent
 }
+
+// giveUpAt returns when the hold stops waiting. The deadline limits the time in the queue. Until a node has responded, the hold has
+// as much time as a try-lock, unless every address has already failed.
+func (m *machine) giveUpAt() time.Duration {
+	switch {
+	case m.requests == 0:
+		return never
+	case m.isQueued(), m.failures >= m.addresses && len(m.open) == 0:
+		return m.deadline
+	}
+	return max(m.deadline, m.began+tryMax)
+}
+
+func (m *machine) isQueued() bool { return m.state == waiting && m.response.State == "waiting" }
 
 func (m *machine) linger() time.Duration   { return min(m.ttl/lingerPart, lingerMax) }
 func (m *machine) patience() time.Duration { return min(m.ttl/patiencePart, patienceMax) }
@@ -189,9 +177,9 @@ func (m *machine) look(now time.Duration) {
 			m.end(lost, "expired", now, true)
 		}
 	case waiting:
-		if now >= m.deadline && (m.isNodeTried || !m.mayBegin) {
+		if now >= m.deadline && m.isQueued() && m.failures == 0 {
 			m.end(refused, "timeout", now, true)
-		} else if now >= min(m.deadline, m.unreachableAt) {
+		} else if now >= min(m.giveUpAt(), m.unreachableAt) {
 			m.end(failed, "unreachable", now, true)
 		}
 	default:
@@ -211,7 +199,7 @@ func (m *machine) release(now time.Duration) {
 }
 
 // answered takes in the answer to a request.
-func (m *machine) answered(number, status int, a answer, now time.Duration) {
+func (m *machine) answered(number, status int, a response, now time.Duration) {
 	m.look(now)
 	r := m.find(number)
 	if r == nil {
@@ -245,6 +233,18 @@ func (m *machine) failed(number int, why string, severity severity, now time.Dur
 	}
 }
 
+// interrupted repeats a request on the same node, without counting a failure: only its connection has ended.
+func (m *machine) interrupted(r *request, now time.Duration) {
+	m.open = slices.DeleteFunc(m.open, func(other *request) bool { return other == r })
+	if r != m.awaited {
+		return
+	}
+	m.awaited, m.last, m.isNodeTried, m.sendAt = nil, nil, false, now
+	if r.wait > 0 { // avoids a busy loop if a proxy ends every long poll at once
+		m.sendAt = max(now, r.sent+retryPauseMin)
+	}
+}
+
 // counts reports whether an answer to the request would still matter.
 func (m *machine) counts(r *request) bool {
 	return slices.Contains(m.open, r)
@@ -261,21 +261,18 @@ func (m *machine) find(number int) *request {
 func (m *machine) send(now time.Duration) *request {
 	m.requests++
 	if m.requests == 1 {
-		m.began = now
+		m.began, m.mayBegin = now, true
 	}
-	r := &request{number: m.requests, node: m.node, path: releasePath, body: requestBody{ID: m.id}, sent: now}
+	r := &request{number: m.requests, node: m.node, path: releasePath, id: m.id, sent: now}
 	if m.releasing {
 		m.releaseTried = true
 	} else {
 		m.holds++
 		m.endsAt = now + m.ttl
-		r.path, r.wait, r.body = holdPath, m.waitAtNode(), requestBody{ID: m.id, holdParams: m.params, Send: m.holds}
+		r.path, r.params, r.send = holdPath, m.params, m.holds
+		r.wait, r.hasWait = m.waitAtNode(), m.waits || m.tokens != nil
 		if m.tokens != nil {
-			r.body.Token = strconv.FormatInt(m.tokens[0], 10)
-		}
-		if m.waits || m.tokens != nil {
-			wait := r.wait.Milliseconds()
-			r.body.Wait = &wait
+			r.token = m.tokens[0]
 		}
 	}
 	r.lateAt = now + r.wait + m.patience()
@@ -303,20 +300,20 @@ func (m *machine) openLimit() int {
 }
 
 // take follows the answer to a hold request. It returns false if no node would answer so.
-func (m *machine) take(r *request, a answer, now time.Duration) bool {
+func (m *machine) take(r *request, a response, now time.Duration) bool {
 	switch {
 	case a.State == "held":
 		return m.grant(r, a, now)
 	case a.State == "waiting":
 		if m.state == waiting {
-			m.answer = a
+			m.response = a
 		}
 		m.hear(r)
 	case a.State == "lost":
-		m.answer = a
+		m.response = a
 		m.end(lost, orElse(a.Reason, "unknown"), now, false)
 	case a.State == "refused" && m.state == waiting:
-		m.answer = a
+		m.response = a
 		m.end(refused, orElse(a.Reason, "held"), now, m.holds > 1)
 	default:
 		return false
@@ -324,13 +321,13 @@ func (m *machine) take(r *request, a answer, now time.Duration) bool {
 	return true
 }
 
-func (m *machine) grant(r *request, a answer, now time.Duration) bool {
-	tokens := a.tokens()
+func (m *machine) grant(r *request, a response, now time.Duration) bool {
+	tokens := a.tokens
 	if !(a.TTL > 0) || len(tokens) == 0 {
 		return false
 	}
 	// Never longer than asked for: the end of a release counts on that.
-	until := r.sent + time.Duration(min(a.TTL, float64(m.params.TTL))*float64(time.Millisecond))
+	until := r.sent + time.Duration(min(a.TTL, float64(m.ttl.Milliseconds()))*float64(time.Millisecond))
 	if m.state == waiting && until <= now {
 		return false // the answer took longer than the locks are held
 	}
@@ -343,24 +340,25 @@ func (m *machine) grant(r *request, a answer, now time.Duration) bool {
 	return true
 }
 
-func (m *machine) takeRelease(a answer) bool {
+func (m *machine) takeRelease(a response) bool {
 	if a.Released == nil {
 		return false
 	}
 	if m.state == released && m.tokens != nil && !*a.Released && a.Reason != "" {
-		m.state, m.reason, m.answer = lost, a.Reason, a
+		m.state, m.reason, m.response = lost, a.Reason, a
 	}
+	m.isReleaseConfirmed = true
 	m.finish()
 	return true
 }
 
 // reject follows an error that every node would return.
-func (m *machine) reject(a answer, now time.Duration) {
+func (m *machine) reject(a response, now time.Duration) {
 	if m.releasing {
 		m.finish()
 		return
 	}
-	m.answer = a
+	m.response = a
 	m.end(failed, a.Reason, now, m.holds > 1)
 }
 

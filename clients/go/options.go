@@ -21,10 +21,8 @@ type spec struct {
 }
 
 type lockRequest struct {
-	Name    string `json:"name"`
-	Mode    string `json:"mode,omitempty"`
-	Permits int    `json:"permits,omitempty"`
-	Limit   int    `json:"limit,omitempty"`
+	Name, Mode     string
+	Permits, Limit int
 }
 
 type option func(*spec)
@@ -38,7 +36,8 @@ func TTL(ttl time.Duration) Option {
 }
 
 // MaxWait limits the time in the queue. After that, the error matches [ErrHeld]. Unlike a context with a timeout, it does not
-// limit the work under the lock. With 0, [Locks.Acquire] does not wait at all.
+// limit the work under the lock, or the first attempt: a free lock is acquired however short the wait. With 0, [Locks.Acquire]
+// does not queue at all.
 func MaxWait(wait time.Duration) Option {
 	return option(func(w *spec) { w.maxWait = max(wait, 0) })
 }
@@ -100,6 +99,17 @@ func (w *spec) names() []string {
 		names[i] = lock.Name
 	}
 	return names
+}
+
+// deadline returns when a call that starts now leaves the queue.
+func (w *spec) deadline(now time.Duration) time.Duration {
+	switch {
+	case w.maxWait == 0:
+		return now + tryMax
+	case w.maxWait < 0:
+		return never
+	}
+	return after(now, w.maxWait)
 }
 
 func (w *spec) check() error {

@@ -1,158 +1,213 @@
 package leasehold
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"fmt"
+	"crypto/tls"
+	"errors"
 	"io"
+	"math/rand"
 	"net"
 	"net/http"
-	"net/url"
-	"os"
-	"strings"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	// Firewalls drop idle connections silently. This is shorter than their usual limits.
-	idleMax         = 15 * time.Second
-	idlePerNodeMax  = 16
-	answerBytesMax  = 1 << 20
-	handshakeMax    = 5 * time.Second
-	shortPerNodeMax = 50 // requests under way to a node that it answers at once
+	idleMax = 15 * time.Second
+	// A WebSocket message takes no more requests beyond this size. A larger request is sent as a plain one.
+	batchBytesMax = 64 << 10
 )
 
-// transport sends requests to nodes. All of them may be repeated.
+// errInterrupted makes a hold repeat its request at once, on the same node: the connection has ended, but the node may be healthy.
+var errInterrupted = errors.New("the connection was interrupted")
+
+// transport sends requests to nodes: on one WebSocket per address in use, or as plain requests where the upgrade fails.
+//
+// Holds call it with their mutex locked. It therefore never blocks, and calls hold.receive and hold.fail only on its own
+// goroutines, with mu unlocked.
 type transport struct {
-	nodes  []*url.URL
-	http   *http.Transport
-	dialer *dialer
+	nodes  []*node
+	tls    *tls.Config
 	token  *accessToken
-	short  []chan struct{}
+	lookup func(ctx context.Context, host string) ([]string, error)
+	dial   func(ctx context.Context, network, address string) (net.Conn, error)
+
+	// Written with mu locked.
+	first        atomic.Int32           // the node at which new holds start
+	leader       atomic.Pointer[socket] // nil unless an open socket reports that its node leads
+	addressCount atomic.Int32           // of all nodes
+
+	mu       sync.Mutex // also guards all nodes, addresses, sockets and calls
+	sockets  map[*socket]struct{}
+	lookupAt time.Duration // of all host names, on the clock of request.sent
+	search   leaderSearch
+	isClosed bool
+}
+
+// call is a request in flight.
+type call struct {
+	*request
+	hold      *hold
+	node      *node
+	hasWaiter bool // a goroutine of the application waits for the response
+
+	address     *address
+	socket      *socket            // nil for a plain request
+	n           int64              // the number on the socket
+	abort       context.CancelFunc // of a plain request
+	received    uint64             // that counter of the socket or address when the call was sent
+	failedDials int
+	isCancelled bool
 }
 
 func newTransport(config Config) (*transport, error) {
-	nodes, err := config.endpoints()
+	urls, err := config.endpoints()
 	if err != nil {
 		return nil, err
 	}
-	tls, err := config.tls()
-	if err != nil {
+	t := &transport{lookup: net.DefaultResolver.LookupHost, dial: (&net.Dialer{Timeout: dialMax}).DialContext, sockets: map[*socket]struct{}{}}
+	if t.tls, err = config.tls(); err != nil {
 		return nil, err
 	}
-	token, err := newAccessToken(config)
-	if err != nil {
+	if t.token, err = newAccessToken(config); err != nil {
 		return nil, err
 	}
-	dialer := newDialer()
-	t := &transport{nodes: nodes, dialer: dialer, token: token, short: make([]chan struct{}, len(nodes))}
-	for node := range t.short {
-		t.short[node] = make(chan struct{}, shortPerNodeMax)
+	for _, url := range urls {
+		t.addNode(url)
 	}
-	t.http = &http.Transport{
-		DialContext:         dialer.DialContext,
-		TLSClientConfig:     tls,
-		TLSHandshakeTimeout: handshakeMax,
-		MaxIdleConnsPerHost: idlePerNodeMax,
-		IdleConnTimeout:     idleMax,
-		DisableCompression:  true,
-	}
+	t.first.Store(int32(rand.Intn(len(t.nodes))))
 	return t, nil
 }
 
-// post returns the status and the body of an answer.
-func (t *transport) post(ctx context.Context, node int, r *request) (int, []byte, error) {
-	if r.wait == 0 {
-		select {
-		case t.short[node] <- struct{}{}:
-			defer func() { <-t.short[node] }()
-		case <-ctx.Done():
-			return 0, nil, ctx.Err()
+func (t *transport) send(c *call) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.sent >= t.lookupAt {
+		t.lookupAt = c.sent + lookupInterval
+		for _, n := range t.nodes {
+			t.refresh(n)
 		}
 	}
-	for _, other := range t.nodes {
-		if host := other.Hostname(); net.ParseIP(host) == nil {
-			t.dialer.refresh(host, lookupInterval)
-		}
+	if s := t.route(c); s != nil && c.hasWaiter && s.isSequential() {
+		s.flush()
+	} else if s != nil {
+		s.hasWork.Signal()
 	}
-	body, err := json.Marshal(r.body)
-	if err != nil {
-		return 0, nil, err
-	}
-	token := t.token.get()
-	status, answer, err := t.exchange(ctx, node, r.path, body, token)
-	if status == http.StatusUnauthorized && t.token.renew(token) {
-		return t.exchange(ctx, node, r.path, body, t.token.get())
-	}
-	return status, answer, err
 }
 
-func (t *transport) exchange(ctx context.Context, node int, path string, body []byte, token string) (int, []byte, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, t.nodes[node].String()+path, bytes.NewReader(body))
-	if err != nil {
-		return 0, nil, err
+// cancel abandons a call whose response no longer counts.
+func (t *transport) cancel(c *call) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.isCancelled = true
+	switch {
+	case c.socket != nil:
+		delete(c.socket.calls, c.n)
+		c.socket.checkIdle()
+	case c.abort != nil:
+		c.abort()
+	default:
+		c.node.unresolved = slices.DeleteFunc(c.node.unresolved, func(other *call) bool { return other == c })
 	}
-	r.Header.Set("Content-Type", "application/json")
+}
+
+// late demotes the address of a call that is overdue, unless other responses have arrived since the call was sent.
+func (t *transport) late(c *call) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch a, s := c.address, c.socket; {
+	case a == nil:
+		t.avoid(c.node)
+	case s == nil && c.received == a.received, s != nil && c.received == s.received:
+		if s != nil && s.phase == upgrading {
+			s.fallBack()
+		}
+		t.demote(a, s)
+	}
+}
+
+func (t *transport) close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isClosed = true
+	for s := range t.sockets {
+		s.close()
+	}
+	for _, n := range t.nodes {
+		for _, a := range n.addresses {
+			go a.http.CloseIdleConnections()
+		}
+	}
+}
+
+// newRequest returns a request with the headers that plain requests and upgrades share.
+func (n *node) newRequest(ctx context.Context, method, path, token string, body io.Reader) (*http.Request, error) {
+	r, err := http.NewRequestWithContext(ctx, method, n.url.String()+path, body)
+	if err != nil {
+		return nil, err
+	}
 	r.Header.Set("User-Agent", "leasehold-go")
 	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
 	}
-	// Lets net/http repeat the request if a node had just closed an idle connection. An empty key is not sent.
-	r.Header["Idempotency-Key"] = []string{}
-	answer, err := t.http.RoundTrip(r)
-	if err != nil {
-		return 0, nil, err
+	return r, nil
+}
+
+// The following need t.mu.
+
+// route passes a call to the first address of its node. If it returns a socket, the call is queued there, and has yet to be flushed.
+func (t *transport) route(c *call) *socket {
+	n := c.node
+	c.address, c.socket, c.abort = nil, nil, nil
+	if t.isClosed {
+		failAll([]*call{c}, ErrClosed)
+		return nil
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, answerBytesMax))
-	return answer.StatusCode, text, err
+	if len(n.addresses) == 0 {
+		t.awaitLookup(c)
+		return nil
+	}
+	a := n.addresses[0]
+	c.address = a
+	if a.socket == nil && a.mayUpgrade() {
+		t.open(a)
+	}
+	if a.isPlain || c.size() > batchBytesMax {
+		t.post(c)
+		return nil
+	}
+	a.socket.enqueue(c)
+	return a.socket
 }
 
-// accessToken may be replaced in its file while the program runs.
-type accessToken struct {
-	file string
-
-	mu   sync.Mutex
-	text string
+// reroute routes a call again that has not reached a node.
+func (t *transport) reroute(c *call) {
+	if c.wait > 0 { // the new address has not proven itself, and may limit long polls
+		c.address, c.socket, c.abort = nil, nil, nil
+		failAll([]*call{c}, errInterrupted)
+	} else if s := t.route(c); s != nil {
+		s.hasWork.Signal()
+	}
 }
 
-func newAccessToken(config Config) (*accessToken, error) {
-	t := &accessToken{file: config.TokenFile, text: strings.TrimSpace(config.Token)}
-	if t.file != "" {
-		text, err := os.ReadFile(t.file)
-		if err != nil {
-			return nil, fmt.Errorf("leasehold: TokenFile (LEASEHOLD_TOKEN_FILE): %w", err)
+// failOver tries the other addresses of the node if a call could not connect. Otherwise the call fails.
+func (t *transport) failOver(c *call, err error) {
+	var network *net.OpError
+	c.failedDials++
+	if errors.As(err, &network) && network.Op == "dial" && c.failedDials < len(c.node.addresses) && c.wait == 0 {
+		t.reroute(c)
+	} else {
+		failAll([]*call{c}, err)
+	}
+}
+
+func failAll(calls []*call, err error) {
+	go func() {
+		for _, c := range calls {
+			c.hold.fail(c, err)
 		}
-		t.text = strings.TrimSpace(string(text))
-	}
-	if strings.ContainsFunc(t.text, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return nil, fmt.Errorf("leasehold: the access token contains spaces, line breaks or other invalid characters")
-	}
-	return t, nil
-}
-
-func (t *accessToken) get() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.text
-}
-
-// renew reads the file after a node has rejected the token, and reports whether there is another one.
-func (t *accessToken) renew(rejected string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.text != rejected {
-		return true // another request has read it
-	}
-	if t.file == "" {
-		return false
-	}
-	text, err := os.ReadFile(t.file)
-	if err != nil {
-		return false
-	}
-	t.text = strings.TrimSpace(string(text))
-	return t.text != rejected
+	}()
 }

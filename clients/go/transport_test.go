@@ -5,12 +5,14 @@ import (
 	"crypto/tls"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,6 +83,7 @@ func TestAConnectionThatIsClosedWhileIdleIsNoFailure(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
 	node := cluster.start()
+	node.setUpgrade(says(404, ""))
 	failed := newFailures("")
 	locks := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failed)})
 	answered := map[string]bool{}
@@ -109,55 +112,153 @@ func TestAConnectionThatIsClosedWhileIdleIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestASilentNameServerDelaysNoConnection(t *testing.T) {
-	t.Parallel()
-	d, silence := newDialer(), make(chan struct{})
-	defer close(silence)
-	d.dial = func(_ context.Context, _, address string) (net.Conn, error) {
-		if address != "10.0.0.1:80" {
-			t.Errorf("dialed %s", address)
-		}
-		return &net.TCPConn{}, nil
+// byName returns a client of one host name, whose addresses 10.0.0.1, 10.0.0.2 and so on are mapped to the nodes.
+func byName(nodes ...*fakeNode) *Locks {
+	locks := nodes[0].cluster.connect(Config{Nodes: []string{"locks.test"}})
+	var ips []string
+	for i := range nodes {
+		ips = append(ips, fmt.Sprint("10.0.0.", i+1))
 	}
-	d.lookup = func(context.Context, string) ([]string, error) { return []string{"10.0.0.1"}, nil }
-	if _, err := d.DialContext(testContext(t), "tcp", "a:80"); err != nil {
-		t.Fatal(err)
+	locks.transport.lookup = func(context.Context, string) ([]string, error) { return ips, nil }
+	locks.transport.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		node := nodes[slices.Index(ips, strings.TrimSuffix(address, ":"+defaultPort))]
+		return new(net.Dialer).DialContext(ctx, network, node.address)
 	}
-	asked := make(chan bool, 1)
-	d.mu.Lock()
-	d.lookup = func(context.Context, string) ([]string, error) {
-		asked <- true
-		<-silence
-		return nil, errors.New("no answer")
-	}
-	d.hosts["a"].lookedUp = time.Now().Add(-time.Hour)
-	d.mu.Unlock()
-	for range [2]int{} {
-		if _, err := d.DialContext(testContext(t), "tcp", "a:80"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	<-asked
+	return locks
 }
 
-func TestADeadAddressOfAHostIsPassedOver(t *testing.T) {
+func TestSlowLookupDelaysNoConnection(t *testing.T) {
 	t.Parallel()
-	dialed := []string{}
-	d := newDialer()
-	d.lookup = func(context.Context, string) ([]string, error) { return []string{"10.0.0.1", "10.0.0.2"}, nil }
-	d.dial = func(_ context.Context, _, address string) (net.Conn, error) {
-		dialed = append(dialed, address)
-		if address == "10.0.0.1:80" {
-			return nil, errors.New("unreachable")
-		}
-		return &net.TCPConn{}, nil
+	node := newFakeCluster(t).start()
+	locks := byName(node)
+	acquire(t, locks, "orders").Release()
+
+	asked, silence := make(chan bool, 1), make(chan struct{})
+	defer close(silence)
+	locks.transport.mu.Lock()
+	locks.transport.nodes[0].resolvedAt = time.Time{}
+	locks.transport.lookup = func(context.Context, string) ([]string, error) {
+		asked <- true
+		<-silence
+		return nil, errors.New("no response")
 	}
-	for range [2]int{} {
-		if _, err := d.DialContext(context.Background(), "tcp", "a:80"); err != nil {
-			t.Fatal(err)
-		}
+	locks.transport.mu.Unlock()
+	node.cutSockets()
+	acquire(t, locks, "orders").Release()
+	receive(t, "lookup", asked)
+}
+
+func TestFailingAddressOfHostNameIsSkipped(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(*fakeNode){
+		"refuses connections": (*fakeNode).kill,
+		"hangs":               func(n *fakeNode) { n.set(hangs) },
+		"hangs after upgrade": func(n *fakeNode) { n.set(hangs); n.setUpgrade(accepts) },
+		"hangs without one":   func(n *fakeNode) { n.set(hangs); n.setUpgrade(says(404, "")) },
+		"returns 503":         func(n *fakeNode) { n.set(says(503, `{"reason": "NO_LEADER"}`)); n.setUpgrade(accepts) },
+		"returns garbage":     func(n *fakeNode) { n.set(says(200, "<html>")) },
+	} {
+		fail := fail
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := newFakeCluster(t)
+			bad := cluster.start()
+			fail(bad)
+			acquire(t, byName(bad, cluster.start()), "orders", TTL(6*time.Second)).Release()
+		})
 	}
-	if got := strings.Join(dialed, " "); got != "10.0.0.1:80 10.0.0.2:80 10.0.0.2:80" {
-		t.Fatalf("dialed %s", got)
+}
+
+func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
+	t.Parallel()
+	for name, upgrade := range map[string]mood{
+		"hangs": hangs,
+		"drops": func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
+		"wrong accept key": func(_ http.ResponseWriter, r *http.Request) bool {
+			r.Header.Set("Sec-WebSocket-Key", "another")
+			return false
+		},
+	} {
+		upgrade := upgrade
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			node := newFakeCluster(t).start()
+			node.setUpgrade(upgrade)
+			locks := connect(t, node)
+			acquire(t, locks, "orders").Release()
+			if !locks.transport.nodes[0].uses(plainRequests) {
+				t.Fatal("the client uses the WebSocket")
+			}
+
+			node.setUpgrade(nil)
+			locks.transport.mu.Lock()
+			a := locks.transport.nodes[0].addresses[0]
+			if a.upgradeAt = (time.Time{}); a.socket != nil {
+				a.socket.close()
+			}
+			locks.transport.mu.Unlock()
+			for ctx := testContext(t); !locks.transport.nodes[0].uses(webSocket); {
+				if err := locks.Do(ctx, "orders", func(context.Context) error { return nil }); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+func TestCutSocketIsNoFailure(t *testing.T) {
+	t.Parallel()
+	cluster := newFakeCluster(t)
+	node, failed := cluster.start(), newFailures("")
+	first := acquire(t, connect(t, node), "orders")
+	locks, done := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failed)}), make(chan error)
+	go func() { done <- locks.Do(testContext(t), "orders", func(context.Context) error { return nil }) }()
+	cluster.until("the waiter long-polls", func() bool {
+		return slices.ContainsFunc(cluster.asked, func(a asked) bool { return a.body["token"] == nil && a.body["wait_ms"] != 0.0 })
+	})
+	node.cutSockets()
+	first.Release()
+	if err := receive(t, "lock", done); err != nil || len(failed.seen) > 0 {
+		t.Fatalf("%v, %d failures", err, len(failed.seen))
+	}
+}
+
+func TestHeldLockMovesToLeaderAndFollowerSocketsClose(t *testing.T) {
+	t.Parallel()
+	for name, client := range map[string]func(...*fakeNode) *Locks{
+		"one name": byName,
+		"three nodes": func(nodes ...*fakeNode) *Locks {
+			locks := connect(t, nodes...)
+			locks.transport.first.Store(0)
+			return locks
+		},
+	} {
+		client := client
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := newFakeCluster(t)
+			nodes := []*fakeNode{cluster.start(), cluster.start(), cluster.start()}
+			nodes[2].isLeader = true
+			lock := acquire(t, client(nodes...), "orders")
+			cluster.until("only the leader is in use", func() bool {
+				return cluster.asked[len(cluster.asked)-1].node == nodes[2] && len(nodes[0].sockets)+len(nodes[1].sockets) == 0
+			})
+			if err := lock.Release(); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+func TestLargeRequestIsSentPlain(t *testing.T) {
+	t.Parallel()
+	cluster := newFakeCluster(t)
+	node := cluster.start()
+	node.set(func(w http.ResponseWriter, r *http.Request) bool {
+		return r.Method == http.MethodPost && says(413, `{"reason": "TOO_LARGE"}`)(w, r)
+	})
+	_, err := connect(t, node).Acquire(testContext(t), "orders", Metadata(strings.Repeat("x", batchBytesMax)))
+	if rejected := (*RejectedError)(nil); !errors.As(err, &rejected) || rejected.Reason != "TOO_LARGE" {
+		t.Fatalf("got %v", err)
 	}
 }

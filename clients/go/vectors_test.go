@@ -20,7 +20,7 @@ type step struct {
 		TTL     int64 `json:"ttl_ms"`
 		Wait    bool
 		Timeout *int64 `json:"timeout_ms"`
-		Locks   any
+		Locks   json.RawMessage
 	}
 	Sends   *sends
 	Answers *struct {
@@ -48,7 +48,7 @@ type sends struct {
 type player struct {
 	monotonic, wall time.Duration
 	clock           *suspendClock
-	machine         *machine
+	machine         machine
 	sent            []*request // that no step has named yet
 	asked           []*request
 	unanswered      []*request
@@ -67,19 +67,19 @@ func (p *player) play(s step) error {
 		if s.Start.Timeout != nil {
 			deadline = p.clock.now() + milliseconds(*s.Start.Timeout)
 		}
-		params := &holdParams{Locks: s.Start.Locks, TTL: s.Start.TTL}
-		p.machine = newMachine("0123456789abcdef0123456789abcdef", params, s.Start.Nodes, s.Start.Wait, p.clock.now(), deadline)
+		params := fmt.Appendf(nil, `,"locks":%s,"ttl_ms":%d`, s.Start.Locks, s.Start.TTL)
+		p.machine = newMachine("0123456789abcdef0123456789abcdef", params, milliseconds(s.Start.TTL), s.Start.Nodes, s.Start.Wait, p.clock.now(), deadline)
 	case s.Answers != nil:
 		candidates := p.unanswered
 		if s.Answers.Send != 0 {
-			candidates = slices.DeleteFunc(slices.Clone(p.asked), func(r *request) bool { return r.body.Send != s.Answers.Send })
+			candidates = slices.DeleteFunc(slices.Clone(p.asked), func(r *request) bool { return r.send != s.Answers.Send })
 		}
 		r := candidates[len(candidates)-1]
 		p.unanswered = slices.DeleteFunc(p.unanswered, func(other *request) bool { return other == r })
 		if s.Answers.Failed != "" {
 			p.machine.failed(r.number, s.Answers.Failed, noConnection, p.clock.now())
 		} else {
-			p.machine.answered(r.number, s.Answers.Status, parseAnswer(s.Answers.Body), p.clock.now())
+			p.machine.answered(r.number, s.Answers.Status, parseResponse(s.Answers.Body), p.clock.now())
 		}
 	case s.Clock != nil:
 		p.monotonic += milliseconds(s.Clock.Monotonic)
@@ -106,10 +106,7 @@ func (p *player) compareRequest(want sends) error {
 	p.sent = p.sent[1:]
 	p.asked = append(p.asked, r)
 	p.unanswered = append(p.unanswered, r)
-	text, err := json.Marshal(r.body)
-	if err != nil {
-		return err
-	}
+	text := r.appendBody(nil)
 	var body map[string]any
 	if err := json.Unmarshal(text, &body); err != nil {
 		return err
@@ -125,7 +122,7 @@ func (p *player) compareRequest(want sends) error {
 }
 
 func (p *player) compareState(want map[string]any) error {
-	m := p.machine
+	m := &p.machine
 	got := map[string]any{
 		"state":   []string{"waiting", "held", "lost", "refused", "failed", "released"}[m.state],
 		"left_ms": float64(max(0, m.until-p.clock.now()).Milliseconds()),

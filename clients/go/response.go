@@ -8,13 +8,13 @@ import (
 	"strconv"
 )
 
-// answer is what a node returns for a hold or a release.
-type answer struct {
+// response is what a node returns for a hold or a release.
+type response struct {
 	State    string  `json:"state"`
 	TTL      float64 `json:"ttl_ms"`
-	Locks    []grant `json:"locks"`
 	Ahead    int     `json:"ahead"`
 	Released *bool   `json:"released"`
+	tokens   []int64 // in the order of the request; nil if one is missing
 
 	// Why a hold was refused, lost or rejected.
 	Reason    string   `json:"reason"`
@@ -27,20 +27,26 @@ type answer struct {
 	Cycle     []Wait   `json:"cycle"`
 }
 
-type grant struct {
-	Name  string `json:"name"`
-	Token string `json:"token"`
-}
-
-// parseAnswer returns the zero answer for a body that no node sends.
-func parseAnswer(body []byte) answer {
-	var parsed answer
+// parseResponse returns the zero response for a body that no node sends.
+func parseResponse(body []byte) response {
+	var parsed struct {
+		response
+		Locks []struct{ Token string }
+	}
 	// A field of another type is left out, and the others count.
 	var mismatch *json.UnmarshalTypeError
 	if err := json.Unmarshal(body, &parsed); err != nil && !errors.As(err, &mismatch) {
-		return answer{}
+		return response{}
 	}
-	return parsed
+	for _, lock := range parsed.Locks {
+		token, err := strconv.ParseInt(lock.Token, 10, 64)
+		if err != nil || token <= 0 {
+			parsed.tokens = nil
+			break
+		}
+		parsed.tokens = append(parsed.tokens, token)
+	}
+	return parsed.response
 }
 
 // isFinalStatus reports whether every node would answer the same.
@@ -54,21 +60,16 @@ func isFinalStatus(status int) bool {
 	return false
 }
 
-// tokens returns the fencing tokens in the order of the request, or nil if one is missing.
-func (a answer) tokens() []int64 {
-	tokens := make([]int64, 0, len(a.Locks))
-	for _, lock := range a.Locks {
-		token, err := strconv.ParseInt(lock.Token, 10, 64)
-		if err != nil || token <= 0 {
-			return nil
-		}
-		tokens = append(tokens, token)
+// isHealthy reports whether a working node could have sent the response.
+func (a *response) isHealthy(status int) bool {
+	if status == http.StatusOK {
+		return a.State != "" || a.Released != nil
 	}
-	return tokens
+	return isFinalStatus(status) && a.Reason != ""
 }
 
 // flaw says what is wrong with an answer that does not help.
-func (a answer) flaw(status int) string {
+func (a response) flaw(status int) string {
 	switch {
 	case a.Message != "":
 		return fmt.Sprintf("%s (HTTP %d)", a.Message, status)

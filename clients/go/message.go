@@ -1,0 +1,161 @@
+package leasehold
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strconv"
+)
+
+// message is what a node sends on a WebSocket.
+type message struct {
+	isLeader bool
+	replies  []reply
+}
+
+// reply is the response to the request with the number n.
+type reply struct {
+	n      int64
+	status int
+	body   response
+	call   *call // set by the socket; nil if the request was cancelled
+}
+
+// appendCall appends one element of the array that a client sends.
+func appendCall(b []byte, n int64, r *request) []byte {
+	b = strconv.AppendInt(append(b, `{"n":`...), n, 10)
+	if r.path == holdPath {
+		b = append(b, `,"call":"hold","body":`...)
+	} else {
+		b = append(b, `,"call":"release","body":`...)
+	}
+	return append(r.appendBody(b), '}')
+}
+
+// parse replaces the content of m, which keeps no reference to text.
+func (m *message) parse(text []byte) error {
+	if m.scan(text) {
+		return nil
+	}
+	return m.unmarshal(text)
+}
+
+func (m *message) unmarshal(text []byte) error {
+	var parsed struct {
+		Leader    bool
+		Responses []struct {
+			N      int64
+			Status int
+			Body   json.RawMessage
+		}
+	}
+	if json.Unmarshal(text, &parsed) != nil || parsed.Responses == nil {
+		return fmt.Errorf("%w: a message is not a list of responses", errMalformed)
+	}
+	m.isLeader, m.replies = parsed.Leader, m.replies[:0]
+	for _, r := range parsed.Responses {
+		m.replies = append(m.replies, reply{n: r.N, status: r.Status, body: parseResponse(r.Body)})
+	}
+	return nil
+}
+
+// scan is a fast path for unmarshal. It accepts only the exact layout that nodes write, and returns false for any other.
+func (m *message) scan(text []byte) bool {
+	s := scanner{rest: text}
+	m.replies = m.replies[:0]
+	if m.isLeader = s.accept(`{"leader":true`); !m.isLeader {
+		s.expect(`{"leader":false`)
+	}
+	s.expect(`,"responses":[`)
+	for !s.hasFailed && !s.accept(`]}`) {
+		if len(m.replies) > 0 {
+			s.expect(`,`)
+		}
+		m.replies = append(m.replies, reply{n: s.number(`{"n":`), status: int(s.number(`,"status":`))})
+		s.expect(`,"body":`)
+		s.body(&m.replies[len(m.replies)-1].body)
+		s.expect(`}`)
+	}
+	return !s.hasFailed && len(s.rest) == 0
+}
+
+type scanner struct {
+	rest      []byte
+	hasFailed bool
+}
+
+var isReleased = true
+
+func (s *scanner) body(r *response) {
+	if attempt := *s; s.hasFailed || attempt.commonBody(r) {
+		*s = attempt
+		return
+	}
+	var body json.RawMessage
+	decoder := json.NewDecoder(bytes.NewReader(s.rest))
+	s.hasFailed = decoder.Decode(&body) != nil
+	*r, s.rest = parseResponse(body), s.rest[decoder.InputOffset():]
+}
+
+func (s *scanner) commonBody(r *response) bool {
+	switch {
+	case s.accept(`{"released":true}`):
+		r.Released = &isReleased
+	case s.accept(`{"state":"held","locks":[`):
+		for hasMore := true; hasMore && !s.hasFailed; hasMore = s.accept(`,`) {
+			s.skipString(`{"name":"`)
+			s.skipString(`,"mode":"`)
+			token := s.number(`,"token":"`)
+			s.expect(`"}`)
+			s.hasFailed = s.hasFailed || token == 0
+			r.tokens = append(r.tokens, token)
+		}
+		r.State, r.TTL = "held", float64(s.number(`],"ttl_ms":`))
+		s.expect(`}`)
+	case s.accept(`{"state":"waiting"`):
+		r.State, r.Ahead, r.TTL = "waiting", int(s.number(`,"ahead":`)), float64(s.number(`,"ttl_ms":`))
+		s.expect(`}`)
+	default:
+		return false
+	}
+	return !s.hasFailed
+}
+
+func (s *scanner) accept(text string) bool {
+	if len(s.rest) < len(text) || string(s.rest[:len(text)]) != text {
+		return false
+	}
+	s.rest = s.rest[len(text):]
+	return true
+}
+
+func (s *scanner) expect(text string) {
+	if !s.accept(text) {
+		s.hasFailed = true
+	}
+}
+
+// number reads prefix and the digits after it. 18 digits cannot overflow.
+func (s *scanner) number(prefix string) (value int64) {
+	s.expect(prefix)
+	digits := 0
+	for ; digits < len(s.rest) && s.rest[digits]-'0' <= 9; digits++ {
+		value = value*10 + int64(s.rest[digits]-'0')
+	}
+	if digits == 0 || digits > 18 || digits > 1 && s.rest[0] == '0' {
+		s.hasFailed = true
+	}
+	s.rest = s.rest[digits:]
+	return value
+}
+
+// skipString reads prefix, which ends with the opening quote, and the rest of a string without escapes.
+func (s *scanner) skipString(prefix string) {
+	s.expect(prefix)
+	length := 0
+	for length < len(s.rest) && s.rest[length] >= ' ' && s.rest[length] != '"' && s.rest[length] != '\\' {
+		length++
+	}
+	s.rest = s.rest[length:]
+	s.expect(`"`)
+}

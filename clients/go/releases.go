@@ -1,0 +1,88 @@
+package leasehold
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// With this many releases pending, every acquire waits for one of them.
+const pendingReleasesMax = 4096
+
+// pendingReleases lists the background releases that are neither confirmed nor given up.
+type pendingReleases struct {
+	count atomic.Int32
+
+	mu     sync.Mutex
+	byName map[string][]*hold
+}
+
+func (p *pendingReleases) add(h *hold) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.byName == nil {
+		p.byName = map[string][]*hold{}
+	}
+	for _, name := range h.names {
+		p.byName[name] = append(p.byName[name], h)
+	}
+	p.count.Add(1)
+}
+
+func (p *pendingReleases) remove(h *hold) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, name := range h.names {
+		if rest := slices.DeleteFunc(p.byName[name], func(other *hold) bool { return other == h }); len(rest) > 0 {
+			p.byName[name] = rest
+		} else {
+			delete(p.byName, name)
+		}
+	}
+	p.count.Add(-1)
+}
+
+// await waits for the releases that must precede an acquire, for as long as the acquire would wait for a response.
+func (p *pendingReleases) await(ctx context.Context, w *spec) error {
+	earlier := p.before(w)
+	if len(earlier) == 0 {
+		return nil
+	}
+	limit := unreachableAfter
+	if w.maxWait >= 0 {
+		limit = min(limit, max(w.maxWait, tryMax))
+	}
+	end := time.Now().Add(limit)
+	for _, h := range earlier {
+		if h.waitOver(ctx, time.Until(end)) {
+			continue
+		}
+		names := strings.Join(w.names(), ", ")
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("leasehold: waiting for %s: %w", names, err)
+		}
+		return fmt.Errorf("leasehold: %s: %w: no node has confirmed the earlier release of %s", names, ErrUnavailable, strings.Join(h.names, ", "))
+	}
+	return nil
+}
+
+func (p *pendingReleases) before(w *spec) (earlier []*hold) {
+	if p.count.Load() == 0 {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, lock := range w.locks {
+		earlier = append(earlier, p.byName[lock.Name]...)
+	}
+	if p.count.Load() >= pendingReleasesMax {
+		for _, holds := range p.byName {
+			return append(earlier, holds[0])
+		}
+	}
+	return earlier
+}

@@ -1,0 +1,79 @@
+package leasehold
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestNextAcquireWaitsForBackgroundRelease(t *testing.T) {
+	t.Parallel()
+	cluster := newFakeCluster(t)
+	node := cluster.start()
+	locks := connect(t, node)
+	lock := acquire(t, locks, "orders", And("stock"))
+	node.set(keepsLocks)
+	lock.ReleaseInBackground()
+	if cause := context.Cause(lock.Context()); cause != ErrReleased || lock.Err() != ErrReleased || lock.Release() != nil {
+		t.Fatalf("after the release: %v, %v", cause, lock.Err())
+	}
+	acquire(t, locks, "unrelated")
+
+	done := make(chan error)
+	go func() {
+		_, err := locks.Acquire(testContext(t), "stock")
+		done <- err
+	}()
+	cluster.until("the release is repeated", func() bool { return cluster.count(releasePath) > 2 })
+	cluster.mu.Lock()
+	if len(cluster.holds) != 2 {
+		t.Error("the acquire has overtaken the release")
+	}
+	cluster.mu.Unlock()
+	node.set(nil)
+	if err := receive(t, "lock", done); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestTryLockAfterUnconfirmedBackgroundReleaseIsUnavailable(t *testing.T) {
+	t.Parallel()
+	node := newFakeCluster(t).start()
+	locks := connect(t, node)
+	node.set(keepsLocks)
+	defer node.set(nil)
+	acquire(t, locks, "orders").ReleaseInBackground()
+	if _, err := locks.TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrUnavailable) {
+		t.Fatalf("got %v", err)
+	}
+}
+
+func TestBackgroundReleaseHonoursAtLeastUntilClose(t *testing.T) {
+	t.Parallel()
+	cluster := newFakeCluster(t)
+	locks := connect(t, cluster.start())
+	lock := acquire(t, locks, "report", AtLeast(time.Hour))
+	lock.ReleaseInBackground()
+	if _, err := locks.TryAcquire(testContext(t), "report"); !errors.Is(err, ErrHeld) || lock.Err() != ErrReleased {
+		t.Fatalf("got %v and %v", err, lock.Err())
+	}
+	acquire(t, locks, "orders").ReleaseInBackground()
+	err := locks.Close()
+	cluster.mu.Lock()
+	defer cluster.mu.Unlock()
+	if err != nil || cluster.holder("report") != nil || cluster.holder("orders") != nil {
+		t.Fatalf("a lock is held after Close: %v", err)
+	}
+}
+
+func TestTooManyPendingReleasesDelayEveryAcquire(t *testing.T) {
+	var pending pendingReleases
+	unrelated := &spec{locks: []lockRequest{{Name: "stock"}}}
+	for count := 1; count <= pendingReleasesMax; count++ {
+		pending.add(&hold{names: []string{"orders"}})
+		if waits := len(pending.before(unrelated)) > 0; waits != (count == pendingReleasesMax) {
+			t.Fatalf("with %d pending releases, an acquire waits: %v", count, waits)
+		}
+	}
+}

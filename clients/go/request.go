@@ -1,0 +1,91 @@
+package leasehold
+
+import (
+	"encoding/json"
+	"strconv"
+	"time"
+)
+
+// request is a hold or a release that the machine has decided to send. It is immutable.
+type request struct {
+	number int
+	node   int
+	path   string
+	sent   time.Duration
+	lateAt time.Duration // from then on, the next node is tried, too
+
+	id      string
+	params  []byte // from encodeParams; nil in a release
+	send    int
+	token   int64
+	hasWait bool
+	wait    time.Duration // how long the node may delay the response
+}
+
+// size returns an upper bound of the request's bytes in a WebSocket message.
+func (r *request) size() int { return len(r.params) + 192 }
+
+// appendBody appends the JSON body. Reflection in encoding/json would cost more than the rest of the request.
+func (r *request) appendBody(b []byte) []byte {
+	b = append(append(append(b, `{"id":"`...), r.id...), '"')
+	if r.path == holdPath {
+		b = append(b, r.params...)
+		b = strconv.AppendInt(append(b, `,"send":`...), int64(r.send), 10)
+	}
+	if r.token != 0 {
+		b = append(strconv.AppendInt(append(b, `,"token":"`...), r.token, 10), '"')
+	}
+	if r.hasWait {
+		b = strconv.AppendInt(append(b, `,"wait_ms":`...), r.wait.Milliseconds(), 10)
+	}
+	return append(b, '}')
+}
+
+// encodeParams returns the JSON fields that all requests of a hold share, each preceded by a comma.
+func encodeParams(w *spec, namespace string) []byte {
+	b := make([]byte, 0, 64+len(w.locks[0].Name)+len(namespace)+len(w.owner)+len(w.metadata))
+	b = append(b, `,"locks":[`...)
+	for i, lock := range w.locks {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		if lock.isExclusive() {
+			b = appendString(b, lock.Name)
+			continue
+		}
+		b = appendString(append(b, `{"name":`...), lock.Name)
+		b = appendOptionalString(b, `,"mode":`, lock.Mode)
+		b = appendOptionalInt(b, `,"permits":`, int64(lock.Permits))
+		b = appendOptionalInt(b, `,"limit":`, int64(lock.Limit))
+		b = append(b, '}')
+	}
+	b = strconv.AppendInt(append(b, `],"ttl_ms":`...), w.ttl.Milliseconds(), 10)
+	b = appendOptionalString(b, `,"namespace":`, namespace)
+	b = appendOptionalString(b, `,"owner":`, w.owner)
+	b = appendOptionalString(b, `,"metadata":`, w.metadata)
+	return appendOptionalInt(b, `,"lock_delay_ms":`, w.lockDelay.Milliseconds())
+}
+
+func appendOptionalInt(b []byte, key string, value int64) []byte {
+	if value == 0 {
+		return b
+	}
+	return strconv.AppendInt(append(b, key...), value, 10)
+}
+
+func appendOptionalString(b []byte, key, value string) []byte {
+	if value == "" {
+		return b
+	}
+	return appendString(append(b, key...), value)
+}
+
+func appendString(b []byte, text string) []byte {
+	for i := 0; i < len(text); i++ {
+		if c := text[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			quoted, _ := json.Marshal(text) // cannot fail for a string
+			return append(b, quoted...)
+		}
+	}
+	return append(append(append(b, '"'), text...), '"')
+}

@@ -1,0 +1,118 @@
+package leasehold
+
+import (
+	"container/heap"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Timers stop during suspend, so the schedule reads the clock at least this often.
+const clockCheckInterval = time.Second
+
+// schedule lists the unfinished holds of a client, and wakes them with one timer. Resetting a runtime timer for each request
+// would often wake another thread.
+type schedule struct {
+	now func() time.Duration
+
+	mu       sync.Mutex
+	holds    holdHeap
+	timer    *time.Timer
+	firesAt  time.Duration // 0 while the timer is stopped
+	isClosed bool
+}
+
+// scheduleEntry is guarded by schedule.mu.
+type scheduleEntry struct {
+	at       time.Duration
+	position int // the index in the heap plus one; 0 if the hold is not listed
+}
+
+// add returns false if the client is closed.
+func (s *schedule) add(h *hold) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.isClosed {
+		h.entry.at = never
+		heap.Push(&s.holds, h)
+	}
+	return !s.isClosed
+}
+
+func (s *schedule) remove(h *hold) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h.entry.position > 0 {
+		heap.Remove(&s.holds, h.entry.position-1)
+	}
+}
+
+// set wakes a listed hold once, at the given time.
+func (s *schedule) set(h *hold, at, now time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h.entry.at = at
+	heap.Fix(&s.holds, h.entry.position-1)
+	if at < s.firesAt || s.firesAt < now { // the latter also after a suspend
+		s.arm(now)
+	}
+}
+
+// close rejects further holds, and returns the listed ones.
+func (s *schedule) close() []*hold {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isClosed = true
+	return slices.Clone(s.holds)
+}
+
+func (s *schedule) arm(now time.Duration) {
+	s.firesAt = min(s.holds[0].entry.at, now+clockCheckInterval)
+	if s.timer == nil {
+		s.timer = time.AfterFunc(s.firesAt-now, s.fire)
+	} else {
+		s.timer.Reset(s.firesAt - now)
+	}
+}
+
+func (s *schedule) fire() {
+	var due []*hold
+	s.mu.Lock()
+	s.firesAt = 0
+	if len(s.holds) > 0 {
+		now := s.now()
+		for s.holds[0].entry.at <= now {
+			due = append(due, s.holds[0])
+			s.holds[0].entry.at = never
+			heap.Fix(&s.holds, 0)
+		}
+		s.arm(now)
+	}
+	s.mu.Unlock()
+	for _, h := range due {
+		h.wake()
+	}
+}
+
+type holdHeap []*hold
+
+func (q holdHeap) Len() int           { return len(q) }
+func (q holdHeap) Less(i, j int) bool { return q[i].entry.at < q[j].entry.at }
+
+func (q holdHeap) Swap(i, j int) {
+	q[i], q[j] = q[j], q[i]
+	q[i].entry.position, q[j].entry.position = i+1, j+1
+}
+
+func (q *holdHeap) Push(value any) {
+	h := value.(*hold)
+	*q = append(*q, h)
+	h.entry.position = len(*q)
+}
+
+func (q *holdHeap) Pop() any {
+	last := len(*q) - 1
+	h := (*q)[last]
+	(*q)[last], *q, h.entry.position = nil, (*q)[:last], 0
+	return h
+}

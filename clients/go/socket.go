@@ -1,0 +1,278 @@
+package leasehold
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// After this time without the node's first message, requests stop waiting for the upgrade.
+	upgradePatience = time.Second
+	// An upgrade is abandoned after this time, and a failed one is repeated this long after its start.
+	upgradeInterval = 10 * time.Second
+	closeFrameMax   = time.Second
+	readBufferSize  = 32 << 10
+)
+
+type phase int
+
+const (
+	dialing   phase = iota // TCP and TLS
+	upgrading              // until the node's first message
+	open
+	closed
+)
+
+// socket is a WebSocket to one address. One goroutine connects, reads and dispatches responses; writer.go has the other one.
+// The fields are guarded by transport.mu.
+type socket struct {
+	transport *transport
+	address   *address
+	token     string
+	abort     context.CancelFunc // closes the connection
+
+	phase     phase
+	isRetired bool            // takes no new calls, and closes after the last one
+	calls     map[int64]*call // queued or sent, by number
+	numbered  int64           // the highest number given to a call
+	received  uint64          // counts messages with responses
+	idleSince time.Time
+	timer     *time.Timer // of the current phase
+
+	writer
+}
+
+// open starts a socket for an address without one. It needs t.mu.
+func (t *transport) open(a *address) {
+	ctx, abort := context.WithCancel(context.Background())
+	s := &socket{transport: t, address: a, token: t.token.get(), abort: abort, calls: map[int64]*call{}}
+	s.hasWork = sync.NewCond(&t.mu)
+	t.sockets[s] = struct{}{}
+	a.socket, a.upgradeAt = s, time.Now().Add(upgradeInterval)
+	t.refresh(a.node)
+	go s.run(ctx)
+}
+
+func (s *socket) run(ctx context.Context) {
+	err := s.read(ctx)
+	isTokenRejected := errors.Is(err, errUnauthorized) || errors.Is(err, closeError(closeRevoked))
+	hasNewToken := isTokenRejected && s.transport.token.reload(s.token)
+
+	t, a := s.transport, s.address
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case s.phase == closed:
+	case hasNewToken:
+		a.upgradeAt = time.Time{}
+		failAll(s.takeCalls(), errInterrupted)
+	case s.phase == upgrading:
+		s.fallBack()
+	case s.received > 0 && !errors.Is(err, errMalformed):
+		failAll(s.takeCalls(), errInterrupted)
+	default:
+		t.demote(a, s)
+		s.retire()
+		for _, c := range s.takeCalls() {
+			t.failOver(c, err)
+		}
+	}
+	s.close()
+}
+
+// read connects, and dispatches responses until the connection ends.
+func (s *socket) read(ctx context.Context) error {
+	timeout := time.AfterFunc(upgradeInterval, s.abort)
+	defer timeout.Stop()
+	connection, err := s.address.upgrade(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: s.onConnect}), s.token)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { closeConnection(connection) })
+	frames := frameReader{in: bufio.NewReaderSize(connection, readBufferSize), onPing: s.onPing}
+	var m message
+	for isFirst := true; ; isFirst = false {
+		text, err := frames.next()
+		if err == nil {
+			err = m.parse(text)
+		}
+		if err != nil {
+			return err
+		}
+		if isFirst {
+			timeout.Stop()
+			s.onOpen(connection)
+		}
+		s.dispatch(&m)
+	}
+}
+
+func closeConnection(connection io.WriteCloser) {
+	defer time.AfterFunc(closeFrameMax, func() { connection.Close() }).Stop()
+	_, _ = connection.Write(controlFrame(opClose, binary.BigEndian.AppendUint16(nil, closeNormal), rand.Reader))
+	connection.Close()
+}
+
+func (s *socket) onConnect(httptrace.GotConnInfo) {
+	s.transport.mu.Lock()
+	defer s.transport.mu.Unlock()
+	if s.phase == dialing {
+		s.enter(upgrading, upgradePatience, s.fallBack)
+	}
+}
+
+func (s *socket) onOpen(connection io.Writer) {
+	s.transport.mu.Lock()
+	defer s.transport.mu.Unlock()
+	if s.phase == closed {
+		return
+	}
+	s.enter(open, idleMax, s.closeIfIdle)
+	s.idleSince = time.Now()
+	s.address.isPlain = false
+	s.address.node.publish()
+	s.startWriter(connection)
+}
+
+func (s *socket) dispatch(m *message) {
+	t := s.transport
+	t.mu.Lock()
+	isHealthy := true
+	for i := range m.replies {
+		r := &m.replies[i]
+		r.call = s.calls[r.n]
+		delete(s.calls, r.n)
+		s.confirmed = max(s.confirmed, r.n)
+		if r.call != nil && r.call.hasWaiter {
+			s.woken++
+		}
+		isHealthy = isHealthy && (r.call == nil || r.body.isHealthy(r.status))
+	}
+	if len(m.replies) > 0 {
+		s.received++
+		s.checkIdle()
+	}
+	if isHealthy {
+		t.observeLeader(s, m.isLeader)
+	} else {
+		t.demote(s.address, s)
+	}
+	t.mu.Unlock()
+
+	for i := range m.replies {
+		switch r := &m.replies[i]; {
+		case r.call == nil:
+		case r.status == http.StatusUnauthorized && t.token.reload(s.token):
+			t.mu.Lock()
+			s.retire()
+			t.mu.Unlock()
+			r.call.hold.fail(r.call, errInterrupted)
+		default:
+			r.call.hold.receive(r.call, r.status, &r.body)
+		}
+	}
+	clear(m.replies)
+}
+
+// The following need transport.mu.
+
+// enter starts a phase, and calls onTimeout if the socket is still in it after the given time.
+func (s *socket) enter(next phase, timeout time.Duration, onTimeout func()) {
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+	s.phase = next
+	if onTimeout == nil {
+		return
+	}
+	s.timer = time.AfterFunc(timeout, func() {
+		s.transport.mu.Lock()
+		defer s.transport.mu.Unlock()
+		if s.phase == next {
+			onTimeout()
+		}
+	})
+}
+
+func (s *socket) enqueue(c *call) {
+	s.numbered++
+	c.socket, c.n, c.received = s, s.numbered, s.received
+	s.calls[c.n] = c
+	s.queue = append(s.queue, c)
+}
+
+// takeCalls removes all calls, and returns them in the order in which they were queued.
+func (s *socket) takeCalls() []*call {
+	calls := make([]*call, 0, len(s.calls))
+	for _, c := range s.calls {
+		calls = append(calls, c)
+	}
+	slices.SortFunc(calls, func(a, b *call) int { return cmp.Compare(a.n, b.n) })
+	clear(s.calls)
+	s.queue = nil
+	return calls
+}
+
+// fallBack serves the address with plain requests until an upgrade succeeds, which may still be this one.
+func (s *socket) fallBack() {
+	if a := s.address; a.socket == nil || a.socket.phase != open {
+		a.isPlain = true
+		a.node.publish()
+	}
+	for _, c := range s.takeCalls() {
+		s.transport.reroute(c)
+	}
+	s.checkIdle()
+}
+
+func (s *socket) retire() {
+	s.isRetired = true
+	s.transport.leader.CompareAndSwap(s, nil)
+	if a := s.address; a.socket == s {
+		a.socket = nil
+		a.node.publish()
+	}
+	s.checkIdle()
+}
+
+// checkIdle must follow each removal of calls.
+func (s *socket) checkIdle() {
+	if len(s.calls) > 0 {
+		return
+	}
+	s.idleSince = time.Now()
+	if s.isRetired {
+		s.close()
+	}
+}
+
+func (s *socket) closeIfIdle() {
+	if len(s.calls) > 0 {
+		s.timer.Reset(idleMax)
+	} else if left := idleMax - time.Since(s.idleSince); left > 0 {
+		s.timer.Reset(left)
+	} else {
+		s.close()
+	}
+}
+
+func (s *socket) close() {
+	if s.phase == closed {
+		return
+	}
+	s.enter(closed, 0, nil)
+	s.retire()
+	delete(s.transport.sockets, s)
+	s.abort()
+	s.hasWork.Signal()
+}
