@@ -46,6 +46,9 @@ type hold struct {
 	ended     sync.Cond     // signalled when the machine is over, and at timeoutAt
 	timeoutAt time.Duration // the earliest limit of the goroutines in waitOver
 
+	sleepers int     // goroutines in waitOver
+	wokenBy  *socket // waits for resume before it writes
+
 	isSettled    bool
 	isReleased   bool                    // by the user; with AtLeast, the machine may still hold the locks
 	isBackground bool                    // listed in Locks.releases
@@ -64,7 +67,7 @@ func newHold(client *Locks, w *spec) *hold {
 }
 
 // start sends the first request. It returns false if the client is closed.
-func (h *hold) start(w *spec, deadline time.Duration) bool {
+func (h *hold) start(w *spec, now, deadline time.Duration) bool {
 	var random [16]byte
 	if _, err := rand.Read(random[:]); err != nil {
 		panic(err) // a system without randomness can have no locks
@@ -75,7 +78,6 @@ func (h *hold) start(w *spec, deadline time.Duration) bool {
 
 	h.mu.Lock()
 	defer h.unlock()
-	now := h.client.now()
 	h.machine = newMachine(string(id[:]), params, w.ttl, len(h.client.transport.nodes), w.maxWait != 0, now, deadline)
 	if !h.client.holds.add(h) {
 		return false
@@ -115,20 +117,27 @@ func (h *hold) wake() {
 }
 
 // receive handles the response to a call.
-func (h *hold) receive(c *call, status int, body *response) {
+func (h *hold) receive(c *call, status int, body *response, now time.Duration) {
 	h.mu.Lock()
 	defer h.unlockShared()
-	now := h.endCall(c)
+	wasSettled := h.isSettled
+	h.endCall(c, now)
 	h.responder = c.node
 	h.machine.answered(c.number, status, *body, now)
 	h.step(now)
+	hasWoken := h.isSettled != wasSettled || h.machine.over && h.sleepers > 0
+	if hasWoken && c.socket != nil && h.wokenBy == nil {
+		h.wokenBy = c.socket
+		h.wokenBy.delayWrites()
+	}
 }
 
 // fail handles a call that will get no response.
 func (h *hold) fail(c *call, err error) {
 	h.mu.Lock()
 	defer h.unlockShared()
-	now := h.endCall(c)
+	now := h.client.now()
+	h.endCall(c, now)
 	if errors.Is(err, errInterrupted) {
 		h.machine.interrupted(c.request, now)
 	} else if h.machine.counts(c.request) {
@@ -143,6 +152,7 @@ func (h *hold) fail(c *call, err error) {
 func (h *hold) release() {
 	h.mu.Lock()
 	defer h.unlock()
+	h.resume() // Acquire may have chosen the end of its context over settled
 	now := h.client.now()
 	h.markReleased(now)
 	h.machine.release(now)
@@ -274,18 +284,27 @@ func (h *hold) waitOverLocked(ctx context.Context, now, limit time.Duration) boo
 		}
 		h.timeoutAt = min(h.timeoutAt, limit)
 		h.reschedule(now)
-		if h.ended.Wait(); !h.machine.over {
+		h.sleepers++
+		h.ended.Wait()
+		h.sleepers--
+		if h.resume(); !h.machine.over {
 			now = h.client.now()
 		}
 	}
 	return h.machine.over
 }
 
-func (h *hold) endCall(c *call) (now time.Duration) {
+// resume must be called by each goroutine that a response may have woken: after settled is closed, and after ended.Wait.
+func (h *hold) resume() {
+	if h.wokenBy != nil {
+		h.wokenBy.allowWrites()
+		h.wokenBy = nil
+	}
+}
+
+func (h *hold) endCall(c *call, now time.Duration) {
 	h.calls = slices.DeleteFunc(h.calls, func(other *call) bool { return other == c })
-	now = h.client.now()
 	h.checkLoss(now)
-	return now
 }
 
 // checkLoss ends the context of locks that are lost, or about to be. It reports whether they are.

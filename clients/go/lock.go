@@ -147,6 +147,7 @@ func (c *lockContext) Value(key any) any {
 func (h *hold) handOver(ctx context.Context, w *spec) (*Lock, error) {
 	h.mu.Lock()
 	defer h.unlock()
+	defer h.resume()
 	now := h.client.now()
 	if h.checkLoss(now) {
 		h.machine.release(now)

@@ -53,8 +53,9 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 	if err != nil {
 		return nil, err
 	}
-	deadline := w.deadline(l.now())
-	for {
+	now := l.now()
+	deadline := w.deadline(now)
+	for ; ; now = l.now() {
 		if err := ctx.Err(); err != nil {
 			return nil, fmt.Errorf("leasehold: waiting for %s: %w", strings.Join(w.names(), ", "), err)
 		}
@@ -63,11 +64,14 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 				return nil, err
 			}
 		}
-		if err := l.releases.await(ctx, w); err != nil {
-			return nil, err
+		if earlier := l.releases.before(w); earlier != nil {
+			if err := awaitReleases(ctx, w, earlier); err != nil {
+				return nil, err
+			}
+			now = l.now()
 		}
 		h := newHold(l, w)
-		if !h.start(w, deadline) {
+		if !h.start(w, now, deadline) {
 			return nil, ErrClosed
 		}
 		select {

@@ -41,7 +41,7 @@ func (t *transport) post(c *call) {
 		}
 		t.mu.Unlock()
 		if err == nil {
-			c.hold.receive(c, status, &body)
+			c.hold.receive(c, status, &body, c.hold.client.now())
 		}
 	}()
 }

@@ -46,12 +46,8 @@ func (p *pendingReleases) remove(h *hold) {
 	p.count.Add(-1)
 }
 
-// await waits for the releases that must precede an acquire, for as long as the acquire would wait for a response.
-func (p *pendingReleases) await(ctx context.Context, w *spec) error {
-	earlier := p.before(w)
-	if len(earlier) == 0 {
-		return nil
-	}
+// awaitReleases waits for as long as the acquire would wait for a response.
+func awaitReleases(ctx context.Context, w *spec, earlier []*hold) error {
 	limit := unreachableAfter
 	if w.maxWait >= 0 {
 		limit = min(limit, max(w.maxWait, tryMax))
@@ -70,6 +66,7 @@ func (p *pendingReleases) await(ctx context.Context, w *spec) error {
 	return nil
 }
 
+// before returns the releases that must precede an acquire.
 func (p *pendingReleases) before(w *spec) (earlier []*hold) {
 	if p.count.Load() == 0 {
 		return nil

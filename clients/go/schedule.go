@@ -54,7 +54,7 @@ func (s *schedule) set(h *hold, at, now time.Duration) {
 	h.entry.at = at
 	heap.Fix(&s.holds, h.entry.position-1)
 	if at < s.firesAt || s.firesAt < now { // the latter also after a suspend
-		s.arm(now)
+		s.arm(s.now())
 	}
 }
 

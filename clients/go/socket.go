@@ -169,6 +169,9 @@ func (s *socket) dispatch(m *message) {
 	}
 	t.mu.Unlock()
 
+	s.delayWrites()
+	defer s.allowWrites()
+	var now time.Duration // read once, because it takes a system call
 	for i := range m.replies {
 		switch r := &m.replies[i]; {
 		case r.call == nil:
@@ -178,7 +181,10 @@ func (s *socket) dispatch(m *message) {
 			t.mu.Unlock()
 			r.call.hold.fail(r.call, errInterrupted)
 		default:
-			r.call.hold.receive(r.call, r.status, &r.body)
+			if now == 0 {
+				now = r.call.hold.client.now()
+			}
+			r.call.hold.receive(r.call, r.status, &r.body, now)
 		}
 	}
 	clear(m.replies)
@@ -209,6 +215,7 @@ func (s *socket) enqueue(c *call) {
 	c.socket, c.n, c.received = s, s.numbered, s.received
 	s.calls[c.n] = c
 	s.queue = append(s.queue, c)
+	s.hasRenewal = s.hasRenewal || c.token != 0
 }
 
 // takeCalls removes all calls, and returns them in the order in which they were queued.

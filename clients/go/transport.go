@@ -94,7 +94,7 @@ func (t *transport) send(c *call) {
 	if s := t.route(c); s != nil && c.hasWaiter && s.isSequential() {
 		s.flush()
 	} else if s != nil {
-		s.hasWork.Signal()
+		s.notify()
 	}
 }
 
@@ -189,7 +189,7 @@ func (t *transport) reroute(c *call) {
 		c.address, c.socket, c.abort = nil, nil, nil
 		failAll([]*call{c}, errInterrupted)
 	} else if s := t.route(c); s != nil {
-		s.hasWork.Signal()
+		s.notify()
 	}
 }
 

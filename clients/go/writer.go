@@ -6,24 +6,26 @@ import (
 	"io"
 	"runtime"
 	"sync"
+	"sync/atomic"
 )
 
-const (
-	// This much fits into the empty send buffer of any system.
-	directWriteMax = 4 << 10
-	yieldsMax      = 4
-)
+// This much fits into the empty send buffer of any system.
+const directWriteMax = 4 << 10
 
-// writer is the sending half of a socket. Its goroutine sends all queued calls in one message. A sequential caller writes by itself,
-// which saves a goroutine switch per request.
+// writer is the sending half of a socket. A sequential caller writes by itself, which saves a goroutine switch per request.
+//
+// Otherwise the writer's goroutine sends all queued calls in one message, because they then share a log entry, which costs the
+// cluster far more than a request does. Callers that a response has woken are likely to send again, so it lets them run first.
 type writer struct {
-	hasWork *sync.Cond
-	queue   []*call
-	pong    []byte
+	hasWork    *sync.Cond
+	queue      []*call
+	pong       []byte
+	hasRenewal bool         // in the queue; renewals are never delayed
+	delays     atomic.Int32 // woken callers that have not run yet, plus one while responses are dispatched
 
 	sent      int64 // the highest number written
 	confirmed int64 // the highest number with a response; the node has read everything up to it
-	woken     int   // goroutines that responses have woken since the last write; each is likely to send a request soon
+	woken     int   // callers that responses have woken since the last write
 
 	isWriting bool // grants the use of the following fields without the mutex
 	out       io.Writer
@@ -38,15 +40,30 @@ func (s *socket) onPing(payload []byte) {
 	s.hasWork.Signal()
 }
 
+func (s *socket) delayWrites() { s.delays.Add(1) }
+
+func (s *socket) allowWrites() {
+	if s.delays.Add(-1) == 0 {
+		s.transport.mu.Lock()
+		defer s.transport.mu.Unlock()
+		s.notify()
+	}
+}
+
 func (s *socket) write() {
 	s.transport.mu.Lock()
 	defer s.transport.mu.Unlock()
 	for s.phase == open {
-		if s.isWriting || len(s.queue) == 0 && s.pong == nil {
+		if !s.isDue() {
 			s.hasWork.Wait()
 			continue
 		}
-		if s.gather(); !s.isWriting {
+		if len(s.queue) < s.woken && !s.hasRenewal { // the last callers have only just resumed
+			s.transport.mu.Unlock()
+			runtime.Gosched()
+			s.transport.mu.Lock()
+		}
+		if s.isDue() {
 			s.flush()
 		}
 	}
@@ -57,6 +74,17 @@ func (s *socket) write() {
 func (s *socket) startWriter(out io.Writer) {
 	s.out, s.masks, s.buffer = out, bufio.NewReaderSize(rand.Reader, 256), make([]byte, frameHeaderMax)
 	go s.write()
+}
+
+func (s *socket) isDue() bool {
+	return !s.isWriting && (s.pong != nil || len(s.queue) > 0 && (s.hasRenewal || s.delays.Load() == 0))
+}
+
+// notify wakes the writer's goroutine if it has work.
+func (s *socket) notify() {
+	if s.isDue() {
+		s.hasWork.Signal()
+	}
 }
 
 // isSequential reports whether the caller should flush: no other caller is about to add to the message, and the write cannot block,
@@ -74,16 +102,6 @@ func (s *socket) isSequential() bool {
 	return true
 }
 
-// gather lets woken goroutines queue their requests first. Requests in one message share a log entry, which costs the cluster far
-// more than a request does.
-func (s *socket) gather() {
-	for yields := 0; yields < yieldsMax && len(s.queue) < s.woken; yields++ {
-		s.transport.mu.Unlock()
-		runtime.Gosched()
-		s.transport.mu.Lock()
-	}
-}
-
 // flush writes one message, with the mutex unlocked meanwhile. It ignores errors: the reader gets them too, and first receives
 // any remaining responses and the close code.
 func (s *socket) flush() {
@@ -97,6 +115,7 @@ func (s *socket) flush() {
 	clear(s.queue[rest:])
 	pong := s.pong
 	s.queue, s.pong, s.woken, s.isWriting = s.queue[:rest], nil, 0, true
+	s.hasRenewal = s.hasRenewal && rest > 0
 
 	s.transport.mu.Unlock()
 	if pong != nil {
@@ -109,7 +128,5 @@ func (s *socket) flush() {
 	s.transport.mu.Lock()
 
 	s.isWriting = false
-	if len(s.queue) > 0 || s.pong != nil {
-		s.hasWork.Signal()
-	}
+	s.notify()
 }
