@@ -116,10 +116,11 @@ func work(worker string, node int, name string, lock *leasehold.Lock) {
 	fmt.Println(string(line))
 }
 
-func contend(ctx context.Context, worker string) {
-	for ctx.Err() == nil {
+// contend starts with a client of only one node, so that holds pass through followers, too: other clients move to the leader.
+func contend(ctx context.Context, worker, firstNode string) {
+	for addresses := []string{firstNode}; ctx.Err() == nil; addresses = nodes {
 		node := new(answered)
-		client := leasehold.New(leasehold.Config{Nodes: nodes, Owner: worker, TTL: ttl, Namespace: os.Getenv("LEASEHOLD_NAMESPACE"), Logger: slog.New(node)})
+		client := leasehold.New(leasehold.Config{Nodes: addresses, Owner: worker, TTL: ttl, Namespace: os.Getenv("LEASEHOLD_NAMESPACE"), Logger: slog.New(node)})
 		for i := 0; i < holdsOfAClient && ctx.Err() == nil; i++ {
 			name := locks[rand.Intn(len(locks))]
 			err := client.Do(context.Background(), name, func(ctx context.Context) error {
@@ -173,11 +174,11 @@ func main() {
 	ctx, stop := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for number := 0; number < workers; number++ {
-		worker := fmt.Sprintf("go-%d", number)
+		worker, firstNode := fmt.Sprintf("go-%d", number), nodes[number%len(nodes)]
 		all.Add(1)
 		go func() {
 			defer all.Done()
-			contend(ctx, worker)
+			contend(ctx, worker, firstNode)
 		}()
 	}
 	io.Copy(io.Discard, os.Stdin)
