@@ -296,7 +296,7 @@ func TestATryGivesUpSoonIfNoNodeAnswers(t *testing.T) {
 	}
 }
 
-func TestPlainWaitsUseBoundedConnections(t *testing.T) {
+func TestPlainLongPollsAreBounded(t *testing.T) {
 	t.Parallel()
 	const waiters = 200
 	cluster := newFakeCluster(t)
@@ -321,16 +321,22 @@ func TestPlainWaitsUseBoundedConnections(t *testing.T) {
 		}()
 	}
 	cluster.until("all wait", func() bool { return cluster.waiters() == waiters })
+	longPolling := map[any]bool{}
+	cluster.mu.Lock()
+	for _, request := range cluster.asked {
+		if wait, _ := request.body["wait_ms"].(float64); wait > 0 && request.body["token"] == nil {
+			longPolling[request.body["id"]] = true
+		}
+	}
+	cluster.mu.Unlock()
+	if len(longPolling) > longPollsMax {
+		t.Errorf("%d waiters long-poll", len(longPolling))
+	}
 	first.Release()
 	all.Wait()
 	for i := 0; i < waiters; i++ {
 		if err := <-failed; err != nil {
 			t.Fatal(err)
 		}
-	}
-	cluster.mu.Lock()
-	defer cluster.mu.Unlock()
-	if node.most >= waiters {
-		t.Errorf("%d connections", node.most)
 	}
 }

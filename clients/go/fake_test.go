@@ -67,10 +67,8 @@ type fakeNode struct {
 	server  *httptest.Server
 	address string
 
-	mood        mood // guarded by cluster.mu
-	connections int  // guarded by cluster.mu
-	most        int  // the most connections at a time
-	gone        chan struct{}
+	mood mood // guarded by cluster.mu
+	gone chan struct{}
 
 	// Guarded by cluster.mu.
 	upgrade  mood // replaces mood for the upgrade
@@ -82,17 +80,6 @@ func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
 	n := &fakeNode{cluster: c, gone: make(chan struct{}), sockets: map[net.Conn]bool{}}
 	n.server = httptest.NewUnstartedServer(http.HandlerFunc(n.serve))
 	c.reservePort(n.server.Listener)
-	n.server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		switch state {
-		case http.StateNew:
-			n.connections++
-			n.most = max(n.most, n.connections)
-		case http.StateClosed, http.StateHijacked:
-			n.connections--
-		}
-	}
 	n.server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	for _, configure := range configure {
 		configure(n.server)

@@ -81,10 +81,15 @@ func (s *socket) run(ctx context.Context) {
 	case s.received > 0 && !errors.Is(err, errMalformed):
 		failAll(s.takeCalls(), errInterrupted)
 	default:
+		wasOpen := s.phase == open
 		t.demote(a, s)
 		s.retire()
 		for _, c := range s.takeCalls() {
-			t.failOver(c, err)
+			if wasOpen && c.wait > 0 { // its hold has had a response on an earlier connection
+				failAll([]*call{c}, errInterrupted)
+			} else {
+				t.failOver(c, err)
+			}
 		}
 	}
 	s.close()

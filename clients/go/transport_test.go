@@ -12,8 +12,10 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -260,5 +262,36 @@ func TestLargeRequestIsSentPlain(t *testing.T) {
 	_, err := connect(t, node).Acquire(testContext(t), "orders", Metadata(strings.Repeat("x", batchBytesMax)))
 	if rejected := (*RejectedError)(nil); !errors.As(err, &rejected) || rejected.Reason != "TOO_LARGE" {
 		t.Fatalf("got %v", err)
+	}
+}
+
+// A delay that is never lifted would hold back all requests but renewals.
+func TestCancelledAndFinishedCallersLiftTheirWriteDelays(t *testing.T) {
+	t.Parallel()
+	node := newFakeCluster(t).start()
+	node.isLeader = true
+	locks := connect(t, node)
+	acquire(t, locks, "orders").Release()
+	socket := locks.transport.leader.Load()
+	var callers sync.WaitGroup
+	for i := 0; i < 64; i++ {
+		callers.Add(1)
+		go func(i int) {
+			defer callers.Done()
+			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(i)*time.Millisecond)
+			defer cancel()
+			if lock, err := locks.Acquire(ctx, fmt.Sprint(i%16)); err == nil && i%2 == 0 {
+				lock.Release()
+			} else if err == nil {
+				lock.ReleaseInBackground()
+			}
+		}(i)
+	}
+	callers.Wait()
+	locks.Close()
+	for ctx := testContext(t); socket != nil && socket.delays.Load() != 0; runtime.Gosched() {
+		if ctx.Err() != nil {
+			t.Fatalf("%d delays are left", socket.delays.Load())
+		}
 	}
 }
