@@ -147,6 +147,21 @@ impl Cluster {
         self.skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
     }
 
+    /// Waits until every node has a reading of all other clocks. A probe that came before a peer had started is repeated
+    /// only a second later, and with two readings, a clock that is ahead counts.
+    pub(crate) async fn read_all_clocks(&self) {
+        for node in self.running.values() {
+            let probed = async {
+                while node.readings().await.measurements.round_trips.len() + 1 < self.running.len() {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(SOON, probed).await.expect("all peers respond to a probe");
+            // The first reading of a clock that is ahead invalidates the others. A backup waits for new ones.
+            node.backup(deadline_after(SOON)).await.unwrap();
+        }
+    }
+
     /// Acquires a lock, and asserts that its token and the term follow the real time and not a skewed clock.
     pub(crate) async fn grant_at_real_time(&mut self, through: u64, name: &str) -> FencingToken {
         let token = self.grant(through, name).await;

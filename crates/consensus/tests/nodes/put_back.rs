@@ -129,6 +129,7 @@ async fn a_node_on_an_older_copy_gets_the_rest_from_the_leader() {
 async fn one_clock_that_jumps_ahead_moves_neither_tokens_nor_terms() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(1, "first").await;
+    cluster.read_all_clocks().await;
     for (role, leader) in [("follower", 2), ("candidate", 1), ("leader", 1), ("former leader", 3)] {
         cluster.skew_clock(1, SKEW_S);
         cluster.transfer_leader(leader).await;
@@ -145,6 +146,7 @@ async fn a_leader_whose_clock_jumps_waits_for_the_clocks_of_distant_peers() {
     let mut cluster = Cluster::start_far_apart(3, tuning, Duration::from_millis(150)).await;
     let leader = cluster.leader().await;
     cluster.grant(leader, "before").await;
+    cluster.read_all_clocks().await;
     cluster.skew_clock(leader, SKEW_S);
     cluster.grant_at_real_time(leader, "after").await;
 }
@@ -161,6 +163,7 @@ async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
     cluster.transfer_leader(1).await;
     cluster.grant_at_real_time(1, "first").await;
     cluster.agree().await;
+    cluster.read_all_clocks().await;
     cluster.stop(1).await;
     cluster.grant_at_real_time(2, "failover").await;
     for id in [2, 3] {
