@@ -17,3 +17,8 @@ export function onAbort(signal: AbortSignal, act: () => void): () => void {
   acts.add(act);
   return () => void acts.delete(act);
 }
+
+/** Whether the signal has aborted as `AbortSignal.timeout` does. That limits queueing, and does not cancel a first attempt. */
+export function isTimeout(signal: AbortSignal | undefined): boolean {
+  return signal?.aborted === true && signal.reason?.name === "TimeoutError";
+}

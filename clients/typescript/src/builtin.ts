@@ -1,19 +1,21 @@
 interface Modules {
   crypto: typeof import("node:crypto");
   dns: typeof import("node:dns/promises");
-  fs: typeof import("node:fs/promises");
+  fs: typeof import("node:fs");
   http: typeof import("node:http");
   https: typeof import("node:https");
   os: typeof import("node:os");
+  timers: typeof import("node:timers");
 }
 
 const NAMES = {
   crypto: "node:crypto",
   dns: "node:dns/promises",
-  fs: "node:fs/promises",
+  fs: "node:fs",
   http: "node:http",
   https: "node:https",
   os: "node:os",
+  timers: "node:timers",
 };
 
 /** A module of Node.js. Bundlers for browsers must not look for it, so they do not see its name. */

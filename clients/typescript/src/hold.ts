@@ -23,8 +23,9 @@ export type State =
 export interface Send {
   readonly number: number;
   readonly node: number;
-  readonly path: "/v1/hold" | "/v1/release";
-  readonly body: Readonly<Record<string, unknown>>;
+  readonly call: "hold" | "release";
+  /** JSON. */
+  readonly body: string;
   /** How long the node may keep the answer back. */
   readonly waitMs: number;
 }
@@ -44,11 +45,13 @@ const RENEWAL_PAUSE_MAX_MS = 1_000;
 /** Between two requests that a node could have kept back, and did not. */
 const POLL_PAUSE_MS = 50;
 /** Who has no locks yet is told after this time that no node answers. A try is not to take longer than another answer. */
-const [UNREACHABLE_MS, UNREACHABLE_TRY_MS] = [10_000, PATIENCE_MAX_MS];
+export const [UNREACHABLE_MS, UNREACHABLE_TRY_MS] = [10_000, PATIENCE_MAX_MS];
 /** How much a failure says of the cluster: that nothing came back, that a node is silent, what a node said. */
 const [CUT, SILENT, TOLD] = [0, 1, 2];
 /** Requests without an answer, which may still come. */
 const OPEN_MAX = 4;
+const WAITING: State = { is: "waiting" };
+const RELEASED: State = { is: "released" };
 
 /**
  * One hold, from the first request to the answer to its release. It has no sockets, timers and clocks: it is told what
@@ -56,10 +59,12 @@ const OPEN_MAX = 4;
  */
 export class Hold {
   readonly #wish: Wish;
+  /** The JSON of the unchanging fields, without its closing brace. */
+  readonly #bodyStart: string;
   readonly #route: Route;
   readonly #patienceMs: number;
-  readonly #unreachableMs: number;
-  #state: State = { is: "waiting" };
+  #unreachableMs: number;
+  #state = WAITING;
   #open: Open[] = [];
   /** The newest request, until it is answered or late. */
   #awaited: Open | undefined;
@@ -68,26 +73,31 @@ export class Hold {
   #last: Open | undefined;
   #requests = 0;
   #holds = 0;
-  #token: string | undefined;
+  #token: bigint | undefined;
   /** After that the cluster has ended the hold, whatever it granted. */
   #overAt: number;
   #isReleasing = false;
   /** One request is sent for it in any case: the cluster may have stood still, and with it the time of the locks. */
   #isReleaseTried = false;
   #isOver = false;
+  /** Whether the wait limit passed before the first response. The hold then behaves like a try-lock. */
+  #isTimedOut = false;
+  /** Whether a request has been repeated after an interruption, and no response has arrived since. */
+  #isRepeating = false;
+  /** Whether a node has responded with `waiting`. */
+  isQueued = false;
   /** Whether the cluster may still know the hold, although it has ended here. */
   mayRemain = false;
   /** Whether the first request may be sent. Too many at once would be late. */
   mayBegin = true;
   /** Whether a node may keep an answer back until there is news. It costs a connection. */
   mayLinger = true;
-  /** How many were in the queue before it, as a node last said. */
-  ahead = 0;
   /** Of what was wrong since a node last helped, what says most, in words. */
   problem: { readonly node: number; readonly why: string; readonly weight: number } | undefined;
 
   constructor(wish: Wish, nodes: number, now: number) {
     this.#wish = wish;
+    this.#bodyStart = JSON.stringify(wish.fields).slice(0, -1);
     this.#route = new Route(nodes);
     this.#patienceMs = Math.min(wish.ttlMs * PATIENCE, PATIENCE_MAX_MS);
     this.#unreachableMs = wish.waits ? UNREACHABLE_MS : UNREACHABLE_TRY_MS;
@@ -99,10 +109,17 @@ export class Hold {
     return this.#state;
   }
 
-  /** What is the same in all holds that wait for the same locks. */
-  get wanted(): unknown {
-    const { namespace, locks } = this.#wish.fields;
-    return [namespace, locks];
+  get waits(): boolean {
+    return this.#wish.waits;
+  }
+
+  get hasBegun(): boolean {
+    return this.#requests > 0;
+  }
+
+  /** Whether a request has failed since the last response. */
+  get isFailing(): boolean {
+    return this.#route.failingSince < Number.POSITIVE_INFINITY;
   }
 
   /** The node that answered last, or is asked next. */
@@ -121,6 +138,16 @@ export class Hold {
     const soonest = this.#awaited?.lateAt ?? this.#dueAt;
     if (this.#state.is === "held") return Math.min(soonest, this.#state.until);
     return this.#state.is === "waiting" ? Math.min(soonest, this.#route.failingSince + this.#unreachableMs) : soonest;
+  }
+
+  /** Returns the number of the request that {@link next} will find to be late. */
+  lateRequest(now: number): number | undefined {
+    return this.#awaited && now >= this.#awaited.lateAt ? this.#awaited.number : undefined;
+  }
+
+  /** Sends the next request to this node, unless a request is pending or a failover is in progress. */
+  moveTo(node: number): void {
+    if (!this.#awaited && !this.isFailing) this.#route.moveTo(node);
   }
 
   /** Returns what to send now. Ask until there is nothing more. */
@@ -147,13 +174,16 @@ export class Hold {
   /** The user gives the locks back, or no longer waits for them. */
   release(now: number): void {
     this.look(now);
-    if (this.#state.is === "held" || this.#state.is === "waiting") this.#end({ is: "released" }, now);
+    if (this.#state.is === "held" || this.#state.is === "waiting") this.#end(RELEASED, now);
   }
 
-  /** The time that the user had for the wait is over. If no node answers, that is the reason, and not that others have the locks. */
+  /** The wait limit has passed. It applies to queueing, so a first attempt continues. If no node responds, that is the reported reason. */
   timeOut(now: number): void {
+    this.#isTimedOut = true;
+    if (!this.isQueued) this.#unreachableMs = UNREACHABLE_TRY_MS;
     this.look(now);
-    if (this.#state.is === "waiting") this.#end(this.#route.isTried || !this.mayBegin ? { is: "released" } : this.#unreachable(), now);
+    if (this.#state.is !== "waiting" || !(this.isQueued || this.#route.hasFailedEverywhere)) return;
+    this.#end(this.#route.isTried ? RELEASED : this.#unreachable(), now);
   }
 
   /** The user can no longer use the locks. */
@@ -164,26 +194,45 @@ export class Hold {
 
   /** Whether an answer to this request would still count. */
   counts(number: number): boolean {
-    return this.#open.some((open) => open.number === number);
+    return this.#find(number) !== undefined;
   }
 
-  /** A node has answered. */
-  answered(number: number, answer: Answer, now: number): void {
+  /** Applies a response. Returns false if a working node would not have sent it. */
+  answered(number: number, answer: Answer, now: number): boolean {
     this.look(now);
-    const request = this.#open.find((open) => open.number === number);
-    if (request === undefined) return;
+    const request = this.#find(number);
+    if (request === undefined) return true;
     const reply = read(answer);
-    const problem = request.path === "/v1/release" ? this.#takeEnd(reply) : this.#take(request, reply, now);
+    const problem = request.call === "release" ? this.#takeEnd(reply) : this.#take(request, reply, now);
     if (problem !== undefined) this.failed(number, problem, now, TOLD);
+    return reply.state !== "none";
+  }
+
+  /** A connection that had worked has closed. The request is repeated at once; only a second interruption in a row is a failure. */
+  interrupted(number: number, why: string, now: number): void {
+    if (this.#isRepeating || number !== this.#awaited?.number) {
+      this.failed(number, why, now);
+      return;
+    }
+    this.#isRepeating = true;
+    this.#open = this.#open.filter((open) => open.number !== number);
+    this.#awaited = undefined;
+    this.#last = undefined;
+    this.#sendAt = now;
   }
 
   /** A request got no answer that helps, and will get none. */
   failed(number: number, why: string, now: number, weight = CUT): void {
-    const request = this.#open.find((open) => open.number === number);
+    const request = this.#find(number);
     this.#open = this.#open.filter((open) => open !== request);
     if (request === undefined) return;
     this.#note(request, why, weight, now);
     if (request === this.#awaited) this.#askAnother(request, now);
+  }
+
+  #find(number: number): Open | undefined {
+    for (const open of this.#open) if (open.number === number) return open;
+    return undefined;
   }
 
   /** When the next request is to be sent. */
@@ -198,25 +247,29 @@ export class Hold {
 
   #send(now: number): Send {
     this.#requests += 1;
-    const { id } = this.#wish.fields;
-    const [waitMs, body] = this.#isReleasing ? [0, { id }] : this.#renewal(now);
     this.#isReleaseTried = this.#isReleasing;
-    const path = this.#isReleasing ? "/v1/release" : "/v1/hold";
-    const lateAt = now + waitMs + this.#patienceMs;
-    this.#awaited = { number: this.#requests, node: this.#route.node, path, body, sentAt: now, waitMs, lateAt };
-    this.#open = [...this.#open, this.#awaited].slice(this.mayLinger ? -OPEN_MAX : -1);
+    const call = this.#isReleasing ? "release" : "hold";
+    const waitMs = this.#isReleasing ? undefined : this.#waitMs;
+    const body = this.#isReleasing ? `{"id":"${this.#wish.fields.id}"}` : this.#renewal(now, waitMs);
+    const lateAt = now + (waitMs ?? 0) + this.#patienceMs;
+    this.#awaited = { number: this.#requests, node: this.#route.node, call, body, sentAt: now, waitMs: waitMs ?? 0, lateAt };
+    this.#open = this.#open.length === 0 || !this.mayLinger ? [this.#awaited] : [...this.#open, this.#awaited].slice(-OPEN_MAX);
     return this.#awaited;
   }
 
-  #renewal(now: number): [number, Send["body"]] {
-    const { fields, ttlMs, waits } = this.#wish;
+  /** The `wait_ms` of the next hold request. It is 0 while the node is not known to respond, so that a hung one shows at once. */
+  get #waitMs(): number | undefined {
+    const { ttlMs, waits } = this.#wish;
+    if (!waits && this.#token === undefined) return undefined;
+    return this.#route.isTried && this.mayLinger && !this.#isRepeating ? Math.floor(Math.min(ttlMs * POLL, POLL_MAX_MS)) : 0;
+  }
+
+  #renewal(now: number, waitMs: number | undefined): string {
+    const { ttlMs } = this.#wish;
     this.#holds += 1;
     this.#overAt = now + ttlMs;
-    const body = { ...fields, ttl_ms: ttlMs, send: this.#holds, ...(this.#token !== undefined && { token: this.#token }) };
-    if (!waits && this.#token === undefined) return [0, body];
-    // A node that hangs shows at once, unless it was asked to wait.
-    const waitMs = this.#route.isTried && this.mayLinger ? Math.floor(Math.min(ttlMs * POLL, POLL_MAX_MS)) : 0;
-    return [waitMs, { ...body, wait_ms: waitMs }];
+    const token = this.#token === undefined ? "" : `,"token":"${this.#token}"`;
+    return `${this.#bodyStart},"ttl_ms":${ttlMs},"send":${this.#holds}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
   }
 
   /** Does what a node says of the hold, or returns what is wrong with it. */
@@ -225,8 +278,9 @@ export class Hold {
       case "held":
         return this.#grant(request, reply, now);
       case "waiting":
-        this.ahead = reply.ahead;
+        this.isQueued = true;
         this.#heard(request);
+        if (this.#isTimedOut && this.#state.is === "waiting") this.#end(RELEASED, now);
         return undefined;
       case "lost":
         this.#end({ is: "lost", reason: reply.reason, note: reply.note }, now, false);
@@ -258,7 +312,7 @@ export class Hold {
       this.#end({ is: "lost", reason: "unknown", note: "" }, now);
       return undefined;
     }
-    this.#token = String(grants[0].token);
+    this.#token = grants[0].token;
     this.#state = { is: "held", grants, until: Math.max(until, before?.until ?? until) };
     this.#heard(request);
     return undefined;
@@ -282,15 +336,16 @@ export class Hold {
     this.#open = this.#open.filter(({ number }) => number > request.number);
     this.#route.answered(request.node);
     this.problem = undefined;
+    this.#isRepeating = false;
     if (request !== this.#awaited) return;
     this.#awaited = undefined;
     this.#last = request;
   }
 
-  #note({ node, path, lateAt }: Open, why: string, weight: number, now: number): void {
+  #note({ node, call, lateAt }: Open, why: string, weight: number, now: number): void {
     // A holder that notices a failure this late was paused, so the node is not at fault.
     if (this.#state.is === "held" && now >= Math.min(this.#state.until, lateAt + PATIENCE_MAX_MS)) return;
-    if (path === "/v1/hold" && weight >= (this.problem?.weight ?? CUT)) this.problem = { node, why, weight };
+    if (call === "hold" && weight >= (this.problem?.weight ?? CUT)) this.problem = { node, why, weight };
   }
 
   /** Its message is what a node said, if one did. */
@@ -311,6 +366,7 @@ export class Hold {
     this.#last = undefined;
     this.mayBegin = true;
     this.#isReleasing = true;
+    this.#isRepeating = false;
     this.#route.startRound();
     this.#sendAt = now;
     this.mayRemain = isToldToCluster && this.#holds > 0;

@@ -1,17 +1,15 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { onAbort } from "./aborted.js";
 import type { Clock } from "./clock.js";
 import { errorOf } from "./end.js";
 import { LockLostError } from "./errors.js";
 import type { Keeper } from "./keeper.js";
+import { pause } from "./pause.js";
+import type { PendingReleases } from "./pending-releases.js";
 import type { Grant, Mode } from "./reply.js";
-import { clearTimeout, setTimeout } from "./runtime.js";
 import { watchful } from "./signal.js";
 import type { LockOptions } from "./wanted.js";
 
-/** How long `release` waits for the cluster. After that it goes on by itself. */
-const RELEASE_MS_MAX = 3_000;
 /** How often a wait for `atLeastMs` reads the clock, because timers stop while the machine is suspended. */
 const LOOK_MS = 1_000;
 
@@ -20,26 +18,39 @@ export class Lock implements AsyncDisposable {
   /** All the locks, in the order of the request. */
   readonly grants: readonly [Grant, ...Grant[]];
   readonly #keeper: Keeper;
-  readonly #loss: AbortController;
+  readonly #releases: PendingReleases;
+  /** Created on first use, because it costs more than the rest of an acquire. */
+  #controller: AbortController | undefined;
+  #loss: Error | undefined;
+  #isReleasedInBackground = false;
   /** Whether {@link check} has thrown. */
   #isTold = false;
-  /** Whether the lock was still held when the wait for `atLeastMs` began. A later loss does not affect the work. */
+  /** Whether the lock was still held when a background release or the wait for `atLeastMs` began. A later loss does not affect the work. */
   #isKeptAfterUse = false;
+  readonly #actor: string | undefined;
   readonly #clock: Clock;
   readonly #keepUntil: number;
   readonly #stop: AbortSignal | undefined;
 
   /** @internal */
-  constructor(keeper: Keeper, grants: readonly [Grant, ...Grant[]], clock: Clock, { atLeastMs = 0, signal }: LockOptions) {
+  constructor(keeper: Keeper, grants: readonly [Grant, ...Grant[]], clock: Clock, releases: PendingReleases, options: LockOptions) {
     this.#clock = clock;
-    this.#keepUntil = clock.now() + atLeastMs;
-    this.#stop = signal;
+    this.#keepUntil = options.atLeastMs ? clock.now() + options.atLeastMs : 0;
+    this.#stop = options.signal;
+    this.#actor = options.actor;
     this.grants = grants;
     this.#keeper = keeper;
-    this.#loss = watchful(() => this.#keeper.state);
-    const tell = () => this.#loss.abort(this.#error());
-    keeper.onLoss = tell;
-    if (keeper.state.is === "lost") tell();
+    this.#releases = releases;
+    keeper.onLoss = () => {
+      this.#loss ??= this.#error();
+      this.#controller?.abort(this.#loss);
+    };
+    if (keeper.state.is === "lost") keeper.onLoss();
+  }
+
+  /** @internal The index of the node that responded last. */
+  get node(): number {
+    return this.#keeper.node;
   }
 
   /** The name of the first lock. */
@@ -61,17 +72,21 @@ export class Lock implements AsyncDisposable {
 
   /** Aborts with a {@link LockLostError} when the lock is lost. Pass it to every operation that the lock protects. */
   get signal(): AbortSignal {
-    return this.#loss.signal;
+    if (this.#controller === undefined) {
+      this.#controller = watchful(() => this.#keeper.state);
+      if (this.#loss !== undefined) this.#controller.abort(this.#loss);
+    }
+    return this.#controller.signal;
   }
 
   /** Milliseconds until the lease expires unless it is renewed. */
   get leftMs(): number {
-    return this.#keeper.leftMs;
+    return this.#isReleasedInBackground ? 0 : this.#keeper.leftMs;
   }
 
   /** Throws a {@link LockLostError} if the lock is not held at this moment. */
   check(): void {
-    if (this.#keeper.state.is === "held") return;
+    if (this.#keeper.state.is === "held" && !this.#isReleasedInBackground) return;
     this.#isTold = true;
     throw this.#error();
   }
@@ -93,37 +108,37 @@ export class Lock implements AsyncDisposable {
 
   /** @internal Throws if the lock was lost before the work ended. */
   throwIfLostInUse(): void {
-    if (!this.#isKeptAfterUse) this.signal.throwIfAborted();
+    if (!this.#isKeptAfterUse && this.#keeper.state.is === "lost") throw this.#loss;
   }
 
   get #leftToKeepMs(): number {
-    return this.#keeper.state.is === "held" && !this.#stop?.aborted ? this.#keepUntil - this.#clock.now() : 0;
+    if (this.#keepUntil === 0 || this.#keeper.state.is !== "held" || this.#stop?.aborted) return 0;
+    return this.#keepUntil - this.#clock.now();
   }
 
-  /** Resolves after this time, or when the lock is lost or the wait is cancelled. */
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const end = () => {
-        clearTimeout(timer);
-        for (const forget of listeners) forget?.();
-        resolve();
-      };
-      const timer = setTimeout(end, ms);
-      const listeners = [this.signal, this.#stop].map((signal) => signal && onAbort(signal, end));
-    });
+  /** Resolves once `atLeastMs` has passed, the lock is lost, or the wait is cancelled. */
+  async #keep(): Promise<void> {
+    this.#isKeptAfterUse = true;
+    for (let left = this.#leftToKeepMs; left > 0; left = this.#leftToKeepMs)
+      await pause(Math.min(left, LOOK_MS), [this.signal, this.#stop]);
   }
 
   /** Releases the locks, once `atLeastMs` has passed. It does not throw: if they were lost earlier, `signal` is aborted. */
-  async release(): Promise<void> {
-    for (let left = this.#leftToKeepMs; left > 0; left = this.#leftToKeepMs) {
-      this.#isKeptAfterUse = true;
-      await this.#pause(Math.min(left, LOOK_MS));
-    }
-    this.#keeper.release();
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    const late = new Promise<void>((resolve) => (timer = setTimeout(resolve, RELEASE_MS_MAX)));
-    await Promise.race([this.#keeper.over, late]);
-    clearTimeout(timer);
+  release(): Promise<void> {
+    if (this.#isReleasedInBackground) return Promise.resolve();
+    return this.#leftToKeepMs > 0 ? this.#keep().then(() => this.#keeper.release()) : this.#keeper.release();
+  }
+
+  /**
+   * Releases the locks without waiting for the cluster, once `atLeastMs` has passed. This handle counts as released at once. When
+   * this client acquires one of the locks again, it first waits for the release.
+   */
+  releaseInBackground(): void {
+    if (this.#isReleasedInBackground) return;
+    this.#isReleasedInBackground = true;
+    if (this.#keeper.state.is === "held") this.#isKeptAfterUse = true;
+    if (this.#leftToKeepMs > 0) void this.#keep().then(() => this.#releases.start(this.#keeper, this.#actor));
+    else this.#releases.start(this.#keeper, this.#actor);
   }
 
   /** Releases the locks at the end of an `await using` block. Throws a {@link LockLostError} if they were lost earlier. */

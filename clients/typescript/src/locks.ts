@@ -1,25 +1,33 @@
-import { onAbort } from "./aborted.js";
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { isTimeout, onAbort } from "./aborted.js";
 import { Clock } from "./clock.js";
 import { errorOf } from "./end.js";
 import { Hold } from "./hold.js";
-import { Keeper } from "./keeper.js";
+import { Keeper, type Shared, startingSlots } from "./keeper.js";
 import { Lock } from "./lock.js";
 import { type Machine, thisMachine } from "./machine.js";
 import { Notices } from "./notices.js";
+import { PendingReleases } from "./pending-releases.js";
 import { type LocksOptions, type Settings, settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
-import { type Post, transport } from "./transport.js";
+import { Transport } from "./transport.js";
 import { type LockOptions, namesOf, type WaitingOptions, type Wanted, wish } from "./wanted.js";
 
+/** The parts of a client that are created at its first use. */
+interface Parts extends Shared {
+  readonly settings: Settings;
+  readonly machine: Machine;
+  readonly tasks: Tasks;
+}
+
 /** A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment. */
-export class Locks {
-  readonly #clock = new Clock();
+export class Locks implements AsyncDisposable {
   readonly #onWait: LocksOptions["onWait"];
-  #notices: Notices | undefined;
-  #settings: Settings | undefined;
-  #surroundings: Promise<[Machine, Tasks, Post]> | undefined;
-  /** The node that answered last. New requests begin there. */
-  #node: string | undefined;
+  readonly #releases = new PendingReleases();
+  readonly #settings: Settings | undefined;
+  #parts: Parts | undefined;
+  #setup: Promise<Parts> | undefined;
 
   /** A string is short for `{ nodes }`. */
   constructor(options?: LocksOptions | string) {
@@ -65,48 +73,72 @@ export class Locks {
   async acquire(locks: Wanted | readonly Wanted[], options: LockOptions = {}): Promise<Lock | null> {
     const { signal } = options;
     if (signal && !("aborted" in signal)) throw new TypeError("signal: expected an AbortSignal; pass `controller.signal`");
+    signal?.throwIfAborted();
+    const names = namesOf(locks);
+    const parts = this.#parts ?? (await this.#setUp());
     for (;;) {
-      signal?.throwIfAborted();
-      const keeper = await this.#begin(locks, options);
-      const giveUp = () => (signal?.reason?.name === "TimeoutError" ? keeper.timeOut() : keeper.release());
-      const forget = signal && onAbort(signal, giveUp);
-      if (signal?.aborted) giveUp();
+      while (this.#releases.blocker(names, options.actor)) await this.#releases.wait(names, options);
+      if (!isTimeout(signal)) signal?.throwIfAborted();
+      const keeper = begin(locks, names, options, parts);
+      const forget = signal && onAbort(signal, () => (isTimeout(signal) ? keeper.timeOut() : keeper.cancel()));
+      if (signal?.aborted) keeper.timeOut();
       const state = await keeper.settled;
       forget?.();
-      if (signal?.aborted && state.is !== "failed") {
-        keeper.release();
+      const isResult = state.is === "held" || state.is === "refused";
+      if (signal?.aborted && state.is !== "failed" && !(isResult && isTimeout(signal))) {
+        keeper.cancel();
         throw signal.reason;
       }
-      this.#node = keeper.node;
-      if (state.is === "held") return new Lock(keeper, state.grants, this.#clock, options);
+      if (state.is === "held") return new Lock(keeper, state.grants, parts.clock, this.#releases, options);
       if (state.is === "refused" && state.reason === "held") return null;
-      // This program was away for so long that its place in line is gone, for example asleep. It stands in line anew.
+      // The queue position has expired, for example while the machine was suspended. The request is queued again.
       const isAway = state.is === "lost" && (state.reason === "expired" || state.reason === "unknown");
-      if (!isAway) throw errorOf(state, namesOf(locks), keeper.problem);
+      if (!isAway) throw errorOf(state, names, keeper.problem);
     }
   }
 
-  async #begin(locks: Wanted | readonly Wanted[], options: LockOptions): Promise<Keeper> {
-    this.#settings ??= settings({});
-    this.#surroundings ??= surroundings(this.#settings);
-    const [machine, tasks, post] = await this.#surroundings;
-    const { nodes, namespace, owner = machine.owner } = this.#settings;
-    const { actor } = options;
-    const client = actor === undefined ? machine.client : tasks.clientOf(actor);
-    const wanted = wish(locks, options, { id: machine.randomId(), client, namespace, owner });
-    const first = this.#node === undefined ? Math.floor(Math.random() * nodes.length) : nodes.indexOf(this.#node);
-    const inOrder = [...nodes.slice(first), ...nodes.slice(0, first)];
-    const keeper = new Keeper(new Hold(wanted, nodes.length, this.#clock.now()), inOrder, this.#clock, post);
-    if (actor !== undefined) tasks.add(actor, keeper);
-    this.#notices ??= new Notices(post, namespace, this.#onWait);
-    if (wanted.waits) this.#notices.watch(keeper, namesOf(locks));
-    return keeper;
+  /**
+   * Waits up to 3 s for background releases, and closes the WebSockets once they are idle. Held locks stay held, and the client
+   * reconnects if it is used again. A process can exit without this call.
+   */
+  async close(): Promise<void> {
+    await this.#releases.flush();
+    this.#parts?.transport.disconnect();
+  }
+
+  /** Calls {@link close} at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** A failure is not remembered, because a missing file may appear later. */
+  async #setUp(): Promise<Parts> {
+    this.#setup ??= createParts(this.#settings ?? settings({}), this.#onWait).finally(() => {
+      this.#setup = undefined;
+    });
+    const parts = await this.#setup;
+    this.#parts ??= parts;
+    return this.#parts;
   }
 }
 
-async function surroundings(settings: Settings): Promise<[Machine, Tasks, Post]> {
-  const [machine, post] = await Promise.all([thisMachine(), transport(settings)]);
-  return [machine, new Tasks(machine.client, machine.randomId), post];
+async function createParts(settings: Settings, onWait: LocksOptions["onWait"]): Promise<Parts> {
+  const [machine, transport] = await Promise.all([thisMachine(), Transport.create(settings)]);
+  const tasks = new Tasks(machine.client, machine.randomId);
+  const notices = new Notices(transport, settings.namespace, onWait);
+  return { settings, machine, tasks, transport, notices, clock: new Clock(), starting: startingSlots(transport) };
+}
+
+function begin(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, parts: Parts): Keeper {
+  const { machine, tasks, clock } = parts;
+  const { nodes, namespace, owner = machine.owner } = parts.settings;
+  const { actor } = options;
+  const client = actor === undefined ? machine.client : tasks.clientOf(actor);
+  const wanted = wish(locks, options, { id: machine.randomId(), client, namespace, owner });
+  const now = clock.now();
+  const keeper = new Keeper(new Hold(wanted, nodes.length, now), names, parts, now);
+  if (actor !== undefined) tasks.add(actor, keeper);
+  return keeper;
 }
 
 /** The default client, configured from the environment. */

@@ -1,5 +1,10 @@
 import { builtin } from "./builtin.js";
 
+const ID_DIGITS = 32;
+/** One call for many ids, because each call costs microseconds. */
+const RANDOM_BYTES = 1024;
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
 /** What a program knows of itself. */
 export interface Machine {
   /** Names this program in the search for deadlocks. */
@@ -13,8 +18,19 @@ export interface Machine {
 export async function thisMachine(): Promise<Machine> {
   // Node.js 18 does not have it among its globals.
   const source = globalThis.crypto ?? (await builtin("crypto")).webcrypto;
-  const randomId = () => Array.from(source.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  let [digits, used] = ["", 0];
+  const randomId = () => {
+    if (used === digits.length) [digits, used] = [hex(source.getRandomValues(new Uint8Array(RANDOM_BYTES))), 0];
+    used += ID_DIGITS;
+    return digits.slice(used - ID_DIGITS, used);
+  };
   return { client: randomId(), owner: await owner(), randomId };
+}
+
+function hex(bytes: Uint8Array): string {
+  let digits = "";
+  for (const byte of bytes) digits += HEX[byte];
+  return digits;
 }
 
 async function owner(): Promise<string | undefined> {

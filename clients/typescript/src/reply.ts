@@ -10,16 +10,13 @@ export interface Grant {
   readonly token: bigint;
 }
 
-/** What came back over HTTP. */
-export interface Answer {
-  readonly status: number;
-  readonly text: string;
-}
+/** A response: as text from a plain request, or already parsed from a WebSocket message. */
+export type Answer = { readonly status: number } & ({ readonly text: string } | { readonly body: unknown });
 
 /** What a node said. */
 export type Reply =
   | { readonly state: "held"; readonly ttlMs: number; readonly grants: readonly [Grant, ...Grant[]] }
-  | { readonly state: "waiting"; readonly ahead: number }
+  | { readonly state: "waiting" }
   | { readonly state: "lost"; readonly reason: LossReason; readonly note: string }
   | { readonly state: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
   /** The answer to a release. With a reason, the locks had been lost before. */
@@ -38,20 +35,27 @@ const OWNERS_MAX = 3;
 
 type Fields = Readonly<Record<string, unknown>>;
 
-export function read({ status, text }: Answer): Reply {
-  const body = parsed(text);
+export function read(answer: Answer): Reply {
+  const { status } = answer;
+  const body = bodyOf(answer);
+  const reply = status === 200 ? meant(body) : undefined;
+  if (reply !== undefined) return reply;
   const reason = textOf(body, "reason");
   const message = textOf(body, "message");
   // Without a reason, it is a proxy that said so.
   if (FINAL.has(status) && reason) return { state: "failed", reason, message: message || reason };
-  const reply = status === 200 ? meant(body) : undefined;
-  return reply ?? { state: "none", problem: `HTTP ${status}, ${message || `not a Leasehold response: ${shown(text)}`}` };
+  const text = "text" in answer ? answer.text : (JSON.stringify(answer.body) ?? "");
+  return { state: "none", problem: `HTTP ${status}, ${message || `not a Leasehold response: ${shown(text)}`}` };
 }
 
 /** The owners in a response of `/v1/lock`. Empty if there are none. */
-export function holdersOf({ text }: Answer): string {
-  const owners = listOf(parsed(text), "holders").map((holder) => textOf(holder, "owner"));
+export function holdersOf(answer: Answer): string {
+  const owners = listOf(bodyOf(answer), "holders").map((holder) => textOf(holder, "owner"));
   return owners.slice(0, OWNERS_MAX).join(", ") + (owners.length > OWNERS_MAX ? " and others" : "");
+}
+
+function bodyOf(answer: Answer): Fields {
+  return "text" in answer ? parsed(answer.text) : fieldsOf(answer.body);
 }
 
 function meant(body: Fields): Reply | undefined {
@@ -62,7 +66,7 @@ function meant(body: Fields): Reply | undefined {
     const grants = listOf(body, "locks").map(grant);
     return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants) ? { state, ttlMs, grants } : undefined;
   }
-  if (state === "waiting") return { state, ahead: typeof body.ahead === "number" ? body.ahead : 0 };
+  if (state === "waiting") return { state };
   if (state === "lost") return { state, reason: lossReason(reason), note: textOf(body, "note") };
   if (state === "refused") return { state, reason: reason === "deadlock" ? reason : "held", cycle: listOf(body, "cycle").map(step) };
   return undefined;
@@ -98,11 +102,11 @@ function listOf(fields: Fields, name: string): Fields[] {
   return Array.isArray(value) ? value.map(fieldsOf) : [];
 }
 
-function fieldsOf(value: unknown): Fields {
+export function fieldsOf(value: unknown): Fields {
   return typeof value === "object" && value !== null ? (value as Fields) : {};
 }
 
-function parsed(text: string): Fields {
+export function parsed(text: string): Fields {
   try {
     return fieldsOf(JSON.parse(text));
   } catch {

@@ -18,6 +18,15 @@ export class Route {
     return this.#node;
   }
 
+  /** Whether each node has failed since the last response. */
+  get hasFailedEverywhere(): boolean {
+    return this.#failures >= this.#nodes;
+  }
+
+  moveTo(node: number): void {
+    this.#node = node;
+  }
+
   answered(node: number): void {
     this.#node = node;
     this.isTried = true;

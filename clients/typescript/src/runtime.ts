@@ -4,6 +4,21 @@
  */
 export const { setTimeout, clearTimeout } = globalThis;
 
+export type Timer = ReturnType<typeof setTimeout>;
+
+/** Lets the process exit before the timer fires. */
+export function unref(timer: Timer): void {
+  if (typeof timer === "number") (globalThis as { Deno?: { unrefTimer(id: number): void } }).Deno?.unrefTimer(timer);
+  else timer.unref?.();
+}
+
+/** Starts a timer that does not keep the process alive. */
+export function setBackgroundTimeout(action: () => void, ms: number): Timer {
+  const timer = setTimeout(action, ms);
+  unref(timer);
+  return timer;
+}
+
 /** Whether this is a web page, also one that a test imitates. */
 export const IS_PAGE = "document" in globalThis;
 

@@ -1,7 +1,9 @@
+import { PORT, parseNodes } from "./node-list.js";
+
 /** Connection settings. All of them are optional. */
 export interface LocksOptions {
   /**
-   * The HTTP addresses of the nodes: `"10.0.0.1:7402"`, `"https://locks.example.org"`, or several, as an array or comma-separated.
+   * The HTTP addresses of the nodes: `"10.0.0.1:7402"`, `"https://locks.example.org"`, or several, as an array or in one string.
    * Default: `LEASEHOLD_HTTP`, or `127.0.0.1:7402`; in a browser, the page's origin.
    */
   readonly nodes?: string | readonly string[];
@@ -39,8 +41,6 @@ export interface Settings {
   readonly owner: string | undefined;
 }
 
-const PORT = 7402;
-
 /** Reads the options; what they leave out comes from the environment. */
 export function settings(options: LocksOptions, variable: (name: string) => string | undefined = environment): Settings {
   const text = (given: string | undefined) => (given === undefined ? undefined : { text: given });
@@ -56,41 +56,12 @@ export function settings(options: LocksOptions, variable: (name: string) => stri
   if (typeof given !== "string" && !(Array.isArray(given) && given.every((text) => typeof text === "string"))) {
     throw new TypeError(`nodes: ${JSON.stringify(given)} is not a string; expected an address such as "127.0.0.1:${PORT}"`);
   }
-  const addresses = (typeof given === "string" ? given.split(",") : given).map((text) => text.trim()).filter(Boolean);
-  if (addresses.length === 0) throw new TypeError('nodes: must not be empty; expected an address such as "127.0.0.1:7402"');
-  const nodes = addresses.map((address) => base(address, ca !== undefined));
+  const nodes = parseNodes(typeof given === "string" ? given : given.join(), ca !== undefined);
   const open = nodes.find((node) => !keepsSecrets(node));
   if (token !== undefined && open !== undefined) {
     throw new TypeError(`nodes: refusing to send the token to ${open} unencrypted; use https://`);
   }
   return { nodes, namespace: options.namespace ?? variable("LEASEHOLD_NAMESPACE"), token, ca, owner: options.owner };
-}
-
-/** Returns the start of every URL of this node. */
-function base(address: string, encrypted: boolean): string {
-  const hasScheme = /^[a-z][a-z0-9+.-]*:\/\//i.test(address);
-  // Somebody may have written a password into it.
-  const shown = JSON.stringify(address.slice(address.lastIndexOf("@") + 1));
-  const url = parsed(hasScheme ? address : `${encrypted ? "https" : "http"}://${address}`);
-  if (url === undefined || !/^https?:$/.test(url.protocol) || url.search !== "" || url.hash !== "") {
-    throw new TypeError(`nodes: ${shown} is not a valid address; use host:port, http://… or https://…`);
-  }
-  if (url.username !== "" || url.password !== "") {
-    throw new TypeError(
-      `nodes: the address of ${shown} contains a password; pass the access token in the token option or in LEASEHOLD_TOKEN`,
-    );
-  }
-  // A URL drops the port that its scheme has by default, also if somebody wrote it.
-  if (!hasScheme && !/:\d+$/.test(address)) url.port = String(PORT);
-  return url.href.replace(/\/+$/, "");
-}
-
-function parsed(text: string): URL | undefined {
-  try {
-    return new URL(text);
-  } catch {
-    return undefined;
-  }
 }
 
 /** Returns whether nobody can read on the way what is sent there. */
@@ -105,11 +76,14 @@ function page(): string | undefined {
   return origin?.startsWith("http") ? origin : undefined;
 }
 
+export function unquoted(text: string): string {
+  return text.replace(/^["'\s]+|["'\s]+$/g, "");
+}
+
 /** A variable of the environment, without blanks and quotes around it: not every program removes them. */
 function environment(name: string): string | undefined {
   try {
-    const text = globalThis.process?.env?.[name]?.replace(/^["'\s]+|["'\s]+$/g, "");
-    return text || undefined;
+    return unquoted(globalThis.process?.env?.[name] ?? "") || undefined;
   } catch {
     // Deno was started without --allow-env.
     return undefined;

@@ -32,7 +32,7 @@ export class Tasks {
     const task = this.#tasks.get(actor) ?? { client: this.#client, holds: new Set() };
     this.#tasks.set(actor, task);
     task.holds.add(hold);
-    void hold.over.then(() => {
+    hold.whenOver(() => {
       // Otherwise it belongs to an earlier client.
       if (!task.holds.delete(hold)) return;
       if (hold.mayRemain) this.#rename(task);

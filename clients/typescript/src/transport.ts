@@ -1,57 +1,116 @@
-import { builtin } from "./builtin.js";
-import type { Answer } from "./reply.js";
-import { IS_NODE } from "./runtime.js";
-import type { Settings, Source } from "./settings.js";
-import { overSockets } from "./sockets.js";
+import { AccessToken } from "./access-token.js";
+import type { Address } from "./address.js";
+import { Host, type HostListener } from "./host.js";
+import type { Network } from "./network.js";
+import { nodeNetwork } from "./node-network.js";
+import type { Request } from "./request.js";
+import { clearTimeout, IS_NODE, monotonic, setBackgroundTimeout, type Timer } from "./runtime.js";
+import type { Settings } from "./settings.js";
+import { reader } from "./sources.js";
+import { webNetwork } from "./web-network.js";
 
-export interface Request {
-  readonly url: string;
-  readonly body: string;
-  /** Ends the wait for the answer. */
-  readonly signal: AbortSignal;
-  /** Whether it goes out even if the page is closed right after. */
-  readonly outlivesPage: boolean;
-}
+/** Names are looked up before they are needed, and again after this time. */
+const LOOKUP_AGE_MAX_MS = 60_000;
+/** The pause between two searches for the leader doubles within these bounds. */
+const [SEARCH_PAUSE_MIN_MS, SEARCH_PAUSE_MAX_MS] = [1_000, 30_000];
+/** For this long after a failure, an address is not chosen as the leader: an isolated leader still reports that role. */
+const DISTRUST_MS = 3_000;
 
-/** Sends one request to one node. It rejects when no answer comes, or when the signal aborts. */
-export type Post = (request: Request) => Promise<Answer>;
+/** The nodes of one client. It chooses the node for new holds, which is the leader if one can be found. */
+export class Transport implements HostListener {
+  readonly hosts: readonly Host[];
+  /** The index of the host at which new holds start. */
+  first: number;
+  #refreshAt = 0;
+  #searchTimer: Timer | undefined;
+  #searchPauseMs = SEARCH_PAUSE_MIN_MS;
 
-export type Headers = Readonly<Record<string, string>>;
+  /** Rejects if the CA file or the token file cannot be used. */
+  static async create({ nodes, ca, token }: Settings): Promise<Transport> {
+    const accessToken = new AccessToken(token && (await reader(token)));
+    const network = ca === undefined && !IS_NODE ? webNetwork() : await nodeNetwork(ca && (await reader(ca))());
+    return new Transport(nodes, network, accessToken);
+  }
 
-/** Returns how to reach the nodes with these settings. */
-export async function transport(settings: Settings): Promise<Post> {
-  const { nodes, ca, token } = settings;
-  const headers = { "content-type": "application/json", ...(token && { authorization: await authorization(token) }) };
-  const post = ca === undefined && !IS_NODE ? overFetch(headers) : await overSockets(nodes, ca && (await content(ca)), headers);
-  if (token === undefined || "text" in token) return post;
-  return async (request) => {
-    const refused = headers.authorization ?? "";
-    const answer = await post(request);
-    if (answer.status !== 401) return answer;
-    // After a rotation, the file has a new token.
-    if (headers.authorization === refused) headers.authorization = await authorization(token).catch(() => refused);
-    return headers.authorization === refused ? answer : post(request);
+  constructor(nodes: readonly string[], network: Network, token: AccessToken) {
+    this.hosts = nodes.map((url) => new Host(url, network, token, this));
+    this.first = Math.floor(Math.random() * nodes.length);
+  }
+
+  /** The address at which new holds start. */
+  get current(): Address | undefined {
+    return this.addressOf(this.first);
+  }
+
+  addressOf(node: number): Address | undefined {
+    return this.hosts[node]?.addresses[0];
+  }
+
+  /** `now` is the time of the client's clock. */
+  send(node: number, request: Request, now: number): void {
+    if (now >= this.#refreshAt) {
+      this.#refreshAt = now + LOOKUP_AGE_MAX_MS;
+      for (const host of this.hosts) host.refresh(0);
+    }
+    this.hosts[node]?.send(request);
+  }
+
+  /** Closes each WebSocket after its last open request. A later request opens a new one. */
+  disconnect(except?: Address): void {
+    for (const { addresses } of this.hosts) for (const address of addresses) if (address !== except) address.retire();
+  }
+
+  failed(host: Host): void {
+    if (host !== this.hosts[this.first]) return;
+    this.first = (this.first + 1) % this.hosts.length;
+    this.#resetSearch();
+    // The next address may be connected already, and would not report its role again.
+    this.#searchTimer ??= setBackgroundTimeout(this.#search, SEARCH_PAUSE_MIN_MS);
+  }
+
+  reportedRole(host: Host, address: Address): void {
+    const isTrusted = monotonic() >= address.failedAt + DISTRUST_MS;
+    if (address.isLeader && isTrusted && !this.current?.isLeader) {
+      this.first = this.hosts.indexOf(host);
+      host.prefer(address);
+    }
+    if (address !== this.current) address.closeIfIdle();
+    else if (address.isLeader) {
+      this.disconnect(address);
+      this.#resetSearch();
+    } else if (this.#searchTimer === undefined) this.#search();
+  }
+
+  /** Probes the other addresses for as long as the current one is a follower. */
+  readonly #search = (): void => {
+    this.#searchTimer = undefined;
+    if (!this.#isAtFollower) {
+      this.#searchPauseMs = SEARCH_PAUSE_MIN_MS;
+      return;
+    }
+    this.#searchTimer = setBackgroundTimeout(this.#search, this.#searchPauseMs);
+    this.#searchPauseMs = Math.min(2 * this.#searchPauseMs, SEARCH_PAUSE_MAX_MS);
+    for (const host of this.hosts) void host.resolved().then(() => this.#probe(host));
   };
-}
 
-async function authorization(token: Source): Promise<string> {
-  const text = (await content(token)).trim();
-  if (/[^\t -\xff]/.test(text)) throw new TypeError("token: contains line breaks or other invalid characters");
-  return `Bearer ${text}`;
-}
+  get #isAtFollower(): boolean {
+    const { current } = this;
+    return current?.isConnected === true && !current.isLeader;
+  }
 
-function overFetch(headers: Headers): Post {
-  const always = { method: "POST", headers, redirect: "error", credentials: "omit", cache: "no-store" } as const;
-  return async ({ url, body, signal, outlivesPage }) => {
-    const response = await fetch(url, { ...always, body, signal, keepalive: outlivesPage });
-    return { status: response.status, text: await response.text() };
-  };
-}
+  #probe(host: Host): void {
+    for (const address of host.addresses) {
+      if (!this.#isAtFollower || address === this.current) continue;
+      if (address.isLeader && !address.isIdle) this.reportedRole(host, address);
+      else address.probe();
+    }
+  }
 
-async function content(source: Source): Promise<string> {
-  if ("text" in source) return source.text;
-  const { readFile } = await builtin("fs");
-  return readFile(source.file, "utf8").catch((cause: Error) => {
-    throw new TypeError(`cannot read ${source.variable}: ${cause.message}`, { cause });
-  });
+  #resetSearch(): void {
+    if (this.#searchPauseMs > 2 * SEARCH_PAUSE_MIN_MS) {
+      clearTimeout(this.#searchTimer);
+      this.#searchTimer = setBackgroundTimeout(this.#search, SEARCH_PAUSE_MIN_MS);
+    }
+    this.#searchPauseMs = SEARCH_PAUSE_MIN_MS;
+  }
 }

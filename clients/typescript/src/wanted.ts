@@ -14,7 +14,10 @@ export interface LockMode {
 export type Wanted = string | (LockMode & { readonly name: string });
 
 export interface LockOptions extends LockMode {
-  /** Cancels the wait for the lock, and the wait for `atLeastMs`. It does not release a lock that is in use. */
+  /**
+   * Cancels the wait for the lock, and the wait for `atLeastMs`. It does not release a lock that is in use. A timeout limits only
+   * queueing: the first attempt completes, as with `ifAvailable`.
+   */
   readonly signal?: AbortSignal | undefined;
   /** Try-lock: if the lock is not free, you get `null` instead of waiting. */
   readonly ifAvailable?: boolean | undefined;
@@ -41,14 +44,25 @@ export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | unde
 
 const TTL_MS = 30_000;
 
-/** Puts a request of a user into the words of a node. `who` has the fields that say who asks. */
-export function wish(locks: Wanted | readonly Wanted[], options: LockOptions, who: Wish["fields"]): Wish {
+/** The fields that identify the requester. */
+interface Requester {
+  readonly id: string;
+  readonly client: string;
+  readonly namespace: string | undefined;
+  readonly owner: string | undefined;
+}
+
+/** Translates the arguments of an acquire into the fields of the HTTP API. */
+export function wish(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): Wish {
   const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = TTL_MS, ifAvailable = false } = options;
   // A node says what else is wrong with a number. This client counts on that one itself.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
   const fields = {
-    ...who,
+    id,
+    client,
+    namespace,
+    owner,
     locks: listed(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock)),
     metadata,
     actor,

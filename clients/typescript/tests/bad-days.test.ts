@@ -9,9 +9,10 @@ import { Clock } from "../src/clock.js";
 import { errorOf } from "../src/end.js";
 import { Hold } from "../src/hold.js";
 import { LockLostError, Locks } from "../src/index.js";
-import { Keeper } from "../src/keeper.js";
+import { Keeper, startingSlots } from "../src/keeper.js";
+import { Notices } from "../src/notices.js";
 import { settings } from "../src/settings.js";
-import { transport } from "../src/transport.js";
+import { Transport } from "../src/transport.js";
 import { FakeCluster, type Manner } from "./cluster.js";
 
 /** The built client, from the place where the compiled tests are. */
@@ -34,12 +35,13 @@ await lock.release();`;
 async function keep(address: string): Promise<{ keeper: Keeper; sleep: (ms: number) => void }> {
   let sleptMs = 0;
   const clock = new Clock(() => ({ monotonic: performance.now(), wall: Date.now() + sleptMs }));
-  const post = await transport(settings({ nodes: address }));
+  const transport = await Transport.create(settings({ nodes: address }));
+  const shared = { clock, transport, notices: new Notices(transport, undefined, () => {}), starting: startingSlots(transport) };
   const hold = new Hold({ fields: { id: "1", locks: [{ name: "orders" }] }, ttlMs: 30_000, waits: true }, 1, clock.now());
   const sleep = (ms: number) => {
     sleptMs += ms;
   };
-  return { keeper: new Keeper(hold, [`http://${address}`], clock, post), sleep };
+  return { keeper: new Keeper(hold, ["orders"], shared, clock.now()), sleep };
 }
 
 test("when every node is gone, the holder knows before another one has the lock", async () => {

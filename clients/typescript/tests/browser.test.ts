@@ -35,6 +35,23 @@ test("tabs of a browser share a lock", { skip: program ? false : "there is no ch
     await second.run("lock.release()");
   });
 
+  await context.test("the token is sent in the subprotocol of the WebSocket", async () => {
+    const [node] = cluster.nodes;
+    assert(node);
+    const tab = await browser.open(url);
+    Object.assign(node, { token: "lht_t", plainRequests: 0 });
+    await tab.run("new Locks({ token: 'lht_t' }).request('stock', () => {})");
+    assert.equal(node.plainRequests, 0);
+    node.token = undefined;
+  });
+
+  await context.test("plain requests are used if the upgrade is rejected", async () => {
+    const tab = await browser.open(url);
+    for (const node of cluster.nodes) node.upgrade = "rejects";
+    await tab.run("locks.request('stock', () => {})");
+    for (const node of cluster.nodes) node.upgrade = "accepts";
+  });
+
   await context.test("a tab that was frozen for too long has lost it", async () => {
     const [first, second] = [await browser.open(url), await browser.open(url)];
     await first.run(TAKE.replace("'orders'", "'orders', { ttlMs: 500 }"));

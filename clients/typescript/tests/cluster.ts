@@ -3,8 +3,12 @@
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { createServer as createTlsServer, type ServerOptions } from "node:https";
 import { type AddressInfo, connect, createServer as createListener } from "node:net";
+import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
+
+import { accept, frame } from "./websocket.js";
 
 /** The built client, from the place where the compiled tests are. */
 const CLIENT = new URL("../../dist/esm/", import.meta.url);
@@ -40,10 +44,11 @@ export class FakeCluster {
   readonly #watchers = new Set<() => void>();
   #tokens = 0;
   #passedAt = 0;
+  #releasesResumed: Promise<void> | undefined;
 
-  static async start(nodes: number): Promise<FakeCluster> {
+  static async start(nodes: number, tls?: ServerOptions): Promise<FakeCluster> {
     const cluster = new FakeCluster();
-    for (let number = 0; number < nodes; number += 1) cluster.nodes.push(await FakeNode.start(cluster));
+    for (let number = 0; number < nodes; number += 1) cluster.nodes.push(await FakeNode.start(cluster, tls));
     return cluster;
   }
 
@@ -71,8 +76,20 @@ export class FakeCluster {
     this.#pass();
   }
 
+  /** Releases take effect only once the returned function is called. */
+  delayReleases(): () => void {
+    let resume = () => {};
+    this.#releasesResumed = new Promise((resolve) => {
+      resume = resolve;
+    });
+    return resume;
+  }
+
   async answer(path: string, request: HoldRequest, isGone: () => boolean): Promise<object> {
-    if (path === "/v1/release") return this.#release(request.id);
+    if (path === "/v1/release") {
+      await this.#releasesResumed;
+      return this.#release(request.id);
+    }
     const hold = this.holds.get(request.id) ?? this.#enter(request);
     hold.endsAt = Date.now() + hold.ttl_ms;
     this.#pass();
@@ -160,6 +177,15 @@ async function reservedPort(): Promise<number> {
 class FakeNode {
   readonly #server: Server;
   manner: Manner = "answers";
+  upgrade: "accepts" | "rejects" | "hangs" | "drops" | "has a wrong hash" = "accepts";
+  isLeader = true;
+  /** The access token that it requires. */
+  token: string | undefined;
+  /** Plain requests to hold or release. */
+  plainRequests = 0;
+  /** The length of each WebSocket message. */
+  readonly messageBytes: number[] = [];
+  readonly webSockets = new Set<Duplex>();
   #open = 0;
   /** How many were open at once. */
   connectionsAtOnce = 0;
@@ -170,8 +196,10 @@ class FakeNode {
     this.#server = server;
   }
 
-  static async start(cluster: FakeCluster): Promise<FakeNode> {
-    const node: FakeNode = new FakeNode(createServer((request, response) => void node.#serve(cluster, request, response)));
+  static async start(cluster: FakeCluster, tls: ServerOptions | undefined): Promise<FakeNode> {
+    const node = new FakeNode(tls ? createTlsServer(tls) : createServer());
+    node.#server.on("request", (request, response) => void node.#serve(cluster, request, response));
+    node.#server.on("upgrade", (request, socket) => node.#upgrade(cluster, request, socket));
     node.#server.on("connection", (socket) => {
       node.#open += 1;
       node.connectionsAtOnce = Math.max(node.connectionsAtOnce, node.#open);
@@ -192,7 +220,45 @@ class FakeNode {
     if (!this.#server.listening) return;
     this.#server.close();
     this.#server.closeAllConnections();
+    for (const socket of this.webSockets) socket.destroy();
     await once(this.#server, "close");
+  }
+
+  /** Requires another token, and closes the WebSockets. */
+  revoke(token: string): void {
+    this.token = token;
+    for (const socket of this.webSockets) socket.end(frame(0x88, Buffer.from([0x03, 0xf0])));
+  }
+
+  #admits({ headers }: IncomingMessage): boolean {
+    const offered = [headers.authorization, ...(headers["sec-websocket-protocol"]?.split(", ") ?? [])];
+    return this.token === undefined || offered.includes(`Bearer ${this.token}`) || offered.includes(`leasehold.bearer.${this.token}`);
+  }
+
+  #upgrade(cluster: FakeCluster, request: IncomingMessage, socket: Duplex): void {
+    this.webSockets.add(socket);
+    socket
+      .on("error", () => {})
+      .on("end", () => socket.destroy())
+      .on("close", () => this.webSockets.delete(socket));
+    const send = (responses: object[]) => socket.write(frame(0x81, JSON.stringify({ leader: this.isLeader, responses })));
+    if (this.upgrade === "hangs") socket.resume();
+    else if (this.upgrade === "drops") socket.destroy();
+    else if (this.upgrade === "rejects" || !this.#admits(request)) socket.end(`HTTP/1.1 ${this.#admits(request) ? 404 : 401} No\r\n\r\n`);
+    else {
+      if (this.upgrade === "has a wrong hash") request.headers["sec-websocket-key"] = "";
+      accept(request, socket, (message) => {
+        if (!socket.writable) return;
+        this.messageBytes.push(Buffer.byteLength(message));
+        for (const { n, call, body } of JSON.parse(message) as { n: number; call: string; body: HoldRequest }[]) {
+          void this.#respond(cluster, `/v1/${call}`, body, socket).then((response) => {
+            if (typeof response?.body === "string") socket.write(frame(0x81, response.body));
+            else if (response) send([{ n, ...response }]);
+          });
+        }
+      });
+      send([]);
+    }
   }
 
   async #serve(cluster: FakeCluster, request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -202,15 +268,26 @@ class FakeNode {
       const holder = cluster.holder(said.name ?? "");
       return void response.end(JSON.stringify({ holders: holder ? [{ owner: holder.owner }] : [] }));
     }
+    this.plainRequests += 1;
+    if (!this.#admits(request)) return void response.writeHead(401).end('{"reason": "UNAUTHENTICATED"}');
     const body = said.lock === undefined ? said : { ...said, locks: [{ name: said.lock }] };
-    this.asked.push(body);
-    if (this.manner === "hangs") return;
-    if (this.manner === "cuts") return void request.socket.destroy();
-    if (this.manner === "shows a page") return void response.end("<html>Please log in</html>");
-    if (this.manner === "has no leader") return void response.writeHead(503).end('{"reason": "NO_LEADER", "message": "no leader"}');
-    if (!/^\/v1\/(hold|release)$/.test(request.url ?? "")) return void response.writeHead(404).end();
-    const answer = await cluster.answer(request.url ?? "", body, () => response.destroyed);
-    response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(answer));
+    const answer = await this.#respond(cluster, request.url ?? "", body, request.socket);
+    if (answer) response.writeHead(answer.status).end(typeof answer.body === "string" ? answer.body : JSON.stringify(answer.body));
+  }
+
+  async #respond(
+    cluster: FakeCluster,
+    path: string,
+    request: HoldRequest,
+    socket: Duplex,
+  ): Promise<{ status: number; body: unknown } | undefined> {
+    this.asked.push(request);
+    if (this.manner === "hangs") return undefined;
+    if (this.manner === "cuts") return void socket.destroy();
+    if (this.manner === "shows a page") return { status: 200, body: "<html>Please log in</html>" };
+    if (this.manner === "has no leader") return { status: 503, body: { reason: "NO_LEADER", message: "no leader" } };
+    if (!/^\/v1\/(hold|release)$/.test(path)) return { status: 404, body: "" };
+    return { status: 200, body: await cluster.answer(path, request, () => socket.destroyed) };
   }
 }
 
@@ -218,7 +295,7 @@ class FakeNode {
 function show(path: string, response: ServerResponse): void {
   const page = `<!doctype html><title>locks</title><link rel="icon" href="data:,"><script type="module">
     import { Locks } from "/index.js";
-    globalThis.locks = new Locks();
+    Object.assign(globalThis, { Locks, locks: new Locks() });
   </script>`;
   if (path === "/") response.writeHead(200, { "content-type": "text/html" }).end(page);
   else response.writeHead(200, { "content-type": "text/javascript" }).end(readFileSync(new URL(`.${path}`, CLIENT)));

@@ -95,6 +95,7 @@ test("many waits share a signal without a warning", async () => {
 
 test("a program with many locks keeps connections for itself", async () => {
   await using cluster = await FakeCluster.start(1);
+  for (const node of cluster.nodes) node.upgrade = "rejects";
   const locks = new Locks({ nodes: cluster.addresses });
   const held = await Promise.all(Array.from({ length: 110 }, (_, number) => locks.acquire(`lock-${number}`, { ttlMs: 30_000 })));
   const short = () => cluster.nodes[0]?.asked.filter(({ token, wait_ms }) => token !== undefined && wait_ms === 0) ?? [];

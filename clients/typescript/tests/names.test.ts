@@ -1,13 +1,15 @@
 // Name servers that fail, and hosts that move.
 
 import assert from "node:assert/strict";
-import type { LookupAddress } from "node:dns";
 import dns from "node:dns/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
 
+import { AccessToken } from "../src/access-token.js";
+import { Host } from "../src/host.js";
 import { Locks } from "../src/index.js";
-import { Names } from "../src/names.js";
+import { nodeNetwork } from "../src/node-network.js";
+import { Request } from "../src/request.js";
 import { FakeCluster } from "./cluster.js";
 
 test("a lock is kept while its node is gone and name servers are silent", async (context) => {
@@ -36,21 +38,17 @@ test("a lock is kept while its node is gone and name servers are silent", async 
   lock.check();
 });
 
-test("a host that moves is found, and one whose name is gone is still known", async () => {
-  const answers: (string | undefined)[] = ["10.0.0.1", "10.0.0.2", undefined];
-  const names = new Names(async () => {
-    const address = answers.shift();
-    if (address === undefined) throw new Error("no such host");
-    return [{ address, family: 4 }];
-  });
-  const ask = () =>
-    new Promise((resolve) => names.lookup("a", { all: true }, (error, found) => resolve(error ?? (found as LookupAddress[])[0]?.address)));
-  const seen = [await ask()];
-  for (const _ of [1, 2]) {
-    await names.lookUp("a", 0).looking;
-    seen.push(await ask());
-  }
-  assert.deepEqual(seen, ["10.0.0.1", "10.0.0.2", "10.0.0.2"]);
-  const unknown = new Names(() => Promise.reject(new Error("no such host")));
-  await assert.rejects(new Promise((_, reject) => unknown.lookup("a", {}, reject)), { message: "no such host" });
+test("a host keeps its addresses in order across lookups, and while its name is gone", async () => {
+  const results = [["127.0.0.1", "127.0.0.2"], ["127.0.0.1", "127.0.0.2", "127.0.0.3"], undefined, ["127.0.0.4"]];
+  const resolve = async () => results.shift() ?? Promise.reject(new Error("no such host"));
+  const network = { ...(await nodeNetwork(undefined)), resolve };
+  const host = new Host("http://locks.test", network, new AccessToken(undefined), { failed() {}, reportedRole() {} });
+  const lookUp = async () => {
+    host.refresh(0);
+    await new Promise(setImmediate);
+    return host.addresses.map(({ target }) => target.ip?.at(-1)).join();
+  };
+  assert.equal(await lookUp(), "1,2");
+  host.addresses[0]?.reportFailure(new Request({ responded() {}, failed() {} }, "hold", ""));
+  assert.deepEqual([await lookUp(), await lookUp(), await lookUp()], ["2,3,1", "2,3,1", "4"]);
 });

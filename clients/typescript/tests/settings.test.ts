@@ -11,20 +11,29 @@ test("addresses are read as people write them", () => {
     ["10.0.0.1", "http://10.0.0.1:7402"],
     ["node-1.example.org:80", "http://node-1.example.org"],
     ["[::1]:7402", "http://[::1]:7402"],
+    ["[::1]", "http://[::1]:7402"],
+    ["shop_locks_1.:80/locks//", "http://shop_locks_1./locks"],
+    ["HTTPS://Locks", "https://locks"],
     ["http://10.0.0.1:9000/", "http://10.0.0.1:9000"],
     ["https://example.org/locks/", "https://example.org/locks"],
   ]) {
     assert.deepEqual(read({ nodes: written ?? "" }).nodes, [meant]);
   }
   assert.deepEqual(read({}, { LEASEHOLD_HTTP: "a:1, b:2," }).nodes, ["http://a:1", "http://b:2"]);
+  assert.deepEqual(read({ nodes: [`"a:1";'b:2'\tc:3`, ""] }).nodes, ["http://a:1", "http://b:2", "http://c:3"]);
   assert.deepEqual(read({}).nodes, ["http://127.0.0.1:7402"]);
 });
 
 test("an address that is none is refused, without the password in it", () => {
-  for (const written of ["", " , ", "ftp://10.0.0.1", "http://", "http://a b", "a:7402?x"]) {
+  for (const written of ["", " , ", "ftp://10.0.0.1", "http://", "a:7402?x", "a#", "a:0", "a:65536", "a:x", "::1", "me@a"]) {
     assert.throws(() => read({ nodes: written }), /^TypeError: nodes: .*(use|expected) /, written);
   }
-  for (const written of ["http://me:secret@10.0.0.1:7402", "http://me:secret@10.0.0.1:x"]) {
+  for (const written of [
+    "http://me:secret@10.0.0.1:7402",
+    "http://me:secret@10.0.0.1:x",
+    "http://me:secret,1@10.0.0.1:1",
+    "10.0.0.1:1?token=secret",
+  ]) {
     assert.throws(
       () => read({ nodes: written }),
       ({ message }: Error) => !message.includes("secret") && message.includes("10.0.0.1:"),

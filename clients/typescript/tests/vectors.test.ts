@@ -59,12 +59,13 @@ class Player {
     assert(send, "it sends nothing");
     this.#asked.push(send);
     this.#unanswered.push(send);
-    const fields = Object.keys(said.body).map((field) => [field, send.body[field] ?? null]);
-    assert.deepEqual({ node: send.node, path: send.path, body: Object.fromEntries(fields) }, said);
+    const body = JSON.parse(send.body);
+    const fields = Object.keys(said.body).map((field) => [field, body[field] ?? null]);
+    assert.deepEqual({ node: send.node, path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, said);
   }
 
   #answer({ send: number, failed, status = 0, body }: Steps["answers"]): void {
-    const send = number === undefined ? this.#unanswered.at(-1) : this.#asked.findLast(({ body }) => body.send === number);
+    const send = number === undefined ? this.#unanswered.at(-1) : this.#asked.findLast(({ body }) => JSON.parse(body).send === number);
     assert(send, "nothing was asked");
     this.#unanswered = this.#unanswered.filter((other) => other !== send);
     const now = this.#clock.now();

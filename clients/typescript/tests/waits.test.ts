@@ -1,46 +1,63 @@
-// Programs in which many wait: each request that waits at a node takes a connection, and so a file.
+// Many waiting tasks, and limits on a wait.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Hold } from "../src/hold.js";
 import { Locks } from "../src/index.js";
-import { Waits } from "../src/waits.js";
+import { Slots } from "../src/slots.js";
 import { FakeCluster } from "./cluster.js";
 
-test("many who wait for a lock get it in turn through few connections", async () => {
-  await using cluster = await FakeCluster.start(1);
-  const locks = new Locks({ nodes: cluster.addresses });
-  const lock = await locks.acquire("tickets");
-  let served = 0;
-  const visits = Array.from({ length: 200 }, () => locks.request("tickets", () => void served++));
-  await cluster.until(() => cluster.holds.size === 201);
-  await lock.release();
-  await Promise.all(visits);
-  assert.equal(served, 200);
-  // About 55. On a busy machine answers are late, and more are asked for.
-  const atOnce = cluster.nodes[0]?.connectionsAtOnce ?? 0;
-  assert(atOnce < 180, `${atOnce} connections`);
+for (const upgrade of ["accepts", "rejects"] as const) {
+  test(`many waiters use few connections if the node ${upgrade} the upgrade`, async () => {
+    await using cluster = await FakeCluster.start(1);
+    const [node] = cluster.nodes;
+    assert(node);
+    node.upgrade = upgrade;
+    const locks = new Locks({ nodes: cluster.addresses, onWait() {} });
+    const lock = await locks.acquire("tickets");
+    const visits = Array.from({ length: 200 }, () => locks.request("tickets", () => {}));
+    const polling = () => new Set(node.asked.filter(({ token, wait_ms }) => !token && wait_ms).map(({ id }) => id)).size;
+    await cluster.until(() => cluster.holds.size === 201 && polling() >= (upgrade === "accepts" ? 200 : 99));
+    if (upgrade === "accepts") assert.equal(node.plainRequests, 0);
+    else assert(polling() <= 100, `${polling()} long polls`);
+    await lock.release();
+    await Promise.all(visits);
+    assert(node.connectionsAtOnce < 180, `${node.connectionsAtOnce} connections`);
+  });
+}
+
+test("a free slot goes to the user that has waited longest", () => {
+  const slots = new Slots(() => 2);
+  const woken: number[] = [];
+  const users = Array.from({ length: 6 }, (_, number) => ({ wake: () => void woken.push(number) }));
+  assert.equal(users.filter((user) => slots.acquire(user)).length, 2);
+  for (const number of [2, 0]) slots.release(users[number] ?? assert.fail());
+  assert.deepEqual(woken, [3]);
+  slots.release(users[1] ?? assert.fail(), true);
+  assert.deepEqual(woken, [3, 4, 5]);
 });
 
-test("who moves up in the queue waits at a node at once", () => {
-  const waits = new Waits();
-  const woken: number[] = [];
-  const holds = Array.from({ length: 20 }, (_, number) => ({ wake: () => void woken.push(number) }));
-  // Their first requests were on their way together, and the answers came in another order than that of the queue.
-  for (const hold of [...holds.slice(10), ...holds.slice(0, 10)]) {
-    waits.enter("orders", { hold, ahead: holds.indexOf(hold), answeredAt: 2 }, 1);
-  }
-  const next = () => holds.filter((hold) => waits.hasRoom("orders", hold)).length;
-  assert.equal(next(), 16);
-  for (const number of [3, 18]) waits.leave("orders", holds[number] ?? { wake() {} });
-  assert.deepEqual([woken, next()], [[16], 16]);
+test("a timeout does not cancel the first attempt", async () => {
+  await using cluster = await FakeCluster.start(2);
+  const nodes = cluster.addresses;
+  await cluster.nodes[0]?.end();
+  const acquire = () => {
+    const stop = new AbortController();
+    const lock = new Locks({ nodes }).acquire("orders", { signal: stop.signal });
+    stop.abort(new DOMException("too slow", "TimeoutError"));
+    return lock;
+  };
+  await using _lock = await acquire();
+  await assert.rejects(acquire(), { name: "TimeoutError" });
 });
 
-test("who asked in vain lets all others ask", () => {
-  const waits = new Waits();
-  const woken: number[] = [];
-  const holds = Array.from({ length: 60 }, (_, number) => ({ wake: () => void woken.push(number) }));
-  assert.equal(holds.filter((hold) => waits.admits(hold)).length, 50);
-  for (const number of [0, 1]) waits.hasAsked(holds[number] ?? { wake() {} }, number === 1);
-  assert.deepEqual(woken, [50, 51, 52, 53, 54, 55, 56, 57, 58, 59]);
+test("a closed connection is repeated at the same node without a pause, but only once", () => {
+  const hold = new Hold({ fields: { id: "1" }, ttlMs: 30_000, waits: true }, 2, 0);
+  hold.answered(hold.next(0)?.number ?? 0, { status: 200, text: '{"state": "waiting"}' }, 0);
+  hold.interrupted(hold.next(0)?.number ?? 0, "closed", 1);
+  const repeated = hold.next(1);
+  assert.deepEqual([repeated?.node, repeated?.waitMs, hold.isFailing], [0, 0, false]);
+  hold.interrupted(repeated?.number ?? 0, "closed", 2);
+  assert.equal(hold.next(2)?.node, 1);
 });

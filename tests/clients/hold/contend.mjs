@@ -2,8 +2,6 @@
 //
 // They use the client of clients/typescript, which has to be built.
 
-import http from "node:http";
-import { syncBuiltinESMExports } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Locks } from "../../../clients/typescript/dist/esm/index.js";
@@ -22,23 +20,6 @@ const stop = new AbortController();
 /** CLOCK_MONOTONIC, in nanoseconds: one clock for all processes of a machine. */
 const now = () => Number(process.hrtime.bigint());
 
-/** The node that last answered a worker. The client does not tell, so the requests are looked at. */
-const through = new Map();
-const { request } = http;
-http.request = (url, options) => {
-  const sent = request(url, options);
-  const { end } = sent;
-  sent.end = (body) => {
-    const { owner } = JSON.parse(body);
-    sent.on("response", ({ statusCode }) => {
-      if (statusCode === 200 && owner) through.set(owner, NODES.indexOf(new URL(url).host));
-    });
-    return end.call(sent, body);
-  };
-  return sent;
-};
-syncBuiltinESMExports();
-
 /** Who has the lock, as another call of the API tells it. */
 async function holder(name) {
   try {
@@ -56,9 +37,8 @@ async function holder(name) {
   }
 }
 
-async function hold(worker, lock) {
+async function hold(worker, node, lock) {
   const entered = now();
-  const node = through.get(worker);
   const holds = [];
   for (const { name, token } of lock.grants) {
     holds.push({ worker, node, lock: name, token: String(token), owner: worker, entered, holder: await holder(name), seen: now() });
@@ -77,7 +57,9 @@ async function hold(worker, lock) {
 
 async function work(number) {
   const worker = `typescript-${number}`;
-  const locks = new Locks({ nodes: NODES, owner: worker });
+  // Clients follow the leader, so each worker lists only one node for its first hold. All nodes then serve some holds.
+  let nodes = [NODES[number % NODES.length]];
+  let locks = new Locks({ nodes, owner: worker });
   const options = { ttlMs: TTL_MS, signal: stop.signal, metadata: "http typescript" };
   while (!stop.signal.aborted) {
     // Now and then two at once.
@@ -85,9 +67,14 @@ async function work(number) {
     const isPair = LOCKS.length > 1 && Math.random() < 0.1;
     const names = isPair ? [LOCKS[first], LOCKS[(first + 1) % LOCKS.length]] : [LOCKS[first]];
     try {
-      await locks.request(names, options, (lock) => hold(worker, lock));
+      await locks.request(names, options, (lock) => hold(worker, NODES.indexOf(nodes[lock.node]), lock));
     } catch (error) {
       if (!stop.signal.aborted) console.error(`${worker}: ${error}`);
+    }
+    if (nodes !== NODES) {
+      await locks.close();
+      nodes = NODES;
+      locks = new Locks({ nodes, owner: worker });
     }
     await sleep(Math.random() * 2 * PAUSE_MS);
   }

@@ -1,0 +1,192 @@
+import type { AccessToken } from "./access-token.js";
+import { Connection, type ConnectionListener, MESSAGE_BYTES } from "./connection.js";
+import type { CloseCause, Network, Target } from "./network.js";
+import type { Answer } from "./reply.js";
+import type { Request } from "./request.js";
+import { monotonic } from "./runtime.js";
+
+/** The time until a failed upgrade is repeated, if plain requests work. */
+const UPGRADE_RETRY_MS = 10_000;
+/** The minimum time between two replacements of the connection. */
+const REPLACE_MS = 1_000;
+const UNAUTHORIZED = 401;
+
+export interface AddressListener {
+  /** Whether the host has another address that has never failed. */
+  hasAlternative(address: Address): boolean;
+  /** The request was not sent, because no connection could be established. */
+  unreachable(request: Request, why: string): void;
+  failed(address: Address): void;
+  reportedRole(address: Address): void;
+}
+
+/** One IP address of a node. Requests use its WebSocket, or plain HTTP if the upgrade fails. */
+export class Address implements ConnectionListener {
+  readonly target: Target;
+  failedAt = Number.NEGATIVE_INFINITY;
+  readonly #network: Network;
+  readonly #token: AccessToken;
+  readonly #listener: AddressListener;
+  /** The connection that takes new requests. */
+  #connection: Connection | undefined;
+  #replacedAt = Number.NEGATIVE_INFINITY;
+  /** No upgrade is attempted before this time. */
+  #upgradeAt = 0;
+  /** Whether HTTP has worked since the upgrade failed. Requests then do not wait for the next upgrade. */
+  #isPlainWorking = false;
+  #plainResponses = 0;
+
+  constructor(target: Target, network: Network, token: AccessToken, listener: AddressListener) {
+    this.target = target;
+    this.#network = network;
+    this.#token = token;
+    this.#listener = listener;
+  }
+
+  get isConnected(): boolean {
+    return this.#connection?.hasOpened === true;
+  }
+
+  get isLeader(): boolean {
+    return this.#connection?.isLeader === true;
+  }
+
+  get isIdle(): boolean {
+    return this.#connection?.isIdle ?? true;
+  }
+
+  /** Whether new requests are sent as plain ones. */
+  get isPlain(): boolean {
+    return !this.isConnected && (this.#isPlainWorking || monotonic() < this.#upgradeAt);
+  }
+
+  send(request: Request): void {
+    if (!request.isOpen) return;
+    request.address = this;
+    // A UTF-16 unit has at most three bytes in UTF-8.
+    const isLarge = request.body.length * 3 > MESSAGE_BYTES && this.#network.byteLength(request.body) > MESSAGE_BYTES;
+    const needsPlain = isLarge || request.call === "lock";
+    const connection = needsPlain ? undefined : this.#connect();
+    if (connection !== undefined && !this.isPlain) connection.add(request);
+    else this.post(request);
+  }
+
+  /** Sends a plain request. */
+  post(request: Request): void {
+    const token = this.#token.value;
+    const isFallback = this.isPlain;
+    request.connection = undefined;
+    request.receivedBefore = this.#plainResponses;
+    request.abort = this.#network.post(this.target, request.call, request.body, token, (result) => {
+      if (!request.isOpen) return;
+      if (typeof result === "string") {
+        this.#isPlainWorking = false;
+        this.#fail();
+        request.fail(result);
+        return;
+      }
+      this.#plainResponses += 1;
+      if (isFallback && !this.isConnected) this.#isPlainWorking = true;
+      if (result.status === UNAUTHORIZED && this.#token.replaces(token)) {
+        this.#upgradeAt = 0;
+        this.post(request);
+      } else request.respond(result);
+    });
+  }
+
+  /** Connects in the background to learn whether this node is the leader. An idle connection's last report may be stale. */
+  probe(): void {
+    if (this.isConnected) this.closeIfIdle();
+    this.#connect();
+  }
+
+  closeIfIdle(): void {
+    if (this.isIdle) this.retire();
+  }
+
+  /** Closes the connection after its last open request. */
+  retire(): void {
+    const connection = this.#connection;
+    this.#connection = undefined;
+    connection?.retire();
+  }
+
+  /** The response to this request is late. The address is at fault only if nothing else has arrived either. */
+  reportLate(request: Request): void {
+    const { connection } = request;
+    if (request.receivedBefore !== (connection?.received ?? this.#plainResponses)) return;
+    if (connection === undefined) this.#isPlainWorking = false;
+    this.reportFailure(request);
+  }
+
+  /** The request got no usable response. */
+  reportFailure({ connection }: Request): void {
+    // A replaced connection may have led to another node, behind a load balancer.
+    if (connection?.isRetired) return;
+    if (connection !== undefined && connection === this.#connection) {
+      const now = monotonic();
+      if (!connection.hasOpened) this.#upgradeAt = now + REPLACE_MS;
+      if (!connection.hasOpened || now >= this.#replacedAt + REPLACE_MS) {
+        this.#replacedAt = now;
+        this.retire();
+      }
+    }
+    this.#fail();
+  }
+
+  opened(): void {
+    this.#isPlainWorking = false;
+    this.#upgradeAt = 0;
+  }
+
+  reportedRole(connection: Connection): void {
+    if (connection === this.#connection) this.#listener.reportedRole(this);
+  }
+
+  responded(connection: Connection, request: Request, answer: Answer): void {
+    if (answer.status === UNAUTHORIZED && this.#token.replaces(connection.token)) {
+      if (connection === this.#connection) this.retire();
+      this.send(request);
+    } else request.respond(answer);
+  }
+
+  closed(connection: Connection, cause: CloseCause, why: string, requests: readonly Request[]): void {
+    const isCurrent = connection === this.#connection;
+    if (isCurrent) this.#connection = undefined;
+    const hasNewToken = cause === "unauthorized" && this.#token.replaces(connection.token);
+    if (connection.hasOpened) {
+      if (isCurrent && cause === "malformed") this.#fail(REPLACE_MS);
+      for (const request of requests) request.fail(why, cause !== "malformed");
+    } else if (cause === "unreachable") {
+      if (isCurrent) this.#fail(this.#isPlainWorking ? REPLACE_MS : 0);
+      for (const request of requests) this.#listener.unreachable(request, why);
+    } else {
+      if (isCurrent && !hasNewToken) this.#fallBack(cause === "rejected" || cause === "unauthorized", requests.length > 0);
+      for (const request of requests) {
+        // A plain long poll needs a slot, so the hold must send it anew.
+        if (request.isLongPoll) request.fail(why, true);
+        else this.send(request);
+      }
+    }
+  }
+
+  #connect(): Connection | undefined {
+    if (this.#connection === undefined && monotonic() >= this.#upgradeAt) {
+      this.#connection = new Connection(this.#network, this.target, this.#token.value, this.#listener.hasAlternative(this), this);
+    }
+    return this.#connection;
+  }
+
+  /** An upgrade without a response may mean that the node is down. It is repeated soon, unless plain requests work. */
+  #fallBack(hasResponded: boolean, hasRequests: boolean): void {
+    if (hasResponded) this.#isPlainWorking = true;
+    if (this.#isPlainWorking) this.#upgradeAt = monotonic() + UPGRADE_RETRY_MS;
+    else if (hasRequests) this.#upgradeAt = monotonic() + REPLACE_MS;
+  }
+
+  #fail(upgradePauseMs = 0): void {
+    this.failedAt = monotonic();
+    this.#upgradeAt = Math.max(this.#upgradeAt, this.failedAt + upgradePauseMs);
+    this.#listener.failed(this);
+  }
+}

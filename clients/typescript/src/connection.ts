@@ -1,0 +1,143 @@
+import type { CloseCause, Network, Socket, SocketListener, Target } from "./network.js";
+import { type Answer, fieldsOf, parsed } from "./reply.js";
+import type { Request } from "./request.js";
+import { clearTimeout, monotonic, setBackgroundTimeout, type Timer } from "./runtime.js";
+
+/** A message takes no more requests beyond this size, and a larger request is sent as a plain one. */
+export const MESSAGE_BYTES = 64 * 1024;
+/** Limits for a TCP connect, and for the whole handshake, if no request waits for them. */
+const [CONNECT_MS, HANDSHAKE_MS] = [1_000, 5_000];
+/** The limit for a TCP connect while the host has an untried address, as in Happy Eyeballs. */
+const CONNECT_SHORT_MS = 250;
+
+export interface ConnectionListener {
+  /** The node's first message has arrived. */
+  opened(connection: Connection): void;
+  /** The first message has arrived, or {@link Connection.isLeader} has changed. */
+  reportedRole(connection: Connection): void;
+  responded(connection: Connection, request: Request, answer: Answer): void;
+  /** Called once, with the requests that got no response. */
+  closed(connection: Connection, cause: CloseCause, why: string, requests: readonly Request[]): void;
+}
+
+/** One WebSocket to a node. It batches requests, and matches the responses to them. */
+export class Connection implements SocketListener {
+  /** The access token of the handshake. */
+  readonly token: string | undefined;
+  /** The number of messages received. */
+  received = 0;
+  isLeader = false;
+  /** Whether it takes no new requests, and closes after the last open one. */
+  isRetired = false;
+  readonly #network: Network;
+  readonly #listener: ConnectionListener;
+  readonly #socket: Socket;
+  readonly #requests = new Map<number, Request>();
+  #unsent: Request[] = [];
+  #lastN = 0;
+  #idleSince = monotonic();
+  #timer: Timer;
+  #isClosed = false;
+
+  constructor(network: Network, target: Target, token: string | undefined, hasAlternative: boolean, listener: ConnectionListener) {
+    this.token = token;
+    this.#network = network;
+    this.#listener = listener;
+    this.#socket = network.open(target, token, this);
+    this.#timer = setBackgroundTimeout(() => {
+      if (hasAlternative && this.#socket.isConnecting) this.closed("unreachable", "connection timed out");
+      else this.#closeIfIdle();
+    }, CONNECT_SHORT_MS);
+  }
+
+  /** Whether the node's first message has arrived. It stays true after the connection has closed. */
+  get hasOpened(): boolean {
+    return this.received > 0;
+  }
+
+  get isIdle(): boolean {
+    return this.#requests.size === 0;
+  }
+
+  add(request: Request): void {
+    this.#lastN += 1;
+    request.n = this.#lastN;
+    request.connection = this;
+    request.receivedBefore = this.received;
+    if (this.isIdle) this.#socket.keepProcessAlive(true);
+    this.#requests.set(request.n, request);
+    if (this.#unsent.push(request) === 1 && this.hasOpened) this.#network.defer(this.#flush);
+  }
+
+  remove(request: Request): void {
+    if (!this.#requests.delete(request.n) || !this.isIdle) return;
+    this.#socket.keepProcessAlive(false);
+    this.#idleSince = monotonic();
+    if (this.isRetired) this.closed("closed", "connection replaced");
+  }
+
+  retire(): void {
+    this.isRetired = true;
+    if (this.isIdle) this.closed("closed", "connection replaced");
+  }
+
+  message(text: string): void {
+    if (this.#isClosed) return;
+    const { leader, responses } = parsed(text);
+    if (!Array.isArray(responses)) {
+      this.closed("malformed", "not a Leasehold response: invalid WebSocket message");
+      return;
+    }
+    const isNews = !this.hasOpened || this.isLeader !== (leader === true);
+    this.isLeader = leader === true;
+    this.received += 1;
+    if (this.received === 1) {
+      this.#listener.opened(this);
+      this.#flush();
+    }
+    if (isNews) this.#listener.reportedRole(this);
+    for (const response of responses) {
+      const { n, status, body } = fieldsOf(response);
+      const request = this.#requests.get(n as number);
+      if (request === undefined) continue;
+      this.remove(request);
+      this.#listener.responded(this, request, { status: Number(status), body });
+    }
+  }
+
+  closed(cause: CloseCause, why: string): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    this.#socket.close();
+    const requests = [...this.#requests.values()];
+    this.#requests.clear();
+    this.#unsent = [];
+    this.#listener.closed(this, cause, why, requests);
+  }
+
+  readonly #flush = (): void => {
+    const requests = this.#unsent;
+    this.#unsent = [];
+    let [text, bytes] = ["", 0];
+    for (const { isOpen, n, call, body } of requests) {
+      if (!isOpen) continue;
+      const entry = `{"n":${n},"call":"${call}","body":${body}}`;
+      const entryBytes = this.#network.byteLength(entry) + 1;
+      if (bytes > 0 && bytes + entryBytes >= MESSAGE_BYTES) {
+        this.#socket.send(`${text}]`);
+        bytes = 0;
+      }
+      text = bytes === 0 ? `[${entry}` : `${text},${entry}`;
+      bytes += entryBytes;
+    }
+    if (bytes > 0) this.#socket.send(`${text}]`);
+  };
+
+  #closeIfIdle(): void {
+    const limitMs = this.hasOpened ? this.#network.idleMs : this.#socket.isConnecting ? CONNECT_MS : HANDSHAKE_MS;
+    const leftMs = this.isIdle ? this.#idleSince + limitMs - monotonic() : limitMs;
+    if (leftMs <= 0) this.closed("closed", "connection idle");
+    else this.#timer = setBackgroundTimeout(() => this.#closeIfIdle(), Math.min(Math.ceil(leftMs), this.#network.idleMs, CONNECT_MS));
+  }
+}

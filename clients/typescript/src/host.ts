@@ -1,0 +1,112 @@
+import type { AccessToken } from "./access-token.js";
+import { Address, type AddressListener } from "./address.js";
+import { describe, type Network } from "./network.js";
+import type { Request } from "./request.js";
+import { monotonic } from "./runtime.js";
+
+/** The maximum age of a lookup after a failure. */
+const FRESH_MS = 500;
+
+export interface HostListener {
+  /** The address that takes the host's requests has failed. */
+  failed(host: Host): void;
+  reportedRole(host: Host, address: Address): void;
+}
+
+/**
+ * One configured node, with the last known IP addresses of its name. Requests wait only for the first lookup, because a name
+ * server may take longer than a TTL.
+ */
+export class Host implements AddressListener {
+  readonly url: string;
+  /** The first one takes the requests. Empty until the name is resolved. */
+  addresses: readonly Address[] = [];
+  readonly #network: Network;
+  readonly #token: AccessToken;
+  readonly #listener: HostListener;
+  /** Absent if there is nothing to resolve. */
+  readonly #resolve: (() => Promise<readonly string[]>) | undefined;
+  #lookup: Promise<void> | undefined;
+  #lookedUpAt = Number.NEGATIVE_INFINITY;
+  #lookupProblem = "the host name has no address";
+
+  constructor(url: string, network: Network, token: AccessToken, listener: HostListener) {
+    this.url = url;
+    this.#network = network;
+    this.#token = token;
+    this.#listener = listener;
+    const { hostname } = new URL(url);
+    const { resolve } = network;
+    if (resolve === undefined || /^[\d.]+$|^\[/.test(hostname)) this.addresses = [this.#newAddress(undefined)];
+    else this.#resolve = () => resolve(hostname);
+  }
+
+  send(request: Request): void {
+    const address = this.addresses[0];
+    if (address !== undefined) address.send(request);
+    else void this.resolved().then(() => (this.addresses.length > 0 ? this.send(request) : request.fail(this.#lookupProblem)));
+  }
+
+  /** Resolves once the host has addresses, or a lookup has failed. */
+  async resolved(): Promise<void> {
+    if (this.addresses.length > 0) return;
+    this.refresh(FRESH_MS);
+    await this.#lookup;
+  }
+
+  /** Looks the name up in the background, unless the last result is younger than `ageMaxMs`. */
+  refresh(ageMaxMs: number): void {
+    if (this.#resolve === undefined || this.#lookup !== undefined || monotonic() < this.#lookedUpAt + ageMaxMs) return;
+    this.#lookup = this.#resolve()
+      .then((ips) => this.#update(ips))
+      .catch((error) => {
+        // The known addresses stay: their nodes may still be there.
+        this.#lookupProblem = describe(error);
+      })
+      .then(() => {
+        this.#lookedUpAt = monotonic();
+        this.#lookup = undefined;
+      });
+  }
+
+  prefer(address: Address): void {
+    this.addresses = [address, ...this.addresses.filter((other) => other !== address)];
+  }
+
+  hasAlternative(address: Address): boolean {
+    return address === this.addresses[0] && this.addresses.some((other) => other !== address && other.failedAt < 0);
+  }
+
+  unreachable(request: Request, why: string): void {
+    request.unreachableCount += 1;
+    if (request.unreachableCount < this.addresses.length && !request.isLongPoll) this.send(request);
+    else request.fail(why);
+  }
+
+  failed(address: Address): void {
+    const at = this.addresses.indexOf(address);
+    if (at < 0) return;
+    this.addresses = [...this.addresses.filter((other) => other !== address), address];
+    this.refresh(FRESH_MS);
+    if (at === 0) this.#listener.failed(this);
+  }
+
+  reportedRole(address: Address): void {
+    if (this.addresses.includes(address)) this.#listener.reportedRole(this, address);
+  }
+
+  #update(ips: readonly string[]): void {
+    const before = this.addresses;
+    const kept = before.filter(({ target }) => ips.some((ip) => ip === target.ip));
+    const added = [...new Set(ips)].filter((ip) => !before.some(({ target }) => ip === target.ip)).map((ip) => this.#newAddress(ip));
+    // New addresses come after the one in use, and before all that have failed.
+    const firstFailed = kept.findIndex((address) => address.failedAt >= 0 && !address.isLeader);
+    kept.splice(firstFailed < 0 ? kept.length : firstFailed, 0, ...added);
+    this.addresses = kept;
+    for (const address of before) if (!kept.includes(address)) address.retire();
+  }
+
+  #newAddress(ip: string | undefined): Address {
+    return new Address({ url: this.url, ip }, this.#network, this.#token, this);
+  }
+}

@@ -1,0 +1,82 @@
+import type { ClientRequest } from "node:http";
+import type { RequestOptions } from "node:https";
+
+import { builtin } from "./builtin.js";
+import { describe, headersFor, type Network, type Target } from "./network.js";
+import { NodeSocket } from "./node-socket.js";
+
+/** Firewalls drop idle connections silently. This is below all timeouts in common use. */
+const IDLE_MS = 15_000;
+/** Plain connections per address. At most 100 carry long polls, and other requests share the rest. */
+const CONNECTIONS_MAX = 150;
+const IDLE_CONNECTIONS_MAX = 16;
+
+/** The flushes that are scheduled, for all clients. */
+let flushes: (() => void)[] | undefined;
+
+function flushAll(): void {
+  for (const flush of flushes?.splice(0) ?? []) flush();
+}
+
+/** I/O through the modules of Node.js. Unlike `fetch`, they accept a CA, and the IP address to dial. */
+export async function nodeNetwork(ca: string | undefined): Promise<Network> {
+  const modules = [builtin("http"), builtin("https"), builtin("dns"), builtin("crypto"), builtin("timers")] as const;
+  const [http, https, { lookup }, crypto, { setImmediate }] = await Promise.all(modules);
+  const pool = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
+  const [httpAgent, httpsAgent] = [new http.Agent(pool), new https.Agent(pool)];
+  if (flushes === undefined) {
+    flushes = [];
+    // A write to an open socket is synchronous, so a release just before `process.exit()` is still sent.
+    process.on("exit", flushAll);
+  }
+
+  const start = ({ url, ip }: Target, call: string, headers: Record<string, string>, isPooled: boolean): ClientRequest => {
+    const { protocol, host, hostname, port, pathname } = new URL(`${url}/v1/${call}`);
+    const isTls = protocol === "https:";
+    const options: RequestOptions = {
+      method: isPooled ? "POST" : "GET",
+      host: ip ?? hostname.replace(/^\[|\]$/g, ""),
+      port: port || (isTls ? 443 : 80),
+      path: pathname,
+      headers: { host, ...headers },
+      agent: isPooled && (isTls ? httpsAgent : httpAgent),
+    };
+    if (ca !== undefined) options.ca = ca;
+    // SNI forbids a trailing dot.
+    if (ip !== undefined) options.servername = hostname.replace(/\.$/, "");
+    return isTls ? https.request(options) : http.request(options);
+  };
+
+  return {
+    idleMs: IDLE_MS,
+    resolve: async (name) => (await lookup(name, { all: true })).map(({ address }) => address),
+    post(target, call, body, token, done) {
+      let current: ClientRequest;
+      let isCancelled = false;
+      const attempt = () => {
+        const request = start(target, call, { "content-type": "application/json", ...headersFor(token) }, true);
+        current = request;
+        request.on("response", (response) => {
+          const parts: string[] = [];
+          response.setEncoding("utf8").on("data", (part: string) => parts.push(part));
+          response.on("error", (error) => done(describe(error)));
+          response.on("end", () => done({ status: response.statusCode ?? 0, text: parts.join("") }));
+        });
+        // The peer may have closed an idle connection just now, which is no failure of the node.
+        request.on("error", (error) => (request.reusedSocket && !isCancelled ? attempt() : done(describe(error))));
+        request.end(body);
+      };
+      attempt();
+      return () => {
+        isCancelled = true;
+        current.destroy();
+      };
+    },
+    open: (target, token, listener) =>
+      new NodeSocket((headers) => start(target, "connect", { ...headers, ...headersFor(token) }, false), crypto, listener),
+    defer(flush) {
+      if (flushes?.push(flush) === 1) setImmediate(flushAll);
+    },
+    byteLength: (text) => Buffer.byteLength(text),
+  };
+}

@@ -1,0 +1,26 @@
+import { builtin } from "./builtin.js";
+import type { Source } from "./settings.js";
+
+/** Returns a function that reads the current text of a source, or throws a `TypeError`. */
+export async function reader(source: Source): Promise<() => string> {
+  if ("text" in source) return () => source.text;
+  const { readFileSync } = await builtin("fs");
+  return () => {
+    try {
+      return decode(readFileSync(source.file));
+    } catch (cause) {
+      throw new TypeError(`cannot read ${source.variable}: ${(cause as Error).message}`, { cause });
+    }
+  };
+}
+
+/** Decodes UTF-8, or UTF-16 in either byte order. The result has no byte order mark, and its lines end with LF. */
+function decode(bytes: Buffer): string {
+  const [first, second] = bytes;
+  // UTF-8 text has no zero byte, so the position of one shows the byte order of UTF-16 without a mark.
+  const isLittleEndian = (first === 0xff && second === 0xfe) || (first !== 0 && second === 0);
+  const isBigEndian = (first === 0xfe && second === 0xff) || (first === 0 && second !== 0);
+  if (isBigEndian) bytes.swap16();
+  const text = bytes.toString(isLittleEndian || isBigEndian ? "utf16le" : "utf8");
+  return text.replace(/^\ufeff+/, "").replace(/\r\n?/g, "\n");
+}
