@@ -1,3 +1,4 @@
+import { ChurnMap } from "./churn-map.js";
 import type { CloseCause, Network, Socket, SocketListener, Target } from "./network.js";
 import { type Answer, fieldsOf, parsed } from "./reply.js";
 import type { Request } from "./request.js";
@@ -32,7 +33,7 @@ export class Connection implements SocketListener {
   readonly #network: Network;
   readonly #listener: ConnectionListener;
   readonly #socket: Socket;
-  readonly #requests = new Map<number, Request>();
+  #requests = new ChurnMap<number, Request>();
   #unsent: Request[] = [];
   #lastN = 0;
   #idleSince = monotonic();
@@ -111,7 +112,7 @@ export class Connection implements SocketListener {
     clearTimeout(this.#timer);
     this.#socket.close();
     const requests = [...this.#requests.values()];
-    this.#requests.clear();
+    this.#requests = new ChurnMap();
     this.#unsent = [];
     this.#listener.closed(this, cause, why, requests);
   }

@@ -1,4 +1,5 @@
 import { isTimeout } from "./aborted.js";
+import { ChurnMap } from "./churn-map.js";
 import { ClusterError } from "./errors.js";
 import { UNREACHABLE_MS, UNREACHABLE_TRY_MS } from "./hold.js";
 import type { Keeper } from "./keeper.js";
@@ -12,15 +13,15 @@ const CHECK_MS = 500;
 
 /** The background releases of one client that are neither confirmed nor given up. */
 export class PendingReleases {
-  readonly #all = new Set<Keeper>();
-  readonly #byLock = new Map<string, Set<Keeper>>();
-  readonly #byActor = new Map<string, Set<Keeper>>();
+  readonly #all = new ChurnMap<Keeper, Keeper>();
+  readonly #byLock = new ChurnMap<string, Set<Keeper>>();
+  readonly #byActor = new ChurnMap<string, Set<Keeper>>();
 
   /** Starts to release these locks. */
   start(keeper: Keeper, actor: string | undefined): void {
     void keeper.release();
     if (keeper.isOver) return;
-    this.#all.add(keeper);
+    this.#all.set(keeper, keeper);
     for (const name of keeper.names) add(this.#byLock, name, keeper);
     if (actor !== undefined) add(this.#byActor, actor, keeper);
     keeper.whenOver(() => {
@@ -56,15 +57,15 @@ export class PendingReleases {
 
   /** Waits for all of them, each for as long as `Lock.release` would. */
   async flush(): Promise<void> {
-    await Promise.all([...this.#all].map((keeper) => keeper.release()));
+    await Promise.all([...this.#all.values()].map((keeper) => keeper.release()));
   }
 }
 
-function add(index: Map<string, Set<Keeper>>, key: string, keeper: Keeper): void {
+function add(index: ChurnMap<string, Set<Keeper>>, key: string, keeper: Keeper): void {
   index.set(key, (index.get(key) ?? new Set<Keeper>()).add(keeper));
 }
 
-function remove(index: Map<string, Set<Keeper>>, key: string, keeper: Keeper): void {
+function remove(index: ChurnMap<string, Set<Keeper>>, key: string, keeper: Keeper): void {
   const keepers = index.get(key);
   if (keepers?.delete(keeper) && keepers.size === 0) index.delete(key);
 }
