@@ -10,6 +10,8 @@ const UPGRADE_RETRY_MS = 10_000;
 /** The minimum time between two replacements of the connection. */
 const REPLACE_MS = 1_000;
 const UNAUTHORIZED = 401;
+/** As `JSON.stringify` writes one. It makes a message malformed, and the node would close the connection of all holds. */
+const LONE_SURROGATE = /\\ud[89a-f][0-9a-f]{2}/;
 
 export interface AddressListener {
   /** Whether the host has another address that has never failed. */
@@ -65,7 +67,7 @@ export class Address implements ConnectionListener {
     request.address = this;
     // A UTF-16 unit has at most three bytes in UTF-8.
     const isLarge = request.body.length * 3 > MESSAGE_BYTES && this.#network.byteLength(request.body) > MESSAGE_BYTES;
-    const needsPlain = isLarge || request.call === "lock";
+    const needsPlain = isLarge || request.call === "lock" || LONE_SURROGATE.test(request.body);
     const connection = needsPlain ? undefined : this.#connect();
     if (connection !== undefined && !this.isPlain) connection.add(request);
     else this.post(request);

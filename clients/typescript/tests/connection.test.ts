@@ -20,6 +20,12 @@ test("concurrent requests share messages of at most 64 KiB, and a larger request
   assert.notEqual(node.plainRequests, 0);
 });
 
+test("a name with a lone surrogate stays off the shared connection", async () => {
+  await using cluster = await FakeCluster.start(1);
+  await new Locks({ nodes: cluster.addresses }).request("😀".slice(0, 1), () => {});
+  assert.notEqual(cluster.nodes[0]?.plainRequests, 0);
+});
+
 for (const upgrade of ["rejects", "hangs", "drops", "has a wrong hash"] as const) {
   test(`plain requests are used if the upgrade ${upgrade}`, async () => {
     await using cluster = await FakeCluster.start(1);
