@@ -2,7 +2,7 @@ import type { ClientRequest } from "node:http";
 import type { RequestOptions } from "node:https";
 
 import { builtin } from "./builtin.js";
-import { describe, headersFor, type Network, type Target } from "./network.js";
+import { type Call, describe, headersFor, type Network, type Target } from "./network.js";
 import { NodeSocket } from "./node-socket.js";
 
 /** Firewalls drop idle connections silently. This is below all timeouts in common use. */
@@ -30,16 +30,17 @@ export async function nodeNetwork(ca: string | undefined): Promise<Network> {
     process.on("exit", flushAll);
   }
 
-  const start = ({ url, ip }: Target, call: string, headers: Record<string, string>, isPooled: boolean): ClientRequest => {
+  const start = ({ url, ip }: Target, call: Call | "connect", headers: Record<string, string>): ClientRequest => {
     const { protocol, host, hostname, port, pathname } = new URL(`${url}/v1/${call}`);
     const isTls = protocol === "https:";
     const options: RequestOptions = {
-      method: isPooled ? "POST" : "GET",
+      method: call === "connect" ? "GET" : "POST",
       host: ip ?? hostname.replace(/^\[|\]$/g, ""),
       port: port || (isTls ? 443 : 80),
       path: pathname,
       headers: { host, ...headers },
-      agent: isPooled && (isTls ? httpsAgent : httpAgent),
+      // A `lock` call is rare, and its connection would stay open beside the WebSocket.
+      agent: (call === "hold" || call === "release") && (isTls ? httpsAgent : httpAgent),
     };
     if (ca !== undefined) options.ca = ca;
     // SNI forbids a trailing dot.
@@ -54,7 +55,7 @@ export async function nodeNetwork(ca: string | undefined): Promise<Network> {
       let current: ClientRequest;
       let isCancelled = false;
       const attempt = () => {
-        const request = start(target, call, { "content-type": "application/json", ...headersFor(token) }, true);
+        const request = start(target, call, { "content-type": "application/json", ...headersFor(token) });
         current = request;
         request.on("response", (response) => {
           const parts: string[] = [];
@@ -73,7 +74,7 @@ export async function nodeNetwork(ca: string | undefined): Promise<Network> {
       };
     },
     open: (target, token, listener) =>
-      new NodeSocket((headers) => start(target, "connect", { ...headers, ...headersFor(token) }, false), crypto, listener),
+      new NodeSocket((headers) => start(target, "connect", { ...headers, ...headersFor(token) }), crypto, listener),
     defer(flush) {
       if (flushes?.push(flush) === 1) setImmediate(flushAll);
     },
