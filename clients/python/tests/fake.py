@@ -1,10 +1,13 @@
 """Nodes that serve the API of docs/http.md from memory, and misbehave when they are told to."""
 
 import atexit
+import base64
+import hashlib
 import json
 import socket
 import threading
 import time
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
@@ -112,8 +115,10 @@ def reserved_port() -> int:
 class Node:
     """One node on a port of its own. `mood` is `well`, `hangs`, `cuts`, `keeps` (it takes nothing back) or an answer in place of every other: (status, text)."""
 
-    def __init__(self, cluster, tls=None):
+    def __init__(self, cluster, tls=None, upgrades=True):
         self.cluster, self.mood = cluster, "well"
+        self.upgrades = upgrades  # False stands for an older node, without the WebSocket.
+        self.messages = []  # The size of each WebSocket message.
         self.token = None  # if there is one, it refuses all others
         self.server = Server(("127.0.0.1", reserved_port()), Handler)
         self.server.node = self
@@ -141,6 +146,7 @@ class Node:
 class Server(ThreadingHTTPServer):
     daemon_threads = True
     block_on_close = False
+    request_queue_size = 128
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -159,31 +165,65 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_POST(self):
+        response = self.handle_call(self.path, json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        if response:
+            self.answer(*response)
+
+    def do_GET(self):
+        if not self.server.node.upgrades:
+            return self.answer(404, "")
+        accept = hashlib.sha1(self.headers["Sec-WebSocket-Key"].encode() + b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11").digest()
+        self.send_response(101)
+        self.send_header("Sec-WebSocket-Accept", base64.b64encode(accept).decode())
+        self.end_headers()
+        self.close_connection, self.writing = True, threading.Lock()
+        self.send_message("")
+        while self.rfile.read(1) == b"\x81":
+            size = self.rfile.read(1)[0] & 127
+            if size >= 126:
+                size = int.from_bytes(self.rfile.read(2 if size == 126 else 8), "big")
+            mask = self.rfile.read(4)
+            self.server.node.messages.append(size)
+            for request in json.loads(bytes(byte ^ mask[at % 4] for at, byte in enumerate(self.rfile.read(size)))):
+                threading.Thread(target=self.handle_request, args=(request,), daemon=True).start()
+
+    def handle_request(self, request):
+        response = self.handle_call(f"/v1/{request['call']}", request["body"])
+        if response:
+            status, text = response
+            with suppress(OSError):
+                self.send_message(f'{{"n": {request["n"]}, "status": {status}, "body": {text if text[0] == "{" else json.dumps(text)}}}')
+
+    def send_message(self, response):
+        text = f'{{"leader": true, "responses": [{response}]}}'.encode()
+        with self.writing:
+            self.connection.sendall(b"\x81" + (bytes([len(text)]) if len(text) < 126 else b"\x7e" + len(text).to_bytes(2, "big")) + text)
+
+    def handle_call(self, path, body):
+        """Returns the status and the text, or None after cutting the connection."""
         node, cluster = self.server.node, self.server.node.cluster
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with cluster.changed:
-            if self.path == "/v1/lock":
+            if path == "/v1/lock":
                 holder = cluster.holder(body["name"])
-                return self.answer(200, json.dumps({"holders": [{"owner": holder["owner"]}] if holder else []}))
-            cluster.asked.append((node.port, self.path, body))
+                return 200, json.dumps({"holders": [{"owner": holder["owner"]}] if holder else []})
+            cluster.asked.append((node.port, path, body))
             cluster.changed.notify_all()
             if node.token and self.headers["Authorization"] != f"Bearer {node.token}":
-                return self.answer(401, '{"reason": "TOKEN_UNKNOWN", "message": "the token is unknown"}')
+                return 401, '{"reason": "TOKEN_UNKNOWN", "message": "the token is unknown"}'
             if isinstance(node.mood, tuple):
-                return self.answer(*node.mood)
+                return node.mood
             if node.mood == "hangs":
                 cluster.changed.wait_for(lambda: node.mood != "hangs")
             if node.mood == "cuts":
-                self.close_connection = True
+                with suppress(OSError):
+                    self.connection.shutdown(socket.SHUT_RDWR)
                 return None
-            if node.mood == "keeps" and self.path == "/v1/release":
-                return self.answer(503, '{"reason": "NO_LEADER", "message": "no majority"}')
-            if self.path == "/v1/release":
+            if node.mood == "keeps" and path == "/v1/release":
+                return 503, '{"reason": "NO_LEADER", "message": "no majority"}'
+            if path == "/v1/release":
                 reason = cluster.end(body["id"], "released")
-                answer = {"released": True} if reason == "released" else {"released": False, "reason": reason}
-            else:
-                answer = cluster.hold(body)
-        return self.answer(200, json.dumps(answer))
+                return 200, json.dumps({"released": True} if reason == "released" else {"released": False, "reason": reason})
+            return 200, json.dumps(cluster.hold(body))
 
     def answer(self, status, text):
         self.send_response(status)

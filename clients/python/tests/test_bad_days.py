@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import unittest
+from contextlib import suppress
 from functools import partial
 from unittest import mock
 
@@ -152,7 +153,8 @@ class Other:
                 connection = self.listener.accept()[0]
             except OSError:
                 return
-            with connection:
+            with connection, suppress(OSError):
+                connection.recv(65_536)
                 connection.sendall(self.words)
 
     def __exit__(self, *_error):

@@ -6,13 +6,13 @@ from unittest import mock
 
 from fake import Cluster, Node
 from leasehold_client import AsyncLocks, Locks
-from leasehold_client._waits import Place, Waits
+from leasehold_client._limits import Turns
 
 
-class Many(unittest.TestCase):
+class Plain(unittest.TestCase):
     def setUp(self):
         self.cluster = Cluster()
-        self.node = Node(self.cluster)
+        self.node = Node(self.cluster, upgrades=False)
         self.addCleanup(self.node.stop)
 
     def sends(self, lock):
@@ -20,7 +20,7 @@ class Many(unittest.TestCase):
 
     def test_held_locks_are_renewed_without_many_connections(self):
         locks = Locks(self.node.address)
-        with mock.patch("leasehold_client._waits.WAITING_MAX", 10):
+        with mock.patch("leasehold_client._limits.LONG_POLLS_MAX", 5):
             held = [locks.lock(str(number), ttl=6) for number in range(20)]
             for lock in held:
                 lock.acquire()
@@ -44,7 +44,7 @@ class Many(unittest.TestCase):
                 await asyncio.to_thread(self.cluster.until, lambda: len(self.cluster.holds) == 81)
             await asyncio.gather(*visits)
 
-        with mock.patch.multiple("leasehold_client._waits", ASKING_MAX=1, NEXT_MAX=4):
+        with mock.patch.multiple("leasehold_client._limits", STARTING_PLAIN_MAX=1, LONG_POLLS_MAX=4):
             asyncio.run(visitors())
         self.assertEqual(served, list(range(80)))
         self.assertLess(len(self.node.server.connections), 40)  # about 10
@@ -65,23 +65,16 @@ class Hold:
 
 
 class Order(unittest.TestCase):
-    def test_who_moves_up_waits_at_a_node_at_once(self):
-        waits, holds = Waits(), [Hold() for _ in range(20)]
-        # Their first requests were on their way together, and the answers came in another order than that of the queue.
-        for ahead in [*range(10, 20), *range(10)]:
-            waits.enter("orders", Place(holds[ahead], ahead, answered=2), began=1)
-        self.assertEqual([waits.has_room("orders", hold) for hold in holds], [True] * 16 + [False] * 4)
-        waits.leave("orders", holds[3])
-        waits.leave("orders", holds[18])
-        self.assertEqual([hold for hold in holds if hold.is_woken], [holds[16]])
-        self.assertTrue(waits.has_room("orders", holds[16]))
-
-    def test_who_asked_in_vain_lets_all_others_ask(self):
-        waits, holds = Waits(), [Hold() for _ in range(60)]
-        self.assertEqual(sum(waits.admits(hold) for hold in holds), 50)
-        for is_in_vain, woken in [(False, holds[50:51]), (True, holds[50:])]:
-            waits.has_asked(holds.pop(0), is_in_vain)
-            self.assertEqual([hold for hold in holds if hold.is_woken], woken)
+    def test_a_freed_turn_goes_to_the_hold_that_has_waited_longest(self):
+        turns, holds = Turns(2), [Hold() for _ in range(6)]
+        self.assertEqual([turns.take(hold) for hold in holds], [True] * 2 + [False] * 4)
+        turns.take(holds[3])
+        turns.leave(holds[2])
+        turns.leave(holds[0])
+        self.assertEqual([hold for hold in holds if hold.is_woken], holds[3:4])
+        self.assertTrue(turns.take(holds[3]))
+        turns.admit_all()
+        self.assertEqual([hold for hold in holds if hold.is_woken], holds[3:])
 
 
 if __name__ == "__main__":

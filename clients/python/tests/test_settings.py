@@ -10,6 +10,7 @@ from unittest import mock
 from fake import Cluster, Node
 from leasehold_client import Locks, Refused, permits, shared
 from leasehold_client._settings import nodes_of, token_of
+from leasehold_client._text import decode
 
 
 def read(given, token=""):
@@ -20,6 +21,9 @@ class Settings(unittest.TestCase):
     def test_addresses_are_read_as_people_write_them(self):
         self.assertEqual(read("a:1, http://b:2/ ,https://c"), ["http://a:1", "http://b:2", "https://c:443"])
         self.assertEqual(read(["[::1]:7402", "https://[fe80::1]:1"]), ["http://[::1]:7402", "https://[fe80::1]:1"])
+        self.assertEqual(
+            read("'a_1.';;\"HTTP://B/x/y//\"\n[::1] http://c:"), ["http://a_1.:7402", "http://b:80/x/y", "http://[::1]:7402", "http://c:80"]
+        )
 
     def test_the_environment_says_what_is_left_out(self):
         with mock.patch.dict(os.environ, LEASEHOLD_HTTP=" 'a:1,b:2' "):
@@ -29,11 +33,14 @@ class Settings(unittest.TestCase):
 
     def test_bad_addresses_are_refused_with_the_way_out(self):
         for given, words in [
-            ("10.0.0.1", "10.0.0.1 has no port: use 10.0.0.1:7402"),
+            ("a:1,b:65536", "entry 2.*1 to 65535"),
+            ("a:0", "1 to 65535"),
+            ("::1", "needs brackets"),
             ("grpc://a:1", "use http:// or https://"),
-            ("a:port", "HOST:PORT"),
-            ("http://a:1/path", "HOST:PORT"),
-            ("a:1\r\nX: y", "HOST:PORT"),
+            ("a:port", "must be a number"),
+            ("http://a:1/path?x", "query"),
+            ("a#x", "fragment"),
+            ("a:1\r\nX: y", "must be a number"),
             ([], "set LEASEHOLD_HTTP"),
         ]:
             with self.subTest(given), self.assertRaisesRegex(ValueError, words):
@@ -44,9 +51,38 @@ class Settings(unittest.TestCase):
             self.assertRaisesRegex(TypeError, "expected a string such as '10.0.0.1:7402'", Locks, given)
 
     def test_a_password_in_an_address_is_not_shown(self):
-        with self.assertRaises(ValueError) as caught:
-            read("https://user:hunter2@a:1")
-        self.assertNotIn("hunter2", str(caught.exception))
+        for given in "https://user:hunter2@a:1", "user:hunter2,x@a", "user:hunter2/@a", "user:hunter2://@a":
+            with self.subTest(given):
+                with self.assertRaises(ValueError) as caught:
+                    read(given)
+                self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_files_saved_on_windows_are_decoded(self):
+        for encoding in "utf-8", "utf-16-le", "utf-16-be":
+            for mark in "", "\ufeff":
+                self.assertEqual(decode(f"{mark}a\r\nb\r".encode(encoding)), "a\nb\n")
+        self.assertRaisesRegex(ValueError, "not UTF-8 or UTF-16", decode, b"a\xff")
+
+    def test_a_ca_file_without_a_certificate_does_not_trust_the_system(self):
+        with tempfile.TemporaryDirectory() as directory:
+            for text in "", "\r\n", "\u00e4":
+                Path(directory, "ca").write_text(text, encoding="utf-16")
+                self.assertRaisesRegex(ValueError, "cannot load a CA certificate", Locks, "a", tls_ca=f"{directory}/ca")
+
+    def test_a_client_recovers_from_a_bad_token_file_at_first_use(self):
+        node = Node(Cluster())
+        self.addCleanup(node.stop)
+        node.token = "lht_a"
+        with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{directory}/a"):
+            lock = Locks(node.address).lock("orders")
+            self.assertRaisesRegex(ValueError, "cannot read LEASEHOLD_TOKEN_FILE", lock.acquire)
+            Path(directory, "a").write_text("lht a", encoding="utf-8")
+            self.assertRaisesRegex(ValueError, "invalid token", lock.acquire)
+            Path(directory, "a").write_text("", encoding="utf-8")
+            self.assertRaises(Refused, lock.acquire)
+            Path(directory, "a").write_text("lht_a\r\n", encoding="utf-16")
+            with lock:
+                pass
 
     def test_a_token_never_goes_over_the_network_in_the_clear(self):
         self.assertEqual(len(read("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)

@@ -27,14 +27,22 @@ class Actor:
 
     def left(self) -> List[Keeper]:
         """What it neither has nor awaits any more, though no node has said that it is taken back."""
-        for hold in tuple(self._holds):
+        left = []
+        for hold in self._holds.copy():
             if hold.is_gone or hold.is_left:
                 self._holds.discard(hold)
-        return [hold for hold in tuple(self._holds) if hold.state() not in (WAITING, HELD)]
+            elif hold.state() not in (WAITING, HELD):
+                left.append(hold)
+        return left
+
+    def awaited(self) -> List[Keeper]:
+        """What it briefly waits for, to keep its name. A background release is worth that only while it holds other locks."""
+        left = self.left()
+        return left if len(left) < len(self._holds) else [hold for hold in left if not hold.is_in_background]
 
     def name(self) -> str:
         """Its name for the next request: a new one, if something is left under the old one."""
-        if self.left():
+        if self._holds and self.left():
             self._name, self._holds = f"{self._kind}-{next(_numbers)}", set()
         return self._name
 

@@ -9,12 +9,13 @@ from contextlib import suppress
 from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar, Union
 
 from ._actor import Actor
+from ._cluster import Cluster
 from ._core import HELD, LOST, WAITING
 from ._engine import Engine, engine
-from ._http import Cluster
 from ._keeper import Keeper
 from ._notices import log
-from ._settings import check_token, nodes_of, setting, token_of
+from ._settings import TokenFileError, check_token, nodes_of, setting, token_of
+from ._token import Token
 from .errors import LeaseholdError, NotAcquired
 
 Kind = TypeVar("Kind", bound="Hold")
@@ -26,6 +27,8 @@ Named = Union[Name, Mapping[str, object]]
 RELEASE_S_MAX = 3.0
 # How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
 LOOK_S = 1.0
+# A longer timeout is treated as none, because it may not fit a float.
+TIMEOUT_S_MAX = 10**12
 
 
 def shared(name: Name) -> Named:
@@ -41,6 +44,9 @@ def permits(name: Name, count: int = 1, *, limit: int) -> Named:
 class Connected:
     """Connection settings, and the defaults for all locks acquired with them."""
 
+    _connection: Optional[Tuple[Engine, Cluster, Dict[str, object]]] = None
+    """The engine that was used last, its cluster for these settings, and the request fields that all holds share."""
+
     def __init__(
         self,
         nodes: Union[str, Sequence[str], None] = None,
@@ -51,7 +57,7 @@ class Connected:
         owner: Optional[str] = None,
         ttl: float = 30.0,
     ) -> None:
-        """`nodes` is a list, or a comma-separated string, of `HOST:PORT`, `http://…` or `https://…`.
+        """`nodes` is a list, or a comma-separated string, of `[http://|https://]HOST[:PORT][/PREFIX]`.
 
         Omitted settings come from the environment: LEASEHOLD_HTTP (default 127.0.0.1:7402), LEASEHOLD_NAMESPACE, LEASEHOLD_TOKEN_FILE or
         LEASEHOLD_TOKEN, and LEASEHOLD_TLS_CA (a file with the output of `leasehold secret ca`). `owner` is shown to other clients and
@@ -67,7 +73,11 @@ class Connected:
 
     def _read_settings(self) -> None:
         nodes, namespace, token, tls_ca = self._given
-        self._token, self._tls_ca = token_of(token), setting(tls_ca, "LEASEHOLD_TLS_CA")
+        try:
+            self._token, self._has_token = token_of(token), True
+        except TokenFileError:  # Each acquire reads the file again, and reports the error.
+            self._token, self._has_token = "", False
+        self._tls_ca = setting(tls_ca, "LEASEHOLD_TLS_CA")
         self._nodes = nodes_of(nodes, self._tls_ca, self._token)
         self._namespace = setting(namespace, "LEASEHOLD_NAMESPACE")
 
@@ -79,33 +89,30 @@ class Connected:
 
     def __getstate__(self) -> Dict[str, object]:
         """Other processes get the settings, and connect by themselves."""
-        return {**vars(self), "_nodes": [str(node) for node in self._nodes]}
+        return {**vars(self), "_nodes": [str(node) for node in self._nodes], "_connection": None}
 
     def __setstate__(self, state: Mapping[str, Any]) -> None:
         vars(self).update(state)
         self._nodes = nodes_of(state["_nodes"], self._tls_ca, self._token)
 
-    def cluster(self) -> Tuple[Engine, Cluster]:
-        """The connections of this process."""
+    def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
+        """The connections of this process, and the request fields that all holds share."""
+        present, connection = engine(), self._connection
+        if connection and connection[0] is present:
+            return connection
         if self._is_early:
-            self._is_early = False
             self._read_settings()
-        present = engine()
+            self._is_early = False
+        if not self._has_token:
+            self._token, self._has_token = self._read_token(), True
         settings = (self._token, self._tls_ca, *map(str, self._nodes))
         if settings not in present.clusters:
-            present.clusters.setdefault(settings, Cluster(self._nodes, self._token, self._read_token, present.opened))
-        return present, present.clusters[settings]
-
-    def ask(self, names: Sequence[Named], metadata: str, lock_delay: float) -> Dict[str, object]:
-        """The fields that are the same in all requests of a hold."""
-        ask: Dict[str, object] = {"locks": list(names), "owner": self._owner or _owner()}
+            present.clusters.setdefault(settings, Cluster(self._nodes, Token(self._token, self._read_token), present.opened))
+        fields: Dict[str, object] = {"owner": self._owner or _owner()}
         if self._namespace:
-            ask["namespace"] = self._namespace
-        if metadata:
-            ask["metadata"] = metadata
-        if lock_delay:
-            ask["lock_delay_ms"] = round(lock_delay * 1000)
-        return ask
+            fields["namespace"] = self._namespace
+        self._connection = connection = present, present.clusters[settings], fields
+        return connection
 
 
 class Hold:
@@ -132,7 +139,7 @@ class Hold:
             raise ValueError(f"at_least={at_least}: expected 0 or more seconds")
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout={timeout}: expected a number of seconds, 0 for a try-lock, or None to wait indefinitely")
-        self._connected, self._names = connected, [_named(name) for name in names]
+        self._connected, self._names = connected, list(map(_named, names))
         self._timeout, self._ttl = timeout, _ttl(connected.ttl if ttl is None else ttl)
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
         self._uses: List[Keeper] = []
@@ -173,6 +180,19 @@ class Hold:
         if self._keeper.state() != HELD:
             raise self._keeper.error()
 
+    def release_in_background(self) -> None:
+        """Releases the lock without waiting for a node, or for `at_least`. Raises LockLost if the lock is already known to be lost.
+
+        A later `release`, or the end of the `with` block, does nothing. This client's next acquire of the lock waits for the release.
+        """
+        keeper = self._keeper
+        if keeper is None or keeper.is_in_background or keeper.is_left:
+            return
+        loss = keeper.error() if keeper.state() == LOST else None
+        keeper.release_in_background(self._at_least * 1000)
+        if loss:
+            raise loss
+
     def _left_to_keep(self, keeper: Keeper) -> float:
         """Seconds until `at_least` has passed. 0 if the lock is not held."""
         return max(self._at_least - keeper.held_for() / 1000, 0.0) if self._at_least and keeper.state() == HELD else 0.0
@@ -186,7 +206,7 @@ class Hold:
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """An interrupt, an exit or a cancellation releases the lock at once."""
-        if self._at_least and self._keeper and error and not isinstance(error, Exception):
+        if self._at_least and self._keeper and not self._keeper.is_in_background and error and not isinstance(error, Exception):
             self._keeper.release()
 
     def _check_process(self) -> None:
@@ -201,21 +221,18 @@ class Hold:
     def __str__(self) -> str:
         return ", ".join(_name(name) for name in self._names)
 
-    def _hold(self, actor: Optional[Actor], on_loss: Callable[[], None]) -> Keeper:
+    def _hold(self, actor: Optional[Actor]) -> Keeper:
         """Makes a hold that is not started yet, so that an interrupt at any moment finds it."""
-        present, cluster = self._connected.cluster()
-        ask = self._connected.ask(self._names, self._metadata, self._lock_delay)
+        present, cluster, fields = self._connected.cluster()
+        ask = {"locks": self._names, **fields}
+        if self._metadata:
+            ask["metadata"] = self._metadata
+        if self._lock_delay:
+            ask["lock_delay_ms"] = round(self._lock_delay * 1000)
         if actor:
-            ask.update(client=present.client, actor=actor.name())
-        keeper = Keeper(
-            present,
-            cluster,
-            ask,
-            names=[_name(name) for name in self._names],
-            ttl=self._ttl * 1000,
-            timeout=None if self._timeout is None else self._timeout * 1000,
-            on_loss=on_loss,
-        )
+            ask["client"], ask["actor"] = present.client, actor.name()
+        timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
+        keeper = Keeper(present, cluster, ask, list(map(_name, self._names)), self._ttl * 1000, timeout)
         if actor:
             actor.takes(keeper)
         return keeper
@@ -245,6 +262,8 @@ def is_busy(refusal: LeaseholdError) -> bool:
 
 
 def _named(lock: Named) -> Named:
+    if isinstance(lock, str):
+        return lock
     return {**lock, "name": _text(lock.get("name"))} if isinstance(lock, Mapping) else _text(lock)
 
 
@@ -258,6 +277,8 @@ def _text(name: object) -> str:
 
 
 def _name(lock: Named) -> str:
+    if type(lock) is str:
+        return lock
     return str(lock["name"] if isinstance(lock, Mapping) else lock)
 
 

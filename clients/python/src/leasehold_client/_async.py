@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import threading
 from types import TracebackType
 from typing import Any, Awaitable, Callable, Literal, Optional, Type, TypeVar, cast
 
@@ -11,6 +12,7 @@ from ._actor import MOMENT_S, Actor, actor_of
 from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
 from ._core import LOST
 from ._latch import Latch
+from ._mailbox import Mailbox
 from ._notices import log
 from .errors import LeaseholdError, LockLost
 
@@ -41,33 +43,38 @@ class AsyncLocks(Connected):
 class Loss(asyncio.Event):
     """An event for the tasks of all event loops. Those of asyncio are for one."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._latch = Latch()
+    def __init__(self, latch: Latch) -> None:
+        # `super().__init__` needs an event loop in this thread on Python 3.9.
+        self.latch = latch
+
+    def __repr__(self) -> str:
+        return f"<Loss [{'set' if self.is_set() else 'unset'}]>"
 
     def is_set(self) -> bool:
-        return self._latch.is_set()
+        return self.latch.is_set
 
     def set(self) -> None:
-        super().set()  # for its text
-        self._latch.set()
+        self.latch.set()
 
     async def wait(self) -> Literal[True]:
-        await _done(self._latch)
+        await _done(self.latch)
         return True
 
 
 class AsyncLock(Hold):
     """A lock that is renewed until it is released, even while the event loop is blocked."""
 
-    _lost: Optional[asyncio.Event] = None
+    _lost: Optional[Loss] = None
 
     @property
     def lost(self) -> asyncio.Event:
         """An event that is set when the lock is lost, but not when it is released."""
-        if self._lost is None:
+        keeper = self._keeper
+        if keeper is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        if self._keeper and self._keeper.is_left:
+        if self._lost is None or self._lost.latch is not keeper.lost:
+            self._lost = Loss(keeper.lost)
+        if keeper.is_left:
             self._lost.set()
         return self._lost
 
@@ -82,7 +89,7 @@ class AsyncLock(Hold):
     async def release(self) -> None:
         """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
         keeper = self._keeper
-        if keeper is None or keeper.is_left:
+        if keeper is None or keeper.is_in_background or keeper.is_left:
             return
         is_kept = self._left_to_keep(keeper) > 0
         try:
@@ -101,7 +108,7 @@ class AsyncLock(Hold):
         _check_loop()
         task = asyncio.current_task()
         actor = actor_of(task, "task") if task else None
-        for hold in actor.left() if actor else ():
+        for hold in actor.awaited() if actor else ():
             await _done(hold.over, MOMENT_S)
         refusal = await self._take(actor)
         if refusal:
@@ -129,11 +136,9 @@ class AsyncLock(Hold):
         return cast(Function, locked)
 
     async def _take(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
-        lost = Loss()
-        keeper = self._hold(actor, lost.set)
+        keeper = self._hold(actor)
         try:
             self._use(keeper, is_block=actor is not None)
-            self._lost = lost
             keeper.start()
             await _done(keeper.noticed)
             if keeper.notice:
@@ -152,25 +157,29 @@ def _check_loop() -> None:
         raise RuntimeError("AsyncLocks requires a running asyncio event loop. With trio, use Locks in trio.to_thread.run_sync") from None
 
 
+_this_thread = threading.local()
+
+
 async def _done(latch: Latch, timeout: Optional[float] = None) -> None:
     """Waits for what the thread of the engine does."""
-    done, loop = asyncio.Event(), asyncio.get_running_loop()
+    loop = asyncio.get_running_loop()
+    mailbox: Optional[Mailbox] = getattr(_this_thread, "mailbox", None)
+    if mailbox is None or mailbox.loop is not loop:
+        mailbox = _this_thread.mailbox = Mailbox(loop)
+    done = loop.create_future()
 
-    def tell(_: object) -> None:
-        _set(done, loop)
+    def finish() -> None:
+        if not done.done():
+            done.set_result(None)
 
-    latch.then(tell)
-    timer = None if timeout is None else loop.call_later(timeout, done.set)
+    def notify(_latch: object) -> None:
+        mailbox.put(finish)
+
+    latch.then(notify)
+    timer = None if timeout is None else loop.call_later(timeout, finish)
     try:
-        await done.wait()
+        await done
     finally:
-        latch.forget(tell)
+        latch.forget(notify)
         if timer:
             timer.cancel()
-
-
-def _set(event: asyncio.Event, loop: asyncio.AbstractEventLoop) -> None:
-    try:
-        loop.call_soon_threadsafe(event.set)
-    except RuntimeError:
-        pass  # The loop is closed, and nobody waits any more.

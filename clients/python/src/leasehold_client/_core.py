@@ -23,6 +23,8 @@ RENEWAL_MIN = 1_000.0
 PAUSE_MIN = 50.0
 # Who does not hold the locks yet hears after this time that no node answers.
 UNREACHABLE = 10_000.0
+# The first attempt may take this long, however short the wait limit. One node may be silent for 2.5 s of it.
+FIRST_ATTEMPT = 3_000.0
 # Requests without an answer: one may still come.
 OPEN_MAX = 4
 
@@ -33,9 +35,11 @@ NO_NODE = "unexpected response: is this a Leasehold node?"
 TOO_OLD = "unknown call: this is an older node, or not a Leasehold node"
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False)
 class Request:
     """A request to send now."""
+
+    __slots__ = ("number", "node", "path", "body", "sent", "wait", "overdue")
 
     number: int
     node: int
@@ -74,40 +78,52 @@ class Core:
         """Whether a node may keep an answer back until there is news. It costs a connection."""
         self.open: Dict[int, Request] = {}
         """The requests whose answers count."""
-        self._ask, self._nodes, self._ttl, self._wait = dict(ask), nodes, ttl, wait
+        self._ask, self._nodes, self._ttl, self._wait = ask, nodes, ttl, wait
         self._patience = min(ttl * PATIENCE, PATIENCE_MAX)
         self._deadline = math.inf if timeout is None else now + timeout
         self._path = HOLD
-        self._awaited: Optional[Request] = None
+        self.awaited: Optional[Request] = None
         self._send_at = now
         self._heard: Optional[Request] = None
         """The last request, if it was answered. The next one follows from that."""
-        self._node = 0
+        self.node = 0
+        """Where the next request goes."""
         self._sends = self._requests = 0
         self._held_at_most = now
-        self._is_heard = False
-        self._failures = 0
+        self.is_heard = False
+        """Whether that node has responded, and no request has failed since."""
+        self.was_heard = False
+        """Whether any node has responded."""
+        self._was_interrupted = False
+        self._failures = self._prompt_failures = 0
         self._failing_since = math.inf
 
     def next(self, now: float) -> Optional[Request]:
         """What to send now. Ask until there is nothing more."""
-        if self._awaited and now >= self._awaited.overdue:
-            self._note(self._awaited, "request timed out", SILENT, now)
-            self._go_on(self._awaited, now)
+        if self.awaited and now >= self.awaited.overdue:
+            self._note(self.awaited, "request timed out", SILENT, now)
+            self._go_on(self.awaited, now)
         self.look(now)
-        if self.over or self._awaited or now < self._due:
+        if self.over or self.awaited or now < self._due:
             return None
         return self._send(now)
 
     @property
     def wake(self) -> float:
         """When `next` may have something to do, if nothing comes back before."""
-        soonest = self._awaited.overdue if self._awaited else self._due
+        soonest = self.awaited.overdue if self.awaited else self._due
         if self.state == HELD:
             return min(soonest, self.until)
         if self.state == WAITING:
-            return min(soonest, self._deadline, self._failing_since + UNREACHABLE)
+            return min(soonest, self._wait_ends, self._failing_since + UNREACHABLE)
         return min(soonest, self._held_at_most)
+
+    @property
+    def _wait_ends(self) -> float:
+        """The wait limit applies to queueing. Before the first response, it applies only once every node has failed outright."""
+        if self.was_heard or self._prompt_failures >= self._nodes:
+            return self._deadline
+        return max(self._deadline, self.began + FIRST_ATTEMPT) if self._sends else math.inf
 
     @property
     def _due(self) -> float:
@@ -127,9 +143,9 @@ class Core:
             if now >= self.until:
                 self.expire(now)
         elif self.state == WAITING:
-            if now >= self._deadline and (self._is_heard or not self.may_begin):
+            if now >= self._deadline and self.was_heard and not self._failures:
                 self._end(REFUSED, "timeout", now)
-            elif now >= min(self._deadline, self._failing_since + UNREACHABLE):
+            elif now >= self._failing_since + UNREACHABLE or (now >= self._deadline and now >= self._wait_ends):
                 self._end(FAILED, "unreachable", now)
         elif now >= self._held_at_most:
             self._finish(is_gone=False)
@@ -139,11 +155,10 @@ class Core:
         if self.state == HELD:
             self._end(LOST, "expired", now)
 
-    @property
-    def ahead(self) -> int:
-        """How many are in the queue before it, at most."""
-        ahead = self.answer.get("ahead")
-        return ahead if isinstance(ahead, int) else 0
+    def give_up(self, why: str, now: float) -> None:
+        """Ends a hold that could not send its first request in time."""
+        self.trouble = (0, why)
+        self._end(FAILED, "unreachable", now)
 
     def release(self, now: float) -> None:
         """The user gives the locks back, or no longer wants them."""
@@ -151,30 +166,41 @@ class Core:
         if self.state in (WAITING, HELD):
             self._end(RELEASED, "released", now)
 
-    def answered(self, number: int, status: int, body: object, now: float) -> None:
-        """A node has answered a request. `body` is its JSON, or anything else if it was none."""
+    def answered(self, number: int, status: int, body: object, now: float) -> bool:
+        """A node has answered a request. `body` is its JSON, or anything else if it was none. Returns False if the node is at fault."""
         request = self.open.get(number)
         if request is None:
-            return
+            return True
         answer: Mapping[str, object] = body if isinstance(body, dict) else {}
         reason = answer.get("reason")
+        is_final = status in FINAL_STATUS and isinstance(reason, str)
         if status == 200:
             flaw = self._take_in(request, answer, now)
-        elif status in FINAL_STATUS and isinstance(reason, str) and request is self._awaited and self.state != HELD:
-            self._refuse(reason, answer, now)
-            return
+        elif is_final and request is self.awaited and self.state != HELD:
+            self._refuse(str(reason), answer, now)
+            return True
         else:
             flaw = str(answer.get("message") or reason or (TOO_OLD if status == 404 else NO_NODE))
         if flaw:
             self.failed(number, f"{flaw} (HTTP {status})", now, TOLD)
+        return is_final or not flaw
 
     def failed(self, number: int, why: str, now: float, weight: int = CUT) -> None:
         """A request got no answer that helps, and will get none."""
         request = self.open.pop(number, None)
         if request is not None:
             self._note(request, why, weight, now)
-            if request is self._awaited:
+            if request is self.awaited:
+                self._prompt_failures += 1
                 self._go_on(request, now)
+
+    def interrupted(self, number: int, now: float) -> None:
+        """A working connection was closed. The request is repeated at once, and only a second interruption in a row is a failure."""
+        if self._was_interrupted or self.awaited is None or self.awaited.number != number:
+            self.failed(number, "connection closed without a response", now)
+        else:
+            del self.open[number]
+            self.awaited, self._heard, self.is_heard, self._send_at, self._was_interrupted = None, None, False, now, True
 
     def _send(self, now: float) -> Request:
         self._requests += 1
@@ -189,10 +215,10 @@ class Core:
                 body["token"] = self.tokens[0]
             if self._wait or self.tokens:
                 # Only a node that has just answered is trusted to keep an answer back.
-                wait = min(self._ttl * POLL, POLL_MAX) if self._is_heard and self.may_linger else 0.0
+                wait = min(self._ttl * POLL, POLL_MAX) if self.is_heard and self.may_linger else 0.0
                 body["wait_ms"] = int(wait)
-        request = Request(self._requests, self._node, self._path, body, now, wait, now + wait + self._patience)
-        self._awaited = self.open[request.number] = request
+        request = Request(self._requests, self.node, self._path, body, now, wait, now + wait + self._patience)
+        self.awaited = self.open[request.number] = request
         if len(self.open) > (OPEN_MAX if self.may_linger else 1):
             del self.open[min(self.open)]
         return request
@@ -238,12 +264,14 @@ class Core:
 
     def _hear(self, request: Request) -> None:
         """A node has answered. Answers to earlier requests tell nothing new."""
-        self.open = {number: later for number, later in self.open.items() if number > request.number}
-        self._node, self._is_heard = request.node, True
+        del self.open[request.number]
+        if self.open:
+            self.open = {number: later for number, later in self.open.items() if number > request.number}
+        self.node, self.is_heard, self.was_heard, self._was_interrupted = request.node, True, True, False
         self._failures, self._failing_since = 0, math.inf
         self.trouble, self._weight = (0, ""), CUT
-        if request is self._awaited:
-            self._awaited, self._heard = None, request
+        if request is self.awaited:
+            self.awaited, self._heard = None, request
 
     def _note(self, request: Request, why: str, weight: int, now: float) -> None:
         # A holder that notices a failure this late was paused, so the node is not at fault.
@@ -253,9 +281,9 @@ class Core:
 
     def _go_on(self, request: Request, now: float) -> None:
         """The awaited answer does not come, so the next node is asked. After each round through all nodes there is a longer pause."""
-        self._awaited, self._heard, self._is_heard = None, None, False
-        if self._node == request.node:
-            self._node = (request.node + 1) % self._nodes
+        self.awaited, self._heard, self.is_heard = None, None, False
+        if self.node == request.node:
+            self.node = (request.node + 1) % self._nodes
         self._failures += 1
         self._failing_since = min(self._failing_since, now)
         rounds, rest = divmod(self._failures, self._nodes)
@@ -273,7 +301,7 @@ class Core:
         if answer is not None:
             self.answer = answer
         self.open.clear()
-        self._path, self._awaited, self._heard, self._send_at, self._failures = RELEASE, None, None, now, 0
+        self._path, self.awaited, self._heard, self._send_at, self._failures = RELEASE, None, None, now, 0
         if not release or self._sends == 0:
             self._finish(is_gone=True)
 
@@ -281,10 +309,15 @@ class Core:
         if not self.over:
             self.over, self.is_gone = True, is_gone
         self.open.clear()
-        self._awaited = None
+        self.awaited = None
 
 
 def _tokens(locks: object) -> Tuple[str, ...]:
     """The tokens in an answer, in the order of the request. None if one is missing."""
-    tokens = [lock.get("token") if isinstance(lock, dict) else None for lock in locks] if isinstance(locks, list) else []
-    return tuple(str(token) for token in tokens) if all(str(token or "").isdigit() for token in tokens) else ()
+    tokens = []
+    for lock in locks if isinstance(locks, list) else ():
+        token = str(lock.get("token") or "") if isinstance(lock, dict) else ""
+        if not token.isdecimal():
+            return ()
+        tokens.append(token)
+    return tuple(tokens)

@@ -17,13 +17,16 @@ import weakref
 from typing import Callable, Dict, Hashable, List, Protocol, Set
 
 from ._clock import clock_of_this_machine
-from ._http import Cluster
+from ._cluster import Cluster
 from ._latch import Latch
+from ._mailbox import Mailbox
 from ._threads import original, start_thread
+from ._timers import Timers
 from .errors import LeaseholdError
 
 # How long the program may go on after its end, because locks are given back.
 END_S_MAX = 2.0
+ID_BATCH = 32
 
 
 class Carried(Protocol):
@@ -54,6 +57,9 @@ class Engine:
         """Names this process to the cluster, which finds deadlocks with it."""
         self._process, self._is_left = os.getpid(), False
         self.loop = _Loop(lambda: self.now() / 1000)
+        self.timers = Timers(self.loop)
+        self._mailbox = Mailbox(self.loop)
+        self._random_digits = ""
         self.clusters: Dict[Hashable, Cluster] = {}
         """By their settings: programs may make `Locks` for each use."""
         self._holds: Set[Carried] = set()
@@ -75,10 +81,18 @@ class Engine:
     def call(self, function: Callable[[], object]) -> None:
         """Has it run in the thread of the engine. After the end of the program, and in a forked child, nothing happens."""
         if not self.is_left:
-            try:
-                self.loop.call_soon_threadsafe(function)
-            except RuntimeError:
-                pass
+            self._mailbox.put(function)
+
+    def new_id(self) -> str:
+        """Reading random bytes releases the GIL, so one read serves many holds.
+
+        The rest is discarded in the next pass of the loop: processes restored from one snapshot must not share ids.
+        """
+        if not self._random_digits:
+            self._random_digits = secrets.token_hex(16 * ID_BATCH)
+            self.loop.call_soon(setattr, self, "_random_digits", "")
+        digits, self._random_digits = self._random_digits[:32], self._random_digits[32:]
+        return digits
 
     def carry(self, hold: Carried) -> None:
         self._holds.add(hold)
@@ -123,10 +137,10 @@ class Engine:
 
     def _stop(self) -> None:
         for cluster in self.clusters.values():
-            cluster.close_idle()
+            cluster.close()
         for task in asyncio.all_tasks(self.loop):
             task.cancel()
-        self.loop.call_soon(self.loop.stop)
+        self.loop.call_soon(self.loop.call_soon, self.loop.stop)  # A cancelled task closes its socket in the second pass.
 
     def _watch(self) -> None:
         """Wakes the loop each second, because the machine may have slept. So whoever held a lock then soon hears of its loss."""

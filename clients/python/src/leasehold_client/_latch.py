@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import queue
-import threading
-from typing import Callable, Optional, Set
+from typing import Callable, Dict, Optional
 
 from ._threads import inbox
 
 
-class Latch(threading.Event):
+class Latch:
     """An event that is set once, and for good.
 
     A signal handler runs in the main thread, between any two steps of it, and may raise an error there. It would wait for ever for a mutex
@@ -17,31 +16,30 @@ class Latch(threading.Event):
     the engine: not even the one within an Event.
     """
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._is_set = False
-        self._calls: Set[Callable[[object], object]] = set()
+    __slots__ = ("is_set", "_calls")
 
-    def is_set(self) -> bool:
-        return self._is_set
+    def __init__(self) -> None:
+        self.is_set = False
+        self._calls: Dict[Callable[[object], object], None] = {}
 
     def set(self) -> None:
-        self._is_set = True
-        for call in tuple(self._calls):
-            call(self)
-            self._calls.discard(call)
+        self.is_set = True
+        if self._calls:
+            for call in self._calls.copy():
+                call(self)
+                self._calls.pop(call, None)
 
     def then(self, call: Callable[[object], object]) -> None:
         """Has it called once this is set, in whichever thread, maybe twice."""
-        self._calls.add(call)
-        if self._is_set:
+        self._calls[call] = None
+        if self.is_set:
             call(self)
 
     def forget(self, call: Callable[[object], object]) -> None:
-        self._calls.discard(call)
+        self._calls.pop(call, None)
 
     def wait(self, timeout: Optional[float] = None) -> bool:
-        if not self._is_set:
+        if not self.is_set:
             told = inbox()
             put = told.put
             self.then(put)
@@ -51,4 +49,4 @@ class Latch(threading.Event):
                 pass
             finally:
                 self.forget(put)
-        return self._is_set
+        return self.is_set

@@ -11,7 +11,9 @@ from typing import Any, List, Optional, Tuple
 
 from ._threads import original, start_thread
 
-Addresses = List[Tuple[int, Any]]
+Address = Tuple[int, Any]
+"""An address family and a socket address."""
+Addresses = List[Address]
 
 # For so long a result counts as new.
 FRESH_S = 0.5
@@ -25,19 +27,22 @@ class Host:
         self._problem = "cannot resolve the host name"
         self._looking: Optional["asyncio.Future[None]"] = None
         self._looked_up = -math.inf
-        self._known: Addresses = []
+        self.known: Addresses = []
         with suppress(OSError, UnicodeError):
-            self._known = self._find(socket.AI_NUMERICHOST)
-        self._is_address = bool(self._known)
+            self.known = self._find(socket.AI_NUMERICHOST)
+        self._is_address = bool(self.known)
 
     async def addresses(self) -> Addresses:
         """Returns those that are known, and has the name looked up for the next call."""
-        self.look_up(FRESH_S)
-        if not self._known and self._looking:
+        self.refresh()
+        if not self.known and self._looking:
             await asyncio.shield(self._looking)
-        if not self._known:
+        if not self.known:
             raise OSError(self._problem)
-        return self._known
+        return self.known
+
+    def refresh(self) -> None:
+        self.look_up(FRESH_S)
 
     def look_up(self, age_max: float) -> None:
         """Looks the name up in the background, unless that is under way, or was done in the last `age_max` seconds.
@@ -66,7 +71,7 @@ class Host:
 
     def _note(self, found: Addresses, problem: str) -> None:
         """A name that cannot be found any more may come back, and its host may still be there."""
-        self._known, self._problem = found or self._known, problem
+        self.known, self._problem = found or self.known, problem
         self._looked_up = asyncio.get_running_loop().time()
         looking, self._looking = self._looking, None
         if looking:

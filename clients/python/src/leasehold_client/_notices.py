@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 from contextlib import suppress
 from typing import Optional, Sequence
 
-from ._http import Cluster
+from ._cluster import Cluster
 from ._words import owners_of
 
 log = logging.getLogger("leasehold_client")
@@ -32,8 +33,12 @@ async def blocker(cluster: Cluster, namespace: object, names: Sequence[str]) -> 
     """Describes the first of these locks that has a holder. None if there is none, or the lookup fails."""
 
     async def look_up() -> Optional[str]:
+        endpoint = cluster.in_use()
+        if endpoint is None:
+            return None
         for name in names:
-            _, lock = await cluster.post(cluster.first, "/v1/lock", {"namespace": namespace or "", "name": name}, is_short=True)
+            body = json.dumps({"namespace": namespace or "", "name": name}).encode()
+            _, lock = await endpoint.plain.post("/v1/lock", body, is_long_poll=False)
             owners = owners_of(lock) if isinstance(lock, dict) else ""
             if owners:
                 return f"held by {owners}" if len(names) == 1 else f"{name} is held by {owners}"

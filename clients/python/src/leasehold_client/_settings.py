@@ -5,33 +5,21 @@ from __future__ import annotations
 import ipaddress
 import os
 import ssl
-from dataclasses import dataclass
+from contextlib import suppress
+from pathlib import Path
 from typing import Iterable, List, Optional, Sequence, Union
-from urllib.parse import urlsplit
 
-PORT = 7402
-PORTS = {"http": 80, "https": 443}
+from ._addresses import PORT, Node, parse_nodes
+from ._text import decode
 
 
-@dataclass(frozen=True)
-class Node:
-    """The HTTP port of a node, or of something in front of it."""
-
-    host: str
-    port: int
-    tls: Optional[ssl.SSLContext]
-
-    @property
-    def authority(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-    def __str__(self) -> str:
-        return f"{'https' if self.tls else 'http'}://{self.authority}"
+class TokenFileError(ValueError):
+    """The token file is missing or invalid, which may be temporary."""
 
 
 def setting(given: Optional[str], variable: str) -> str:
     """What was given, or the variable, without the quotes and blanks that env files leave around it."""
-    return given if given is not None else os.environ.get(variable, "").strip().strip("\"'").strip()
+    return given if given is not None else _unquoted(os.environ.get(variable, ""))
 
 
 def token_of(given: Optional[str]) -> str:
@@ -44,21 +32,21 @@ def token_of(given: Optional[str]) -> str:
         # `leasehold lock` tells its command the fencing token there.
         return token if token.startswith("lht_") else ""
     try:
-        with open(path, encoding="utf-8") as file:
-            return file.read().strip()
+        token = _unquoted(decode(Path(path).read_bytes()))
+        check_token(token, [])
     except (OSError, ValueError) as error:
-        raise ValueError(f"cannot read LEASEHOLD_TOKEN_FILE: {error}") from None
+        raise TokenFileError(f"cannot read LEASEHOLD_TOKEN_FILE: {error}") from None
+    return token
 
 
 def nodes_of(given: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
     """Reads addresses as people write them."""
     if given is None or isinstance(given, str):
-        given = (given or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{PORT}").split(",")
+        given = [given or setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{PORT}"]
     addresses = list(given) if isinstance(given, Iterable) else [given]
     if not all(isinstance(address, str) for address in addresses):
         raise TypeError(f"nodes={given!r}: expected a string such as '10.0.0.1:{PORT}', or a list of strings")
-    context = _trust(tls_ca) if tls_ca else None
-    nodes = [_node(address.strip(), context) for address in addresses if address.strip()]
+    nodes = parse_nodes(addresses, _trust(tls_ca) if tls_ca else None)
     if not nodes:
         raise ValueError("no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP")
     check_token(token, nodes)
@@ -77,27 +65,18 @@ def check_token(token: str, nodes: Sequence[Node]) -> None:
         raise ValueError("invalid token: it contains spaces, line breaks or other invalid characters")
 
 
-def _node(address: str, context: Optional[ssl.SSLContext]) -> Node:
-    scheme, separator, rest = address.rpartition("://")
-    if separator and scheme not in PORTS:
-        raise ValueError(f"unsupported scheme {scheme}://: use http:// or https://")
-    try:
-        url = urlsplit("//" + rest)
-        host, port = url.hostname, url.port
-    except ValueError:
-        host, port = None, None
-    # Only the host is shown: somebody may have written a password into the address.
-    if not host or not host.isascii() or "@" in rest or rest.rstrip("/") != url.netloc or not all(c.isalnum() or c in "-._:" for c in host):
-        raise ValueError("invalid node address: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
-    if port is None and not separator:
-        raise ValueError(f"{host} has no port: use {host}:{PORT}")
-    if scheme == "http" or (not separator and context is None):
-        return Node(host, port or PORTS["http"], None)
-    return Node(host, port or PORTS["https"], context or ssl.create_default_context())
+def _unquoted(text: str) -> str:
+    return text.strip().strip("\"'").strip()
 
 
 def _trust(authority: str) -> ssl.SSLContext:
     try:
+        data = Path(authority).read_bytes()
+        with suppress(ValueError):
+            # OpenSSL reads more kinds of PEM blocks from a file than from memory, so only a file that needs it is converted.
+            text = decode(data)
+            if text.strip() and text.encode() != data.replace(b"\r\n", b"\n"):
+                return ssl.create_default_context(cadata=text.encode("ascii", "replace").decode())
         return ssl.create_default_context(cafile=authority)
     except OSError as error:  # also of ssl
         raise ValueError(f"cannot load a CA certificate from {authority}: {error}") from error

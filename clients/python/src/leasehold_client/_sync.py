@@ -40,17 +40,36 @@ class Locks(Connected):
         return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least)
 
 
+class Loss(threading.Event):
+    """An event that takes no mutex: see `Latch`."""
+
+    def __init__(self, latch: Latch) -> None:
+        super().__init__()
+        self.latch = latch
+
+    def is_set(self) -> bool:
+        return self.latch.is_set
+
+    def set(self) -> None:
+        self.latch.set()
+
+    def wait(self, timeout: Optional[float] = None) -> bool:
+        return self.latch.wait(timeout)
+
+
 class Lock(Hold):
     """A lock that is renewed in the background until it is released, from any thread."""
 
-    _lost = Latch()  # until it is taken
+    _lost = Loss(Latch())  # until it is taken
 
     @property
     def lost(self) -> threading.Event:
         """An event that is set when the lock is lost, but not when it is released."""
-        if self._keeper and self._keeper.is_left and not self._lost.is_set():
-            self._lost = Latch()
-            self._lost.set()
+        keeper = self._keeper
+        if keeper and self._lost.latch is not keeper.lost:
+            self._lost = Loss(keeper.lost)
+        if keeper and keeper.is_left:
+            keeper.lost.is_set = True  # The waiters that `set` would wake are threads of the parent.
         return self._lost
 
     def acquire(self) -> bool:
@@ -63,12 +82,12 @@ class Lock(Hold):
     def release(self) -> None:
         """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
         keeper = self._keeper
-        if keeper is None or keeper.is_left:
+        if keeper is None or keeper.is_in_background or keeper.is_left:
             return
         is_kept = self._left_to_keep(keeper) > 0
         try:
             while left := self._left_to_keep(keeper):
-                self._lost.wait(min(left, LOOK_S))
+                keeper.lost.wait(min(left, LOOK_S))
         finally:
             keeper.release()
         if is_kept and self._is_lost_after_work(keeper):
@@ -80,7 +99,7 @@ class Lock(Hold):
 
     def __enter__(self) -> "Lock":
         actor = this_thread()
-        for hold in actor.left():
+        for hold in actor.awaited():
             hold.over.wait(MOMENT_S)
         refusal = self._take(actor)
         if refusal:
@@ -114,11 +133,9 @@ class Lock(Hold):
         return cast(Function, locked)
 
     def _take(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
-        lost = Latch()
-        keeper = self._hold(actor, lost.set)
+        keeper = self._hold(actor)
         try:
             self._use(keeper, is_block=actor is not None)
-            self._lost = lost
             keeper.start()
             keeper.noticed.wait()
             if keeper.notice:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import ssl
 from typing import Mapping, Sequence
 
+from ._cluster import Cluster
 from ._core import FAILED, LOST, REFUSED, Core
-from ._http import Cluster
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 
 LOSSES = {
@@ -25,6 +27,19 @@ def trouble_of(core: Core, cluster: Cluster, first: int) -> str:
     """The most telling failure since a node last responded, with the node's address."""
     node, problem = core.trouble
     return f"{cluster.nodes[(first + node) % len(cluster.nodes)]}: {problem}" if problem else ""
+
+
+def describe(error: Exception) -> str:
+    """What is wrong with a node, and the way out where there is one."""
+    if isinstance(error, ConnectionRefusedError):
+        return "connection refused: is the node running? (set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`)"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"{error.verify_message} (set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`)"
+    if isinstance(error, ssl.SSLError):
+        return f"{error.reason or error} (if this node does not use TLS, use an http:// address)"
+    if isinstance(error, ConnectionError):
+        return f"{os.strerror(error.errno) if error.errno else error} (the default HTTP port is 7402)"
+    return str(error) or type(error).__name__
 
 
 def owners_of(lock: Mapping[str, object]) -> str:

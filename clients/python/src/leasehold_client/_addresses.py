@@ -1,0 +1,67 @@
+"""The grammar of LEASEHOLD_HTTP: entries of the form `[http://|https://]HOST[:PORT][/PREFIX]`."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from dataclasses import dataclass
+from typing import Iterable, List, Optional
+from urllib.parse import quote
+
+PORT = 7402
+PORTS = {"http": 80, "https": 443}
+_SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
+_AUTHORITY = re.compile(r"(?:([\w.-]+)|\[([\w.]*:[\w.:]*)\])(?::([^:]*))?", re.ASCII)
+
+
+@dataclass(frozen=True)
+class Node:
+    """The HTTP port of a node, or of a gateway in front of it."""
+
+    host: str
+    port: int
+    tls: Optional[ssl.SSLContext]
+    prefix: str = ""
+
+    @property
+    def authority(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def __str__(self) -> str:
+        return f"{'https' if self.tls else 'http'}://{self.authority}{self.prefix}"
+
+
+def parse_nodes(lists: Iterable[str], ca: Optional[ssl.SSLContext]) -> List[Node]:
+    """Errors name the position of an entry and never its text, which may contain a password."""
+    entries = [entry for text in lists for part in re.split(r"[\s,;]+", text) if (entry := part.strip("\"'"))]
+    nodes = []
+    for number, entry in enumerate(entries, 1):
+        try:
+            nodes.append(_parse(entry, ca))
+        except ValueError as error:
+            raise ValueError(f"invalid node address (entry {number}): {error}; expected [http://|https://]HOST[:PORT][/PREFIX]") from None
+    return nodes
+
+
+def _parse(entry: str, ca: Optional[ssl.SSLContext]) -> Node:
+    scheme = ""
+    if match := _SCHEME.match(entry):
+        scheme, entry = match[1].lower(), entry[match.end() :]
+        if scheme not in PORTS:
+            raise ValueError(f"unsupported scheme {scheme}://, use http:// or https://")
+    authority, slash, path = entry.partition("/")
+    if "@" in authority:
+        raise ValueError("a user name or password is not supported, use an access token")
+    for sign, part in ("?", "query"), ("#", "fragment"):
+        if sign in entry:
+            raise ValueError(f"a {part} is not supported")
+    match = _AUTHORITY.fullmatch(authority)
+    if not match:
+        raise ValueError("the host is missing or invalid (an IPv6 address needs brackets)")
+    host, port = (match[1] or match[2]).lower(), match[3]
+    if port is None or (scheme and not port):
+        port = str(PORTS.get(scheme, PORT))
+    if not re.fullmatch("0*[1-9][0-9]{0,4}", port) or int(port) > 65_535:
+        raise ValueError("the port must be a number from 1 to 65535")
+    tls = (ca or ssl.create_default_context()) if scheme == "https" else None if scheme else ca
+    return Node(host, int(port), tls, quote((slash + path).rstrip("/"), safe="/%!$&'()*+=:@"))

@@ -1,0 +1,208 @@
+"""One WebSocket to a node, which carries the requests of any number of holds."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any, Dict, List, Optional, Protocol
+
+from ._call import Call
+from ._core import HOLD
+from ._dialer import Dialer
+from ._frames import CLOSE, NORMAL_CLOSURE, TEXT, Closed, ProtocolError, frame, is_accepted, new_key, read_message, upgrade_headers
+from ._http import read_head, request_head
+from ._plain import IDLE_S_MAX
+from ._token import Token
+
+MESSAGE_BYTES_MAX = 64 << 10
+# This many typical requests fit into one message.
+BATCH_MAX = 256
+HANDSHAKE_S_MAX = 10.0
+# A handshake that takes longer is reported as stalled, at this interval.
+STALL_S = 1.0
+TOKEN_REVOKED = 1008
+
+# It raises on NaN, and `encode` on a lone surrogate. A node would close the shared connection for either.
+_to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
+
+class TokenReplaced(Exception):
+    """The upgrade was rejected with 401, and there is a newer token."""
+
+
+class Owner(Protocol):
+    def on_message(self, channel: Channel, is_leader: bool) -> None: ...
+
+    def on_success(self) -> None: ...
+
+    def on_stall(self, call: Call) -> None:
+        """The handshake is slow, and this call waits for it."""
+
+    def on_end(self, channel: Channel, calls: List[Call], error: Exception) -> None:
+        """The connection broke or never opened. These calls have no outcome yet."""
+
+    def post(self, call: Call) -> None: ...
+
+    def demote(self, channel: Optional[Channel]) -> None: ...
+
+
+class Channel:
+    """Calls may be sent before the connection is open, and then wait for it."""
+
+    def __init__(self, owner: Owner, dialer: Dialer, token: Token) -> None:
+        self.is_open = False
+        """Whether the node's first message has arrived."""
+        self.is_retired = False
+        """If set, it takes no new calls, and closes after the last open one."""
+        self.calls: Dict[int, Call] = {}
+        self._owner, self._token, self._token_sent = owner, token, token.value
+        self._loop = asyncio.get_running_loop()
+        self._writer: Optional[asyncio.StreamWriter] = None
+        self._unsent: List[Call] = []
+        self._sent = self._received = 0
+        self._used_at = self._opened_at = self._loop.time()
+        self._timer = self._loop.call_later(STALL_S, self._check_handshake)
+        self._task = self._loop.create_task(self._run(dialer))
+
+    def send(self, call: Call) -> None:
+        self._sent = call.number = self._sent + 1
+        call.carrier = self
+        self.calls[call.number] = call
+        if self.is_open:
+            if not self._unsent:
+                self._loop.call_soon(self._flush)
+            self._unsent.append(call)
+
+    def cancel(self, call: Call) -> None:
+        self.calls.pop(call.number, None)
+        if not self.calls:
+            self._on_idle()
+
+    def on_late(self, call: Call) -> None:
+        if not self.is_open:
+            self._owner.demote(None)
+            self._owner.on_stall(call)
+        elif call.received_before == self._received:
+            # If the handshake used up most of the request's time, the node has had no chance to respond.
+            if self._opened_at * 1000 < (call.request.sent + call.request.overdue) / 2:
+                self._owner.demote(self)
+
+    def retire(self) -> None:
+        self.is_retired = True
+        if not self.calls:
+            self._close()
+
+    def _on_idle(self) -> None:
+        self._used_at = self._loop.time()
+        if self.is_retired:
+            self._close()
+
+    def _close(self) -> None:
+        self.is_retired = True
+        self._timer.cancel()
+        self._task.cancel()
+
+    def _end(self, error: Exception) -> None:
+        self._close()
+        calls, self.calls = list(self.calls.values()), {}
+        self._owner.on_end(self, calls, error)
+
+    def _check_handshake(self) -> None:
+        if self._loop.time() >= self._opened_at + HANDSHAKE_S_MAX:
+            self._end(TimeoutError("request timed out"))
+            return
+        self._timer = self._loop.call_later(STALL_S, self._check_handshake)
+        if self.calls:
+            self._owner.on_stall(next(iter(self.calls.values())))
+
+    def _check_idle(self) -> None:
+        left = IDLE_S_MAX if self.calls else self._used_at + IDLE_S_MAX - self._loop.time()
+        if left > 0:
+            self._timer = self._loop.call_later(left, self._check_idle)
+        else:
+            self._close()
+
+    async def _run(self, dialer: Dialer) -> None:
+        try:
+            reader, self._writer = await dialer.connect()
+            key = new_key()
+            self._write(request_head("GET", dialer.node, "/v1/connect", self._token_sent, upgrade_headers(key)))
+            head = await read_head(reader)
+            if head.status == 401 and self._token.replace(self._token_sent):
+                raise TokenReplaced
+            if not is_accepted(head, key):
+                raise ConnectionError(f"the upgrade to a WebSocket failed (HTTP {head.status})")
+            while self.calls or not self.is_retired:
+                self._receive(await read_message(reader, self._write))
+        except Exception as error:
+            if isinstance(error, Closed) and error.code == TOKEN_REVOKED:
+                self._token.replace(self._token_sent)
+            self._end(ConnectionError("connection closed without a response") if isinstance(error, EOFError) else error)
+        finally:
+            if self._writer:
+                if self.is_open:
+                    self._write(frame(CLOSE, NORMAL_CLOSURE))
+                self._writer.transport.abort()  # `close` would wait for a node that may hang.
+
+    def _write(self, data: bytes) -> None:
+        if self._writer and not self._writer.is_closing():
+            self._writer.write(data)
+
+    def _receive(self, text: bytearray) -> None:
+        try:
+            message = json.loads(text.decode())
+            responses = [(int(response["n"]), int(response["status"]), response.get("body")) for response in message["responses"]]
+        except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+            raise ProtocolError("malformed message") from None
+        self._received += 1
+        if not self.is_open:
+            self._open()
+        self._owner.on_message(self, message.get("leader") is True)
+        has_succeeded = False
+        for number, status, body in responses:
+            call = self.calls.pop(number, None)
+            if call is None:
+                continue
+            if status == 401 and self._token.replace(self._token_sent):
+                self.is_retired = True
+                call.sender.on_interruption(call)
+            elif call.sender.on_response(call, status, body):
+                has_succeeded = True
+            else:
+                self._owner.demote(self)
+        if has_succeeded:
+            self._owner.on_success()
+        if responses and not self.calls:
+            self._on_idle()
+
+    def _open(self) -> None:
+        self.is_open = True
+        self._used_at = self._opened_at = self._loop.time()
+        self._timer.cancel()
+        self._check_idle()
+        self._unsent = list(self.calls.values())
+        self._flush()
+
+    def _flush(self) -> None:
+        calls = [call for call in self._unsent if self.calls.get(call.number) is call]
+        self._unsent = []
+        if calls:
+            self._write(b"".join([self._encode(calls[start : start + BATCH_MAX]) for start in range(0, len(calls), BATCH_MAX)]))
+
+    def _encode(self, calls: List[Call]) -> bytes:
+        """Returns the frames for these calls. A request that fits no message, or is not valid JSON, is posted instead."""
+        batch: List[Any] = []
+        for call in calls:
+            call.received_before = self._received
+            batch.append({"n": call.number, "call": "hold" if call.request.path == HOLD else "release", "body": call.request.body})
+        try:
+            text = _to_json(batch).encode()
+            if len(text) <= MESSAGE_BYTES_MAX:
+                return frame(TEXT, text)
+        except (TypeError, ValueError, RecursionError):
+            pass
+        if len(calls) > 1:
+            return self._encode(calls[: len(calls) // 2]) + self._encode(calls[len(calls) // 2 :])
+        self.cancel(calls[0])
+        self._owner.post(calls[0])
+        return b""

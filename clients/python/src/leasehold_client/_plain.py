@@ -1,0 +1,83 @@
+"""Plain requests to one IP address, each a POST on a pooled connection. Every request is safe to repeat."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import List, Optional, Tuple
+
+from ._dialer import Dialer, Stream
+from ._http import read_response, request_head
+from ._slots import Slots
+from ._token import Token
+
+IDLE_MAX = 16
+# Firewalls drop idle connections silently. This is below all their common timeouts.
+IDLE_S_MAX = 15.0
+# Concurrent requests, not counting long polls.
+SHORT_MAX = 50
+
+
+class Plain:
+    def __init__(self, dialer: Dialer, token: Token) -> None:
+        self._dialer, self._token = dialer, token
+        self._loop = asyncio.get_running_loop()
+        self._idle: List[Tuple[float, Stream]] = []
+        """With the time of their last use, oldest first."""
+        self._expiry: Optional[asyncio.TimerHandle] = None
+        self._short = Slots(SHORT_MAX)
+
+    async def post(self, path: str, body: bytes, *, is_long_poll: bool) -> Tuple[int, object]:
+        """Returns the status and the JSON, which is None if the body is not JSON."""
+        if is_long_poll:
+            return await self._post(path, body)
+        async with self._short:
+            return await self._post(path, body)
+
+    def close_idle(self) -> None:
+        while self._idle:
+            self._idle.pop()[1][1].close()
+
+    async def _post(self, path: str, body: bytes) -> Tuple[int, object]:
+        headers = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+        while True:
+            token = self._token.value
+            status, text = await self._send(request_head("POST", self._dialer.node, path, token, headers) + body)
+            if status != 401 or not self._token.replace(token):
+                break
+        try:
+            return status, json.loads(text)
+        except (ValueError, RecursionError):
+            return status, None
+
+    async def _send(self, message: bytes) -> Tuple[int, bytes]:
+        while self._idle:
+            since, stream = self._idle.pop()
+            if self._loop.time() - since >= IDLE_S_MAX or stream[0].at_eof():
+                stream[1].close()
+                continue
+            try:
+                return await self._exchange(stream, message)
+            except OSError:
+                break  # The peer may have closed the idle connection just now, which is no failure of the node.
+        return await self._exchange(await self._dialer.connect(), message)
+
+    async def _exchange(self, stream: Stream, message: bytes) -> Tuple[int, bytes]:
+        reader, writer = stream
+        try:
+            writer.write(message)
+            status, text, is_reusable = await read_response(reader)
+        except BaseException:
+            writer.transport.abort()
+            raise
+        if is_reusable and len(self._idle) < IDLE_MAX:
+            self._idle.append((self._loop.time(), stream))
+            self._expiry = self._expiry or self._loop.call_later(IDLE_S_MAX, self._expire)
+        else:
+            writer.close()
+        return status, text
+
+    def _expire(self) -> None:
+        while self._idle and self._loop.time() - self._idle[0][0] >= IDLE_S_MAX:
+            self._idle.pop(0)[1][1].close()
+        self._expiry = self._loop.call_at(self._idle[0][0] + IDLE_S_MAX, self._expire) if self._idle else None

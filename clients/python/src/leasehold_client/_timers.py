@@ -1,0 +1,38 @@
+"""Timers for holds. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Dict, Protocol
+
+RESOLUTION_MS = 4
+
+
+class Timed(Protocol):
+    def on_timer(self) -> None: ...
+
+
+Bucket = Dict[Timed, None]
+
+
+class Timers:
+    """Groups timers into buckets, each with one timer of the event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._buckets: Dict[int, Bucket] = {}
+
+    def add(self, at_ms: float, timed: Timed) -> Bucket:
+        """To cancel the timer, remove `timed` from the returned bucket."""
+        number = math.ceil(at_ms / RESOLUTION_MS)
+        bucket = self._buckets.get(number)
+        if bucket is None:
+            bucket = self._buckets[number] = {}
+            self._loop.call_at(number * RESOLUTION_MS / 1000, self._fire, number)
+        bucket[timed] = None
+        return bucket
+
+    def _fire(self, number: int) -> None:
+        for timed in self._buckets.pop(number).copy():
+            self._loop.call_soon(timed.on_timer)

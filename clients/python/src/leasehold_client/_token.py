@@ -1,0 +1,21 @@
+"""The access token in use, which may be rotated while the program runs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Callable
+
+
+class Token:
+    def __init__(self, value: str, read: Callable[[], str]) -> None:
+        self.value, self._read = value, read
+
+    def replace(self, rejected: str) -> bool:
+        """Rereads the token after a node rejected it, and returns whether there is a different one to try.
+
+        While the file is missing, empty or invalid, the previous token stays in use.
+        """
+        if self.value == rejected:
+            with suppress(ValueError):
+                self.value = self._read() or rejected
+        return self.value != rejected
