@@ -50,6 +50,15 @@ class Background(unittest.TestCase):
         self.assertEqual(len(self.cluster.holds), 1)
         self.node.mood = "well"
 
+    def test_close_waits_for_pending_releases(self):
+        self.locks.close()
+        self.leave_pending("orders")
+        self.cluster.until(lambda: len(self.cluster.sends("/v1/release")) >= 2)
+        self.node.mood = "well"
+        with mock.patch("leasehold_client._sync.RELEASE_S_MAX", 60):
+            self.locks.close()
+        self.assertIsNone(self.cluster.holder("orders"))
+
     def test_a_known_loss_is_raised_once(self):
         with self.locks.lock("orders", ttl=3) as lock:
             self.cluster.force("orders", "")

@@ -13,6 +13,7 @@ from ._cluster import Cluster
 from ._core import HELD, LOST, WAITING
 from ._engine import Engine, engine
 from ._keeper import Keeper
+from ._latch import Latch
 from ._notices import log
 from ._settings import TokenFileError, check_token, nodes_of, setting, token_of
 from ._token import Token
@@ -113,6 +114,16 @@ class Connected:
             fields["namespace"] = self._namespace
         self._connection = connection = present, present.clusters[settings], fields
         return connection
+
+    def _flush(self) -> Latch:
+        """Returns a latch that is set once no earlier background release is pending."""
+        done = Latch()
+        if self._connection is None or self._connection[0].is_left:
+            done.set()
+        else:
+            present, cluster, _ = self._connection
+            present.call(lambda: cluster.releases.flush(done))
+        return done
 
 
 class Hold:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import threading
 from types import TracebackType
 from typing import Any, Awaitable, Callable, Literal, Optional, Type, TypeVar, cast
 
 from ._actor import MOMENT_S, Actor, actor_of
 from ._ask import LOOK_S, RELEASE_S_MAX, Connected, Hold, Named, is_busy, refuse_generator
+from ._awaiting import until_set
 from ._core import LOST
 from ._latch import Latch
-from ._mailbox import Mailbox
 from ._notices import log
 from .errors import LeaseholdError, LockLost
 
@@ -39,6 +38,10 @@ class AsyncLocks(Connected):
         """
         return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least)
 
+    async def close(self) -> None:
+        """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
+        await until_set(self._flush(), RELEASE_S_MAX)
+
 
 class Loss(asyncio.Event):
     """An event for the tasks of all event loops. Those of asyncio are for one."""
@@ -57,7 +60,7 @@ class Loss(asyncio.Event):
         self.latch.set()
 
     async def wait(self) -> Literal[True]:
-        await _done(self.latch)
+        await until_set(self.latch)
         return True
 
 
@@ -93,14 +96,14 @@ class AsyncLock(Hold):
             return
         is_kept = self._left_to_keep(keeper) > 0
         try:
-            while left := self._left_to_keep(keeper):
-                await _done(keeper.over, min(left, LOOK_S))
+            while is_kept and (left := self._left_to_keep(keeper)):
+                await until_set(keeper.over, min(left, LOOK_S))
         finally:
             keeper.release()
         if is_kept and self._is_lost_after_work(keeper):
             return
         if keeper.state() != LOST:
-            await _done(keeper.over, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
+            await until_set(keeper.over, RELEASE_S_MAX)  # After that, or if this task is cancelled, it goes on in the background.
         if keeper.state() == LOST:
             raise keeper.error()
 
@@ -109,7 +112,7 @@ class AsyncLock(Hold):
         task = asyncio.current_task()
         actor = actor_of(task, "task") if task else None
         for hold in actor.awaited() if actor else ():
-            await _done(hold.over, MOMENT_S)
+            await until_set(hold.over, MOMENT_S)
         refusal = await self._take(actor)
         if refusal:
             raise refusal
@@ -140,10 +143,10 @@ class AsyncLock(Hold):
         try:
             self._use(keeper, is_block=actor is not None)
             keeper.start()
-            await _done(keeper.noticed)
+            await until_set(keeper.noticed)
             if keeper.notice:
                 log.warning("%s", keeper.notice)
-                await _done(keeper.settled)
+                await until_set(keeper.settled)
             return keeper.refusal()
         except BaseException:  # such as the cancellation of this task
             keeper.release()
@@ -155,31 +158,3 @@ def _check_loop() -> None:
         asyncio.get_running_loop()
     except RuntimeError:
         raise RuntimeError("AsyncLocks requires a running asyncio event loop. With trio, use Locks in trio.to_thread.run_sync") from None
-
-
-_this_thread = threading.local()
-
-
-async def _done(latch: Latch, timeout: Optional[float] = None) -> None:
-    """Waits for what the thread of the engine does."""
-    loop = asyncio.get_running_loop()
-    mailbox: Optional[Mailbox] = getattr(_this_thread, "mailbox", None)
-    if mailbox is None or mailbox.loop is not loop:
-        mailbox = _this_thread.mailbox = Mailbox(loop)
-    done = loop.create_future()
-
-    def finish() -> None:
-        if not done.done():
-            done.set_result(None)
-
-    def notify(_latch: object) -> None:
-        mailbox.put(finish)
-
-    latch.then(notify)
-    timer = None if timeout is None else loop.call_later(timeout, finish)
-    try:
-        await done
-    finally:
-        latch.forget(notify)
-        if timer:
-            timer.cancel()

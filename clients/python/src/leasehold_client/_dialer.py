@@ -36,7 +36,8 @@ class Dialer:
             opened.setblocking(False)
             opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await asyncio.get_running_loop().sock_connect(opened, address)
-            return await asyncio.open_connection(sock=opened, ssl=self.node.tls, server_hostname=self.node.host if self.node.tls else None)
+            name = self.node.host.rstrip(".") if self.node.tls else None  # Certificates have no trailing dot.
+            return await asyncio.open_connection(sock=opened, ssl=self.node.tls, server_hostname=name)
         except BaseException as error:
             if opened:
                 opened.close()

@@ -84,7 +84,7 @@ class Keeper:
 
     def state(self) -> str:
         """How things are by the clock, which the thread of the engine may see later."""
-        if self.is_left:
+        if self._engine.is_left:
             return LOST
         now = self._engine.now()  # first, because the time may be renewed at any moment
         state, until = self._seen
@@ -198,7 +198,7 @@ class Keeper:
             if not core.may_begin and core.state == WAITING:
                 wake = self._try_to_begin(now)
             self._send_requests(now)
-        if self._calls:
+        if self._calls.keys() != core.open.keys():
             self._cancel_calls()
         if self._is_starting and (core.was_heard or core.state != WAITING):
             self._is_starting = False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Dict, Hashable, Optional, Sequence
+from typing import Dict, Hashable, Optional, Sequence, Set
 
 from ._latch import Latch
 
@@ -27,6 +27,19 @@ class Releases:
             del self._by_lock[lock][release]
             if not self._by_lock[lock]:
                 del self._by_lock[lock]
+
+    def flush(self, done: Latch) -> None:
+        """Sets `done` once the releases that are pending now have ended."""
+        left: Set[object] = set(self.pending)
+
+        def on_end(release: object) -> None:
+            left.discard(release)
+            if not left:
+                done.set()
+
+        for release in self.pending:
+            release.then(on_end)
+        on_end(None)
 
     def blocking(self, locks: Sequence[Hashable]) -> Optional[Latch]:
         """A release that an acquire of these locks has to wait for."""

@@ -39,6 +39,10 @@ class Locks(Connected):
         """
         return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least)
 
+    def close(self) -> None:
+        """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
+        self._flush().wait(RELEASE_S_MAX)
+
 
 class Loss(threading.Event):
     """An event that takes no mutex: see `Latch`."""

@@ -1,4 +1,4 @@
-"""Timers for holds. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
+"""Timeouts. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
 
 from __future__ import annotations
 
