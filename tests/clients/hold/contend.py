@@ -65,17 +65,28 @@ def duration():
     return LONG_S if random.randrange(LONG_ONE_IN) == 0 else random.uniform(0, PAUSE_S)
 
 
+def clients(kind, worker, number):
+    """Yields a client for each hold. Clients move to the leader, so the first lists only one node, and every node serves some holds."""
+    yield kind(NODES[number % len(NODES)], owner=worker, ttl=TTL_S)
+    locks = kind(NODES, owner=worker, ttl=TTL_S)
+    while not stopping.is_set():
+        yield locks
+
+
+def node_of(locks):
+    cluster = locks.cluster()[1]
+    return NODES.index(cluster.nodes[cluster.first].authority)
+
+
 def work(number):
     worker = f"python-{number}"
-    locks = Locks(NODES, owner=worker, ttl=TTL_S)
-    cluster = locks.cluster()[1]
-    cluster.first = number % len(NODES)
-    while not stopping.is_set():
+    for locks in clients(Locks, worker, number):
         name = random.choice(LOCKS)
         try:
             with locks.lock(name, metadata="http python", timeout=2) as lock:
-                hold = Hold(worker, cluster.first, lock, name)
-                hold.line.update(holder=shown(cluster.first, name), seen=now())
+                node = node_of(locks)
+                hold = Hold(worker, node, lock, name)
+                hold.line.update(holder=shown(node, name), seen=now())
                 end = now() + duration() * 1e9
                 while hold.look() and now() < end:
                     time.sleep(0.002)
@@ -87,15 +98,13 @@ def work(number):
 
 async def work_async(number):
     worker = f"python-asyncio-{number}"
-    locks = AsyncLocks(NODES, owner=worker, ttl=TTL_S)
-    cluster = locks.cluster()[1]
-    cluster.first = number % len(NODES)
-    while not stopping.is_set():
+    for locks in clients(AsyncLocks, worker, number):
         name = random.choice(LOCKS)
         try:
             async with locks.lock(name, metadata="http python", timeout=2) as lock:
-                hold = Hold(worker, cluster.first, lock, name)
-                hold.line.update(holder=await asyncio.to_thread(shown, cluster.first, name), seen=now())
+                node = node_of(locks)
+                hold = Hold(worker, node, lock, name)
+                hold.line.update(holder=await asyncio.to_thread(shown, node, name), seen=now())
                 end = now() + duration() * 1e9
                 while hold.look() and now() < end:
                     await asyncio.sleep(0.002)
