@@ -1,5 +1,6 @@
 package leasehold.client;
 
+import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 
@@ -11,13 +12,18 @@ import java.util.function.LongSupplier;
  */
 final class Clock {
     /** The two clocks are never read at the same moment, and this must not add up. No suspend is that short. */
-    static final long NOISE = TimeUnit.MILLISECONDS.toNanos(50);
+    private static final long NOISE = TimeUnit.MILLISECONDS.toNanos(50);
+
+    /**
+     * @param wallAhead the wall clock minus the monotonic clock
+     * @param suspended the total of all gains
+     */
+    private record Offsets(long wallAhead, long suspended) {}
 
     private final LongSupplier monotonic;
     private final LongSupplier wall;
     private final long start;
-    private long ahead;
-    private long suspended;
+    private volatile Offsets offsets;
 
     Clock() {
         this(System::nanoTime, () -> TimeUnit.MILLISECONDS.toNanos(System.currentTimeMillis()));
@@ -27,18 +33,27 @@ final class Clock {
         this.monotonic = monotonic;
         this.wall = wall;
         start = monotonic.getAsLong();
-        ahead = wall.getAsLong() - start;
+        offsets = new Offsets(wall.getAsLong() - start, 0);
     }
 
-    synchronized long now() {
+    /** Converts a duration of any size to the range from 0 to {@link Hold#NEVER}. */
+    static long nanos(Duration duration) {
+        return Math.max(Math.min(TimeUnit.NANOSECONDS.convert(duration), Hold.NEVER), 0);
+    }
+
+    long now() {
+        var known = offsets;
         long now = monotonic.getAsLong();
-        long gain = wall.getAsLong() - now - ahead;
-        if (gain > NOISE) {
-            suspended += gain;
-        }
+        long gain = wall.getAsLong() - now - known.wallAhead();
+        return gain >= 0 && gain <= NOISE ? now - start + known.suspended() : adjust();
+    }
+
+    private synchronized long adjust() {
+        long now = monotonic.getAsLong();
+        long gain = wall.getAsLong() - now - offsets.wallAhead();
         if (gain > NOISE || gain < 0) {
-            ahead += gain;
+            offsets = new Offsets(offsets.wallAhead() + gain, offsets.suspended() + Math.max(gain, 0));
         }
-        return now - start + suspended;
+        return now - start + offsets.suspended();
     }
 }

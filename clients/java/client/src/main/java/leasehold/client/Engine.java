@@ -1,116 +1,95 @@
 package leasehold.client;
 
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadFactory;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * The nodes of a cluster, and the thread that keeps all locks taken through them.
+ * What the holds of one client share: the loop, the cluster and the limits.
  *
- * <p>All threads are daemons, and end when they have had nothing to do for a while.
+ * <p>All threads are daemons, and end when they have been idle for a while.
  */
 final class Engine {
-    private static final long IDLE_S = 10;
-    /** How long a program waits for the answers to its releases. After that they go on in the background. */
+    /** How long a program waits for the responses to its releases. After that they go on in the background. */
     static final long RELEASE_MAX = SECONDS.toNanos(3);
+    /** Long polls as plain requests, each of which takes a connection and a thread. */
+    static final int LONG_POLLS_MAX = 100;
 
-    private static final long WATCH = SECONDS.toNanos(1);
-    private static final System.Logger LOGGER = System.getLogger("leasehold.client");
+    /** Holds that await their first response. A larger burst would delay renewals, and make its own requests late. */
+    private static final int STARTING_MAX = 1_024;
 
+    private static final long TICK = SECONDS.toNanos(1);
+
+    final Loop loop;
     final Clock clock;
-    final List<Node> nodes;
+    final Cluster cluster;
+    final Executor callbacks;
     final Actors actors = new Actors();
-    /** Used by the thread of the engine alone. */
-    final Waits waits = new Waits();
-    /** Runs what may block: requests, look-ups of names, and callbacks of the user. */
-    final Executor workers;
+    final Permits starts;
+    final Permits longPolls = new Permits(() -> LONG_POLLS_MAX);
+    final PendingReleases releases = new PendingReleases();
 
-    private final ScheduledThreadPoolExecutor thread;
     private final Set<Keeper> holds = ConcurrentHashMap.newKeySet();
-    private final Shutdown shutdown;
-    private volatile int first;
+    private final Loop.Timer ticker;
+    private final ShutdownHook releaseOnExit;
+    /** A JVM delays its exit by 300 ms while a thread is reading from a socket. */
+    private final ShutdownHook disconnectOnExit;
+
     private volatile boolean isClosed;
     private volatile boolean isShuttingDown;
-    private boolean isWatching;
-    private long offset;
 
-    Engine(Settings settings, Clock clock) {
-        this.clock = clock;
-        workers = new ThreadPoolExecutor(
-                0, Integer.MAX_VALUE, IDLE_S, SECONDS, new SynchronousQueue<>(), threads("leasehold-worker-"));
-        thread = new ScheduledThreadPoolExecutor(1, threads("leasehold-"));
-        thread.setKeepAliveTime(IDLE_S, SECONDS);
-        thread.allowCoreThreadTimeOut(true);
-        thread.setRemoveOnCancelPolicy(true);
-        nodes = settings.nodes().stream()
-                .map(address -> new Node(address, settings.token(), workers))
-                .toList();
-        first = ThreadLocalRandom.current().nextInt(nodes.size());
-        shutdown = new Shutdown(this, settings.shutdownGrace());
-    }
-
-    /** The node that answered last. New holds begin there. */
-    int first() {
-        return first;
-    }
-
-    void setFirst(int node) {
-        first = node;
-    }
-
-    /** Runs something in the thread of the engine. */
-    void run(Runnable task) {
-        schedule(task, 0);
-    }
-
-    /** Returns what calls it off. */
-    Runnable schedule(Runnable task, long delay) {
-        var scheduled = thread.schedule(() -> guard(task), Math.max(delay, 0), NANOSECONDS);
-        return () -> scheduled.cancel(false);
+    Engine(Settings settings, Loop loop) {
+        this.loop = loop;
+        clock = loop.clock;
+        cluster = new Cluster(settings, loop, longPolls::wakeAll);
+        callbacks = new Callbacks(loop);
+        starts = new Permits(() -> cluster.preferred().isMultiplexed() ? STARTING_MAX : Endpoint.SHORT_REQUESTS_MAX);
+        ticker = loop.timer(this::tick);
+        releaseOnExit = new ShutdownHook("leasehold-shutdown", new Shutdown(this, settings.shutdownGrace()));
+        disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
     }
 
     Set<Keeper> holds() {
         return Set.copyOf(holds);
     }
 
-    /** Begins to keep a hold. Returns false if that makes no sense any more, because the JVM is shutting down. */
-    boolean add(Keeper hold, boolean waits) {
-        if (isShuttingDown && waits) {
+    /** Registers a hold and runs its first step. Returns false for an endless wait while the JVM is shutting down. */
+    boolean add(Keeper hold, boolean isEndless, Runnable start) {
+        if (isShuttingDown && isEndless) {
             return false;
         }
         if (isClosed || isShuttingDown) {
             throw new IllegalStateException(
                     "cannot acquire a lock: this client is closed, or the JVM is shutting down");
         }
+        loop.startTimerThread();
         holds.add(hold);
-        if (isClosed) { // Then nobody may have seen it.
+        if (isClosed) { // A concurrent close may have missed it.
             hold.abandon();
         }
-        run(() -> {
-            shutdown.arm();
-            if (!isWatching) {
-                isWatching = true;
-                offset = clock.now() - System.nanoTime();
-                schedule(this::watch, WATCH);
+        loop.run(() -> {
+            start.run();
+            if (!holds.isEmpty()) {
+                releaseOnExit.register();
+            }
+            if (!ticker.isSet()) {
+                ticker.setAfter(TICK);
+                disconnectOnExit.register();
             }
         });
         return true;
     }
 
+    /** Call it on the loop. */
     void remove(Keeper hold) {
         holds.remove(hold);
         if (holds.isEmpty()) {
-            shutdown.disarm();
+            releaseOnExit.unregister();
+            if (isClosed) {
+                loop.run(this::disconnectIfIdle);
+            }
         }
     }
 
@@ -123,50 +102,34 @@ final class Engine {
         holds().stream().filter(Keeper::isWaiting).forEach(Keeper::leaveSilently);
     }
 
-    /** Releases all locks, and waits for the answers, but not for long. */
+    /** Releases all locks, and waits up to {@link #RELEASE_MAX} for those and all background releases. */
     void close() {
         isClosed = true;
         var left = holds();
         left.forEach(Keeper::abandon);
         long end = System.nanoTime() + RELEASE_MAX;
         left.forEach(hold -> hold.awaitOver(end - System.nanoTime()));
+        loop.run(this::disconnectIfIdle);
     }
 
-    /** Timers stand still while the machine is suspended, so this notices it within a second. */
-    private void watch() {
-        long suspended = clock.now() - System.nanoTime() - offset;
-        if (suspended > Clock.NOISE) {
-            offset += suspended;
-            holds.forEach(Keeper::wake);
+    private void disconnectIfIdle() {
+        if (holds.isEmpty()) {
+            cluster.disconnect();
         }
+    }
+
+    /** Alarms stand still while the machine is suspended, so the tick also ensures that overdue timers run within a second. */
+    private void tick() {
+        ticker.setAfter(TICK);
         boolean hasConnections = false;
-        for (var node : nodes) {
-            hasConnections |= node.tidy();
-        }
-        isWatching = hasConnections || !holds.isEmpty();
-        if (isWatching) {
-            schedule(this::watch, WATCH);
+        for (var node : cluster.nodes) {
+            hasConnections |= node.closeIdle();
         }
         if (!holds.isEmpty()) {
-            nodes.forEach(Node::lookUp);
+            cluster.nodes.forEach(Node::refreshAddresses);
+        } else if (!hasConnections) {
+            ticker.cancel();
+            disconnectOnExit.unregister();
         }
-    }
-
-    private static void guard(Runnable task) {
-        try {
-            task.run();
-        } catch (RuntimeException | Error problem) {
-            LOGGER.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", problem);
-        }
-    }
-
-    private static ThreadFactory threads(String prefix) {
-        var count = new AtomicInteger();
-        return task -> {
-            var thread = new Thread(null, task, prefix + count.incrementAndGet(), 0, false);
-            thread.setDaemon(true);
-            thread.setContextClassLoader(Engine.class.getClassLoader());
-            return thread;
-        };
     }
 }

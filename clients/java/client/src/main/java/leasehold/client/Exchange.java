@@ -1,96 +1,137 @@
 package leasehold.client;
 
 import java.io.IOException;
-import java.net.Socket;
 import java.net.SocketException;
-import java.util.function.BiConsumer;
+import java.util.Arrays;
+import java.util.List;
 
-/** A request on its way, in a thread of its own. It can be cancelled at any moment. */
-final class Exchange implements Runnable {
+/** A plain HTTP request, which occupies a thread and a connection until its response arrives or it is cancelled. */
+final class Exchange implements Call.Carrier {
+    private record Response(int status, Object body) {}
+
+    private final Call call;
     private final Node node;
-    private final String path;
-    private final byte[] body;
-    /** Takes the answer, or what went wrong. */
-    private final BiConsumer<HttpAnswer, Exception> done;
+    private final Endpoint endpoint;
+    /** The connection that a cancellation closes. Guarded by this. */
+    private Link link;
 
-    private boolean isCancelled;
-    private Thread thread;
-    private Socket socket;
+    private boolean isConnecting;
 
-    Exchange(Node node, String path, byte[] body, BiConsumer<HttpAnswer, Exception> done) {
-        this.node = node;
-        this.path = path;
-        this.body = body;
-        this.done = done;
+    private Exchange(Call call, Endpoint endpoint) {
+        this.call = call;
+        this.endpoint = endpoint;
+        node = call.node;
     }
 
-    String path() {
-        return path;
-    }
-
-    byte[] body() {
-        return body;
+    /** Call it on the loop. */
+    static void start(Call call, Endpoint endpoint) {
+        var exchange = new Exchange(call, endpoint);
+        call.carrier = exchange;
+        call.receivedBefore = endpoint.received;
+        try {
+            (call.isLongPoll ? call.node.loop.threads : endpoint.shortRequests).execute(exchange::run);
+        } catch (OutOfMemoryError noThread) {
+            call.node.loop.run(() -> call.fail(Problems.NO_THREAD, false));
+        }
     }
 
     @Override
-    public void run() {
-        if (!begin()) {
+    public synchronized void cancel(Call cancelled) {
+        if (link != null) {
+            link.close();
+        }
+    }
+
+    @Override
+    public void reportLate(Call late) {
+        if (call.receivedBefore == endpoint.received && call.firstEndpoint == endpoint) {
+            endpoint.recordPlainFailure();
+            node.demote(endpoint);
+        }
+    }
+
+    @Override
+    public void reportInvalid() {
+        node.demote(endpoint);
+    }
+
+    private void run() {
+        if (call.isDone()) {
             return;
         }
-        HttpAnswer answer = null;
-        Exception problem = null;
         try {
-            answer = node.post(this);
-        } catch (IOException | InterruptedException | RuntimeException failure) {
-            problem = failure;
+            var response = postWithCurrentToken();
+            node.loop.run(() -> {
+                endpoint.received++;
+                call.respond(response.status(), response.body());
+            });
+        } catch (IOException | RuntimeException problem) {
+            node.loop.run(() -> fail(Problems.describe(problem)));
         }
-        if (end()) {
-            done.accept(answer, problem);
+    }
+
+    private void fail(String why) {
+        if (call.isDone()) {
+            return;
+        }
+        if (isConnecting) {
+            node.reportConnectFailure(endpoint, List.of(call), why);
+        } else {
+            endpoint.recordPlainFailure();
+            node.demote(endpoint);
+            call.fail(why, false);
         }
     }
 
-    /** Ends it without an answer. */
-    synchronized void cancel() {
-        isCancelled = true;
-        if (thread != null) {
-            thread.interrupt(); // It may wait for a name server.
-        }
-        close(socket);
+    private Response postWithCurrentToken() throws IOException {
+        var secret = node.token.get();
+        var response = post(secret);
+        return response.status() == 401 && node.token.isReplaced(secret) ? post(node.token.get()) : response;
     }
 
-    /** From now on, a cancellation closes this socket. */
-    synchronized void uses(Socket next) throws SocketException {
-        if (isCancelled) {
-            close(next);
-            throw new SocketException("cancelled");
-        }
-        socket = next;
-    }
+    private Response post(String secret) throws IOException {
+        var fields = "Content-Type: application/json\r\nContent-Length: " + call.body.length;
+        var head = HttpHead.request("POST", node.address, call.path, secret, fields);
+        var request = Arrays.copyOf(head, head.length + call.body.length);
+        System.arraycopy(call.body, 0, request, head.length, call.body.length);
 
-    /** Returns whether the socket is still open, and can be used for other requests. */
-    synchronized boolean leaves() {
-        socket = null;
-        return !isCancelled;
-    }
-
-    private synchronized boolean begin() {
-        thread = Thread.currentThread();
-        return !isCancelled;
-    }
-
-    private synchronized boolean end() {
-        thread = null;
-        Thread.interrupted(); // The thread goes on with other requests.
-        return !isCancelled;
-    }
-
-    private static void close(Socket socket) {
-        try {
-            if (socket != null) {
-                socket.close();
+        var idle = endpoint.takeIdle();
+        if (idle != null) {
+            try {
+                return roundTrip(request, idle, false);
+            } catch (IOException closed) {
+                // A healthy node may have closed the idle connection just now.
             }
-        } catch (IOException ignored) {
-            // Nothing is left to do with it.
         }
+        return roundTrip(request, new Link(), true);
+    }
+
+    private Response roundTrip(byte[] request, Link used, boolean isNew) throws IOException {
+        boolean isReusable = false;
+        try {
+            if (!attach(used)) {
+                throw new SocketException("cancelled");
+            }
+            if (isNew) {
+                isConnecting = true;
+                used.connect(node.address, endpoint.ip);
+                isConnecting = false;
+            }
+            used.write(request);
+            var head = HttpHead.read(used.in());
+            var body = head.readBody(used.in());
+            isReusable = head.isReusable() && attach(null);
+            return new Response(head.status(), Json.readOrNull(body));
+        } finally {
+            if (!isReusable || !endpoint.keepIdle(used)) {
+                used.close();
+            }
+        }
+    }
+
+    /** Sets the connection that a cancellation closes. Returns false if the request is cancelled already. */
+    private synchronized boolean attach(Link next) {
+        link = next;
+        return !call.isDone();
     }
 }

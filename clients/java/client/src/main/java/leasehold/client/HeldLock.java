@@ -67,7 +67,7 @@ public final class HeldLock implements AutoCloseable {
      * in a thread of the client, and may block.
      */
     public CompletableFuture<Loss> loss() {
-        return keeper.loss().thenApplyAsync(loss -> loss, engine.workers);
+        return keeper.loss().thenApplyAsync(loss -> loss, engine.callbacks);
     }
 
     /** Calls this when the lock is lost, in a thread of the client. */
@@ -101,6 +101,19 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
+     * Releases the lock without waiting for a response, and without reporting a loss. A later {@link #close} does nothing.
+     *
+     * <p>This client's next request for any of these locks is sent after the release. {@link Locks#close} and the shutdown of the
+     * JVM wait up to 3 s for pending releases.
+     */
+    public void releaseInBackground() {
+        if (isClosed.compareAndSet(false, true)) {
+            keeper.interrupt().disarm();
+            keeper.releaseInBackground();
+        }
+    }
+
+    /**
      * Ends the use of the lock, but lets nobody acquire it for this time, a day at most, even if this program ends.
      *
      * @throws LockLostException if the lock had been lost before, unless {@link #check} has thrown that already
@@ -127,8 +140,7 @@ public final class HeldLock implements AutoCloseable {
             return;
         }
         keeper.interrupt().disarm();
-        keeper.release(
-                delay.compareTo(Settings.TTL_MAX) > 0 ? Settings.TTL_MAX.toNanos() : Math.max(delay.toNanos(), 0));
+        keeper.release(Math.min(Clock.nanos(delay), Settings.TTL_MAX.toNanos()));
         if (keeper.status().state() != Hold.State.LOST) {
             keeper.awaitOver(Engine.RELEASE_MAX);
         }

@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -49,6 +50,10 @@ final class Hold {
     static final String HOLD = "/v1/hold";
     static final String RELEASE = "/v1/release";
 
+    static final String NO_NODE = "unexpected response: is this a Leasehold node?";
+    /** How long the first attempt may take, however short the wait. One node may be silent for 2.5 s of it. */
+    static final long FIRST_ATTEMPT_MAX = SECONDS.toNanos(3);
+
     /** These are the same on every node. Any other error is that of one node. */
     private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
@@ -58,7 +63,6 @@ final class Hold {
     private static final long UNREACHABLE = SECONDS.toNanos(10);
     private static final long TTL_MIN = MILLISECONDS.toNanos(100);
     private static final int OPEN_MAX = 4;
-    private static final String NO_NODE = "unexpected response: is this a Leasehold node?";
 
     /** How informative a failure is: no connection, no answer, or an error that a node returned. */
     private enum Weight {
@@ -70,6 +74,7 @@ final class Hold {
     private final Wish wish;
     private final Route route;
     private final long patience;
+    private final long createdAt;
 
     private State state = State.WAITING;
     private String reason = "";
@@ -90,7 +95,10 @@ final class Hold {
     private long sendAt;
     private int requests;
     private int holdRequests;
-    private long beganAt;
+    /** When a request was last repeated because its connection was closed, and whether a node has responded since. */
+    private long reconnectedAt = -NEVER;
+
+    private boolean isReconnecting;
     /** From then on the cluster holds nothing for this id, whatever it has granted. */
     private long endedAt;
     /** What is left to do: to take and keep the locks, to release them, or to let them expire after this time. */
@@ -100,6 +108,7 @@ final class Hold {
     private boolean isOver;
     private boolean isConfirmed;
     private boolean mayBegin = true;
+    private boolean isAwaitingRelease;
     private boolean mayLinger = true;
 
     Hold(Wish wish, int nodes, long now) {
@@ -107,7 +116,7 @@ final class Hold {
         route = new Route(nodes);
         patience = Math.min(wish.ttl() / 12, PATIENCE_MAX);
         sendAt = now;
-        beganAt = now;
+        createdAt = now;
         endedAt = now;
     }
 
@@ -144,9 +153,28 @@ final class Hold {
         return failure;
     }
 
-    /** When the first request was sent. */
-    long beganAt() {
-        return beganAt;
+    /** The node for the next request. */
+    int node() {
+        return route.node();
+    }
+
+    /** Whether that node responded to the last request. */
+    boolean isNodeProven() {
+        return route.isProven();
+    }
+
+    boolean hasSent() {
+        return requests > 0;
+    }
+
+    /** Whether the response to any request would still count. */
+    boolean hasOpenRequests() {
+        return !open.isEmpty();
+    }
+
+    /** Returns the request that {@link #next} is about to treat as late, or null. */
+    Request overdue(long now) {
+        return awaited != null && now >= awaited.lateAt() ? awaited : null;
     }
 
     /** Whether nothing is left to do. */
@@ -169,6 +197,11 @@ final class Hold {
         this.mayBegin = mayBegin;
     }
 
+    /** Whether the first request must follow an unconfirmed release. That time counts as time without a response. */
+    void setAwaitingRelease(boolean isAwaitingRelease) {
+        this.isAwaitingRelease = isAwaitingRelease;
+    }
+
     /** Whether a node may delay an answer until there is news. That takes a connection. */
     void setMayLinger(boolean mayLinger) {
         this.mayLinger = mayLinger;
@@ -176,7 +209,7 @@ final class Hold {
 
     /** Returns what to send now, or null. Ask until there is nothing more. */
     Request next(long now) {
-        if (awaited != null && now >= awaited.lateAt()) {
+        if (overdue(now) != null) {
             note(awaited, "request timed out", Weight.SILENT);
             askAnother(awaited, now);
         }
@@ -189,7 +222,7 @@ final class Hold {
         long soonest = awaited != null ? awaited.lateAt() : dueAt();
         return switch (state) {
             case HELD -> Math.min(soonest, until);
-            case WAITING -> Math.min(soonest, Math.min(wish.deadline(), route.failingSince() + UNREACHABLE));
+            case WAITING -> Math.min(soonest, Math.min(deadline(), failingSince() + UNREACHABLE));
             default -> Math.min(soonest, endedAt);
         };
     }
@@ -204,10 +237,10 @@ final class Hold {
             }
             case WAITING -> {
                 // An answer that is on its way is no failure.
-                boolean isReachable = route.isProven() || route.failingSince() == NEVER;
-                if (now >= wish.deadline() && isReachable) {
+                boolean isReachable = route.isProven() || failingSince() == NEVER;
+                if (now >= deadline() && isReachable) {
                     end(State.REFUSED, "timeout", now);
-                } else if (now >= Math.min(wish.deadline(), route.failingSince() + UNREACHABLE)) {
+                } else if (now >= Math.min(deadline(), failingSince() + UNREACHABLE)) {
                     end(State.FAILED, "unreachable", now);
                 }
             }
@@ -243,10 +276,10 @@ final class Hold {
         }
     }
 
-    /** A node has answered. The body is its JSON, or null if it was none. */
-    void answered(Request request, int status, Object body, long now) {
+    /** Handles a response, whose body is its JSON or null. Returns false if a working node would not have sent it. */
+    boolean answered(Request request, int status, Object body, long now) {
         if (!counts(request)) {
-            return;
+            return true;
         }
         var said = body instanceof Map<?, ?> object ? object : Map.of();
         String problem;
@@ -261,7 +294,7 @@ final class Hold {
             } else {
                 end(State.FAILED, error, said, holdRequests > 1, now);
             }
-            return;
+            return true;
         } else {
             problem = said.get("message") instanceof String message
                     ? message
@@ -270,11 +303,30 @@ final class Hold {
         if (!problem.isEmpty()) {
             failed(request, problem + " (HTTP " + status + ")", Weight.REPORTED, now);
         }
+        return problem.isEmpty() || FINAL_STATUSES.contains(status) && said.get("reason") instanceof String;
     }
 
     /** A request got no answer, and will get none. */
     void failed(Request request, String why, long now) {
         failed(request, why, Weight.CUT, now);
+    }
+
+    /**
+     * A connection that had worked was closed. The request is repeated on the same node without a back-off, unless that was just
+     * tried in vain.
+     */
+    void disconnected(Request request, String why, long now) {
+        if (request != awaited || isReconnecting) {
+            failed(request, why, now);
+            return;
+        }
+        open.remove(request.number());
+        awaited = null;
+        last = null;
+        route.reconnect();
+        isReconnecting = true;
+        sendAt = Math.max(now, reconnectedAt + Route.PAUSE_MIN);
+        reconnectedAt = sendAt;
     }
 
     private void failed(Request request, String why, Weight weight, long now) {
@@ -286,10 +338,20 @@ final class Hold {
         }
     }
 
+    /** The wait limit applies to queueing. The first attempt lasts until a node responds or all of them have failed. */
+    private long deadline() {
+        boolean isFirstAttempt = answer.isEmpty() && (hasOpenRequests() || !route.hasFailedEverywhere());
+        return isFirstAttempt ? Math.max(wish.deadline(), createdAt + FIRST_ATTEMPT_MAX) : wish.deadline();
+    }
+
+    private long failingSince() {
+        return isAwaitingRelease ? createdAt : route.failingSince();
+    }
+
     /** When the next request is to be sent. */
     private long dueAt() {
         if (last == null) {
-            return mayBegin ? sendAt : NEVER;
+            return mayBegin && !isAwaitingRelease ? sendAt : NEVER;
         }
         if (!mayLinger) {
             return last.sentAt() + poll();
@@ -306,9 +368,6 @@ final class Hold {
 
     private Request send(long now) {
         requests++;
-        if (requests == 1) {
-            beganAt = now;
-        }
         boolean isRelease = isEnding && expireAfter == 0;
         var body = new LinkedHashMap<String, Object>();
         long wait = 0;
@@ -408,7 +467,10 @@ final class Hold {
 
     /** A node has answered. Answers to earlier requests are no news any more. */
     private void hear(Request request) {
-        open.headMap(request.number(), true).clear();
+        while (!open.isEmpty() && open.firstKey() <= request.number()) {
+            open.pollFirstEntry();
+        }
+        isReconnecting = false;
         route.answered(request.node());
         failure = "";
         failureWeight = Weight.CUT;
@@ -444,6 +506,7 @@ final class Hold {
         awaited = null;
         last = null;
         isEnding = true;
+        isReconnecting = false;
         route.restart();
         sendAt = now;
         if (!isToldToCluster || holdRequests == 0) {
@@ -463,10 +526,23 @@ final class Hold {
         if (!(locks instanceof List<?> list)) {
             return List.of();
         }
-        var tokens = list.stream()
-                .map(lock -> lock instanceof Map<?, ?> fields ? text(fields.get("token"), "") : "")
-                .toList();
-        return tokens.stream().allMatch(token -> token.matches("\\d{1,19}")) ? tokens : List.of();
+        var tokens = new ArrayList<String>(list.size());
+        for (var lock : list) {
+            if (!(lock instanceof Map<?, ?> fields && fields.get("token") instanceof String token && isToken(token))) {
+                return List.of();
+            }
+            tokens.add(token);
+        }
+        return tokens;
+    }
+
+    private static boolean isToken(String text) {
+        for (int at = 0; at < text.length(); at++) {
+            if (text.charAt(at) < '0' || text.charAt(at) > '9') {
+                return false;
+            }
+        }
+        return !text.isEmpty() && text.length() <= 19;
     }
 
     private static String text(Object value, String otherwise) {

@@ -1,6 +1,5 @@
 package leasehold.client;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
@@ -37,22 +36,27 @@ final class Holders {
     }
 
     private static Map<?, ?> look(Engine engine, Map<String, Object> wanted, long timeout) {
-        var answer = new CompletableFuture<HttpAnswer>();
-        var node = engine.nodes.get(engine.first());
-        var body = Json.write(wanted).getBytes(UTF_8);
-        var exchange = new Exchange(node, "/v1/lock", body, (response, problem) -> answer.complete(response));
-        engine.workers.execute(exchange);
-        try {
-            var response = answer.get(timeout, NANOSECONDS);
-            if (response != null && response.status() == 200 && Json.read(response.body()) instanceof Map<?, ?> lock) {
-                return lock;
+        var result = new CompletableFuture<Map<?, ?>>();
+        var call = new Call(engine.cluster.preferred(), "/v1/lock", wanted, false) {
+            @Override
+            void onResponse(int status, Object response) {
+                result.complete(status == 200 && response instanceof Map<?, ?> lock ? lock : null);
             }
+
+            @Override
+            void onFailure(String why, boolean isTransient) {
+                result.complete(null);
+            }
+        };
+        engine.loop.run(() -> call.node.send(call));
+        try {
+            return result.get(timeout, NANOSECONDS);
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
-        } catch (TimeoutException | ExecutionException | IllegalArgumentException noAnswer) {
+        } catch (TimeoutException | ExecutionException noResponse) {
             // The refusal has fewer details then.
         }
-        exchange.cancel();
+        engine.loop.run(call::cancel);
         return null;
     }
 }

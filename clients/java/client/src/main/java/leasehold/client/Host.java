@@ -1,90 +1,89 @@
 package leasehold.client;
 
-import java.io.IOException;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.Executor;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 
 /**
- * The last known addresses of a host. Only the first look-up of its name is waited for, because a name server may take longer
- * than a lock lasts without a renewal.
+ * Resolves a host name in the background. Only the first lookup is awaited, because a name server may take longer than a lock
+ * lasts without a renewal. Confined to the loop.
  */
 final class Host {
     interface Resolver {
         InetAddress[] resolve(String name) throws UnknownHostException;
     }
 
-    /** An address that is used is looked up at most this often. */
-    private static final long FRESH = TimeUnit.MILLISECONDS.toNanos(500);
-    /** One that is not used, too, because the host may move. */
-    private static final long OLD = TimeUnit.SECONDS.toNanos(60);
+    /** The shortest time between lookups, for a host that is being connected to. */
+    static final long FRESH = TimeUnit.MILLISECONDS.toNanos(500);
+    /** The time between lookups for any other host, which may move in the meantime. */
+    static final long STALE = TimeUnit.SECONDS.toNanos(60);
 
     private final String name;
     private final Resolver resolver;
-    private final Executor executor;
-    private InetAddress[] known = {};
-    private UnknownHostException problem;
-    private CountDownLatch lookUp;
-    private long lookedUpAt;
+    private final Loop loop;
+    private final Consumer<List<InetAddress>> onAddresses;
+    private final List<Runnable> waiters = new ArrayList<>();
+    private boolean isKnown;
+    private boolean isResolving;
+    private long resolvedAt = -Hold.NEVER;
+    private String problem = "";
 
-    Host(String name, Resolver resolver, Executor executor) {
+    Host(String name, Resolver resolver, Loop loop, Consumer<List<InetAddress>> onAddresses) {
         this.name = name;
         this.resolver = resolver;
-        this.executor = executor;
+        this.loop = loop;
+        this.onAddresses = onAddresses;
     }
 
-    /** Returns the known addresses, and has the name looked up for the next call. */
-    InetAddress[] addresses() throws IOException, InterruptedException {
-        var running = lookUp(FRESH);
-        synchronized (this) {
-            if (known.length > 0) {
-                return known;
+    /** Returns why the last lookup failed. */
+    String problem() {
+        return problem;
+    }
+
+    /** Runs a task once addresses are known or a lookup has failed, which may be at once. */
+    void whenResolved(Runnable task) {
+        refresh(FRESH);
+        if (isResolving && !isKnown) {
+            waiters.add(task);
+        } else {
+            task.run();
+        }
+    }
+
+    /** Starts a lookup if the last one is at least this old. */
+    void refresh(long age) {
+        if (!isResolving && loop.clock.now() - resolvedAt >= age) {
+            try {
+                loop.threads.execute(this::resolve);
+                isResolving = true;
+            } catch (OutOfMemoryError noThread) {
+                problem = Problems.NO_THREAD;
             }
         }
-        if (running != null) {
-            running.await();
-        }
-        synchronized (this) {
-            if (known.length == 0) {
-                throw problem;
-            }
-            return known;
-        }
-    }
-
-    void refresh() {
-        lookUp(OLD);
-    }
-
-    /** Returns the look-up that is under way. Null if there is none, because the last one was less than this long ago. */
-    private synchronized CountDownLatch lookUp(long age) {
-        boolean isKnown = known.length > 0 || problem != null;
-        if (lookUp == null && !(isKnown && System.nanoTime() - lookedUpAt < age)) {
-            executor.execute(this::resolve);
-            lookUp = new CountDownLatch(1);
-        }
-        return lookUp;
     }
 
     private void resolve() {
-        InetAddress[] found = {};
-        UnknownHostException failure = null;
         try {
-            found = resolver.resolve(name);
-        } catch (UnknownHostException unknown) {
-            failure = unknown;
-        } catch (RuntimeException forbidden) {
-            failure = new UnknownHostException(forbidden.toString());
+            var found = List.of(resolver.resolve(name));
+            loop.run(() -> finish(found));
+        } catch (UnknownHostException | RuntimeException | OutOfMemoryError failure) {
+            loop.run(() -> finish(List.of()));
         }
-        synchronized (this) {
-            // A name that can no longer be resolved may come back, and the host may still be there.
-            known = found.length > 0 ? found : known;
-            problem = failure;
-            lookedUpAt = System.nanoTime();
-            lookUp.countDown();
-            lookUp = null;
+    }
+
+    private void finish(List<InetAddress> found) {
+        isResolving = false;
+        resolvedAt = loop.clock.now();
+        if (found.isEmpty()) { // The known addresses stay in use: the host may still be there.
+            problem = "cannot resolve the host name";
+        } else {
+            isKnown = true;
+            onAddresses.accept(found);
         }
+        waiters.forEach(loop::run);
+        waiters.clear();
     }
 }

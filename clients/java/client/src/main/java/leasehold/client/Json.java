@@ -30,8 +30,17 @@ final class Json {
         return value;
     }
 
+    /** Returns null if the text is not JSON. */
+    static Object readOrNull(String text) {
+        try {
+            return read(text);
+        } catch (IllegalArgumentException notJson) {
+            return null;
+        }
+    }
+
     static String write(Object value) {
-        var text = new StringBuilder();
+        var text = new StringBuilder(256);
         write(value, text);
         return text.toString();
     }
@@ -95,8 +104,14 @@ final class Json {
     }
 
     private String string() {
-        var string = new StringBuilder();
-        at++;
+        int start = ++at;
+        while (isLiteral(peek())) {
+            at++;
+        }
+        if (takes('"')) {
+            return text.substring(start, at - 1);
+        }
+        var string = new StringBuilder().append(text, start, at);
         while (!takes('"')) {
             char next = peek();
             at++;
@@ -143,12 +158,20 @@ final class Json {
 
     private Object number() {
         int start = at;
-        while (at < text.length() && "+-.0123456789eE".indexOf(text.charAt(at)) >= 0) {
+        takes('-');
+        int digitsStart = at;
+        while (peek() >= '0' && peek() <= '9') {
             at++;
         }
-        var number = text.substring(start, at);
+        int digitsEnd = at;
+        while ("+-.0123456789eE".indexOf(peek()) >= 0) {
+            at++;
+        }
         try {
-            return number.matches("-?\\d{1,18}") ? (Object) Long.valueOf(number) : (Object) Double.valueOf(number);
+            if (at == digitsEnd && at - digitsStart <= 18) {
+                return Long.parseLong(text, start, at, 10);
+            }
+            return Double.valueOf(text.substring(start, at));
         } catch (NumberFormatException notNumeric) {
             at = start;
             throw unexpected();
@@ -164,7 +187,7 @@ final class Json {
     }
 
     private void skipBlanks() {
-        while (at < text.length() && " \t\r\n".indexOf(text.charAt(at)) >= 0) {
+        while (peek() <= ' ' && " \t\r\n".indexOf(peek()) >= 0) {
             at++;
         }
     }
@@ -194,7 +217,11 @@ final class Json {
     }
 
     private static void write(Object value, StringBuilder text) {
-        if (value instanceof Map<?, ?> object) {
+        if (value instanceof String string) {
+            quote(string, text);
+        } else if (value instanceof Long number) {
+            text.append(number.longValue());
+        } else if (value instanceof Map<?, ?> object) {
             var separator = "{";
             for (var field : object.entrySet()) {
                 text.append(separator);
@@ -210,8 +237,6 @@ final class Json {
                 separator = ",";
             }
             text.append(array.isEmpty() ? "[]" : "]");
-        } else if (value instanceof String string) {
-            quote(string, text);
         } else {
             text.append(value);
         }
@@ -219,15 +244,20 @@ final class Json {
 
     private static void quote(String string, StringBuilder text) {
         text.append('"');
-        string.chars().forEach(next -> {
-            if (next == '"' || next == '\\') {
-                text.append('\\').append((char) next);
-            } else if (next < ' ' || Character.isSurrogate((char) next)) {
-                text.append(String.format("\\u%04x", next));
-            } else {
-                text.append((char) next);
+        int copied = 0;
+        for (int at = 0; at < string.length(); at++) {
+            char next = string.charAt(at);
+            if (!isLiteral(next)) {
+                text.append(string, copied, at);
+                text.append(next == '"' || next == '\\' ? "\\" + next : String.format("\\u%04x", (int) next));
+                copied = at + 1;
             }
-        });
-        text.append('"');
+        }
+        text.append(string.substring(copied)).append('"');
+    }
+
+    /** Returns whether a character stands for itself in a string. Surrogates are escaped, because a lone one has no UTF-8 form. */
+    private static boolean isLiteral(char character) {
+        return character >= ' ' && character != '"' && character != '\\' && !Character.isSurrogate(character);
     }
 }

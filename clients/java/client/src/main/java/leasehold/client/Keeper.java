@@ -1,13 +1,11 @@
 package leasehold.client;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import java.security.SecureRandom;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HexFormat;
-import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -19,25 +17,21 @@ import leasehold.client.Hold.State;
 /**
  * Carries one hold between its rules, the connections and the user.
  *
- * <p>Only the thread of the engine changes the {@link Hold}. Other threads read what it has published, and leave notes of what
- * they want and have seen. So they cannot delay a renewal.
+ * <p>Only tasks of the {@link Loop} change the {@link Hold}. Other code reads the status that they publish, and sets volatile flags
+ * for the next step.
  */
-final class Keeper implements Waits.Waiting {
+final class Keeper {
     /** The wait of a program that was away for too long, for example suspended, ends like this. It starts again. */
     private static final Set<String> AWAY = Set.of("expired", "unknown");
-    /** When a try reports that no node answers. One may be silent for 2.5 s of it, and then there is another. */
-    private static final long TRY = SECONDS.toNanos(3);
 
     /** When it goes on after an unexpected failure. */
     private static final long RETRY = SECONDS.toNanos(1);
 
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
-    private static final SecureRandom RANDOM = new SecureRandom();
 
     private final Engine engine;
     private final Map<String, Object> fields;
     private final List<String> names;
-    private final Object queue;
     private final long ttl;
     private final boolean waits;
     private final long deadline;
@@ -55,13 +49,23 @@ final class Keeper implements Waits.Waiting {
     private volatile long keptFor;
     private volatile boolean isConfirmed;
 
-    // The rest is for the thread of the engine.
-    private final Map<Hold.Request, Exchange> exchanges = new IdentityHashMap<>();
+    // The rest is confined to the loop.
+    private final List<HoldCall> calls = new ArrayList<>(2);
+    private final Loop.Timer timer;
     private Hold hold;
+    /** The index in the cluster of the hold's node 0. */
     private int first;
-    private boolean isQueued;
+    /** Whether it has, or is queued for, a permit of {@link Engine#starts}. */
+    private boolean isStarting;
+    /** The state in which it last requested a permit of {@link Engine#longPolls}, or null. */
+    private State longPollState;
+
+    private boolean isOversized;
     private boolean isLossReported;
-    private Runnable timer = () -> {};
+    /** The background releases that must end before the first request, or null. */
+    private CompletableFuture<Void> earlierReleases;
+    /** Its own background release, or null. */
+    private CompletableFuture<Void> backgroundRelease;
 
     /**
      * Begins at once.
@@ -76,13 +80,11 @@ final class Keeper implements Waits.Waiting {
         this.names = names;
         this.ttl = ttl;
         this.holder = holder;
-        queue = List.of(fields.getOrDefault("namespace", ""), fields.get("locks"));
         waits = timeout > 0;
-        deadline = Math.min(engine.clock.now() + (waits ? timeout : TRY), Hold.NEVER);
+        deadline = Math.min(engine.clock.now() + (waits ? timeout : Hold.FIRST_ATTEMPT_MAX), Hold.NEVER);
+        timer = engine.loop.timer(this::step);
         begin();
-        if (engine.add(this, timeout == Hold.NEVER)) {
-            engine.run(this::step);
-        } else {
+        if (!engine.add(this, timeout == Hold.NEVER, this::start)) {
             isSilent = true;
             over.countDown();
         }
@@ -96,7 +98,7 @@ final class Keeper implements Waits.Waiting {
         return holder;
     }
 
-    /** Completed once the locks are held or refused, in the thread of the engine: whatever depends on it must run elsewhere. */
+    /** Completed once the locks are held or refused, on the loop: whatever depends on it must run elsewhere. */
     CompletableFuture<Void> settled() {
         return settled;
     }
@@ -131,7 +133,7 @@ final class Keeper implements Waits.Waiting {
         return interrupt;
     }
 
-    /** Returns how things are by the clock, which the engine may notice later. */
+    /** Returns how things are by the clock, which the loop may notice later. */
     Status status() {
         long now = engine.clock.now(); // First, because the locks may be renewed at any moment.
         var seen = status;
@@ -139,7 +141,7 @@ final class Keeper implements Waits.Waiting {
             if (!isExpired) {
                 isExpired = true; // For good, whatever answer comes later.
                 reportLoss();
-                engine.run(this::step);
+                wake();
             }
             return seen.as(State.LOST, "expired");
         }
@@ -179,7 +181,18 @@ final class Keeper implements Waits.Waiting {
     void release(long after) {
         keptFor = after;
         isWanted = false;
-        engine.run(this::step);
+        wake();
+    }
+
+    /** Like {@code release(0)}, and later holds of the same locks wait for the release. */
+    void releaseInBackground() {
+        // Queued before the release becomes visible, so that it precedes any hold that is started because of it.
+        engine.loop.run(() -> {
+            if (!hold.isOver()) {
+                backgroundRelease = engine.releases.add(names);
+            }
+        });
+        release(0);
     }
 
     /** Leaves the queue, without an exception for the thread that waits. */
@@ -207,51 +220,69 @@ final class Keeper implements Waits.Waiting {
         }
     }
 
-    @Override
-    public void wake() {
-        engine.run(this::step);
+    /** Schedules a step. */
+    void wake() {
+        engine.loop.run(this::step);
     }
 
     private void begin() {
-        var id = new byte[16];
-        RANDOM.nextBytes(id);
         var all = new HashMap<>(fields);
-        all.put("id", HexFormat.of().formatHex(id));
-        first = engine.first();
-        hold = new Hold(new Hold.Wish(all, ttl, waits, deadline), engine.nodes.size(), engine.clock.now());
+        all.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
+        hold = new Hold(new Hold.Wish(all, ttl, waits, deadline), engine.cluster.nodes.size(), engine.clock.now());
     }
 
-    /** Does what is due, and comes back when there is more. */
+    private void start() {
+        earlierReleases = engine.releases.of(names);
+        if (earlierReleases != null) {
+            earlierReleases.thenRun(this::wake);
+        }
+        step();
+    }
+
+    /** Does what is due, and sets the timer for the next step. */
     private void step() {
         if (over.getCount() == 0) {
             return;
         }
-        timer.run();
-        // If something fails, for example for want of memory, the locks still have to be renewed.
-        timer = engine.schedule(this::step, RETRY);
+        try {
+            advance();
+        } catch (RuntimeException | Error problem) {
+            timer.setAfter(RETRY); // The locks must be renewed even after, for example, a lack of memory.
+            throw problem;
+        }
+    }
+
+    private void advance() {
         long now = readNotes();
         if (isWanted && hold.state() == State.LOST && hold.tokens().isEmpty() && AWAY.contains(hold.reason())) {
-            leaveQueue();
             begin();
         }
-        if (hold.state() == State.WAITING && !isQueued) {
-            hold.setMayBegin(engine.waits.admits(this));
+        var overdue = hold.overdue(now);
+        for (var call : calls) {
+            if (call.request == overdue) {
+                call.reportLate();
+            }
         }
-        hold.setMayLinger(mayLinger());
+        if (hold.state() == State.WAITING && !hold.hasSent()) {
+            admit();
+        }
+        chooseNode();
+        hold.setMayLinger(mayLongPoll());
         for (var next = hold.next(now); next != null; next = hold.next(now)) {
             send(next);
         }
-        if (hold.state() != State.WAITING || isQueued) {
-            engine.waits.hasAsked(this, hold.state() == State.FAILED);
+        for (int at = calls.size() - 1; at >= 0; at--) {
+            if (!hold.counts(calls.get(at).request)) {
+                calls.remove(at).cancel();
+            }
         }
-        List.copyOf(exchanges.keySet()).stream()
-                .filter(request -> !hold.counts(request))
-                .forEach(this::cancel);
+        releasePermits();
+        if (hold.isOver()) {
+            timer.cancel();
+        } else {
+            timer.setAt(hold.wakeAt());
+        }
         publish();
-        timer.run();
-        if (!hold.isOver()) {
-            timer = engine.schedule(this::step, hold.wakeAt() - now);
-        }
     }
 
     /** Tells the hold what the user has seen and wants. Returns the time. */
@@ -267,95 +298,96 @@ final class Keeper implements Waits.Waiting {
         return now;
     }
 
-    private boolean mayLinger() {
-        if (hold.state() == State.WAITING) {
-            return !isQueued || engine.waits.hasRoom(queue, this);
+    /** Decides whether the first request may be sent. */
+    private void admit() {
+        boolean isAwaitingRelease = isAwaitingRelease();
+        hold.setAwaitingRelease(isAwaitingRelease);
+        if (!isAwaitingRelease) {
+            isStarting = true;
+            hold.setMayBegin(engine.starts.acquire(this));
         }
-        return engine.waits.hasRoomForHeld();
+    }
+
+    private boolean isAwaitingRelease() {
+        return earlierReleases != null && !earlierReleases.isDone();
+    }
+
+    /** A new hold starts at the preferred node. An older one moves to the leader between two requests. */
+    private void chooseNode() {
+        var cluster = engine.cluster;
+        if (!hold.hasSent() || hold.isNodeProven() && !hold.hasOpenRequests() && cluster.isAtLeader()) {
+            first = Math.floorMod(cluster.preferredIndex() - hold.node(), cluster.nodes.size());
+        }
+    }
+
+    private Node node(int index) {
+        return engine.cluster.nodes.get((first + index) % engine.cluster.nodes.size());
+    }
+
+    /** Only plain long polls need a permit. Held locks get at most half, because theirs merely report a loss sooner. */
+    private boolean mayLongPoll() {
+        var state = hold.state();
+        if (!hold.isNodeProven() || state != State.WAITING && state != State.HELD) {
+            return true; // The next request is no long poll anyway.
+        }
+        boolean isMultiplexed = node(hold.node()).isMultiplexed() && !isOversized;
+        if (isMultiplexed && !hold.hasOpenRequests() || state != longPollState) {
+            releaseLongPoll();
+        }
+        if (isMultiplexed) {
+            return true;
+        }
+        longPollState = state;
+        return state == State.WAITING
+                ? engine.longPolls.acquire(this)
+                : engine.longPolls.tryAcquire(this, Engine.LONG_POLLS_MAX / 2);
+    }
+
+    private void releaseLongPoll() {
+        if (longPollState != null) {
+            longPollState = null;
+            engine.longPolls.release(this);
+        }
+    }
+
+    private void releasePermits() {
+        if (hold.state() != longPollState) {
+            releaseLongPoll();
+        }
+        if (isStarting && (hold.state() != State.WAITING || !hold.answer().isEmpty())) {
+            isStarting = false;
+            engine.starts.release(this);
+            if (hold.state() == State.FAILED && hold.reason().equals("unreachable")) {
+                engine.starts.grantAll(); // The others have to report the outage soon, too.
+            }
+        }
     }
 
     private void send(Hold.Request request) {
-        var asking = hold;
-        int number = (first + request.node()) % engine.nodes.size();
-        var node = engine.nodes.get(number);
-        var exchange =
-                new Exchange(node, request.path(), Json.write(request.body()).getBytes(UTF_8), (answer, problem) -> {
-                    var body = answer == null ? null : parsed(answer.body());
-                    engine.run(() -> {
-                        if (exchanges.remove(request) == null) {
-                            return; // It was cancelled.
-                        }
-                        engine.waits.addDelayed(request.delay() > 0 ? -1 : 0);
-                        long now = readNotes();
-                        if (answer == null) {
-                            var why = Problems.describe(problem);
-                            LOGGER.log(System.Logger.Level.DEBUG, "{0}: {1}: {2}", names, node, why);
-                            asking.failed(request, why, now);
-                        } else {
-                            asking.answered(request, answer.status(), body, now);
-                            if (answer.status() == 200) {
-                                engine.setFirst(number);
-                            }
-                        }
-                        enterQueue(request, now);
-                        step();
-                    });
-                });
-        exchanges.put(request, exchange);
-        engine.waits.addDelayed(request.delay() > 0 ? 1 : 0);
-        try {
-            (request.delay() > 0 ? engine.workers : node.shortRequests).execute(exchange);
-        } catch (OutOfMemoryError noThread) {
-            engine.run(() -> {
-                cancel(request);
-                asking.failed(request, "this JVM cannot start a thread", engine.clock.now());
-                step();
-            });
-        }
-    }
-
-    private void cancel(Hold.Request request) {
-        var exchange = exchanges.remove(request);
-        if (exchange != null) {
-            engine.waits.addDelayed(request.delay() > 0 ? -1 : 0);
-            exchange.cancel();
-        }
-    }
-
-    /** The first answer says that the hold waits in the queue of its locks. */
-    private void enterQueue(Hold.Request request, long now) {
-        if (hold.state() == State.WAITING && !hold.answer().isEmpty() && !isQueued) {
-            isQueued = true;
-            long ahead =
-                    request.number() == 1 && hold.answer().get("ahead") instanceof Long others ? others : Waits.FIRST;
-            engine.waits.enter(queue, this, ahead, hold.beganAt(), now);
-        }
-    }
-
-    private void leaveQueue() {
-        if (isQueued) {
-            isQueued = false;
-            engine.waits.leave(queue, this);
-        }
+        var call = new HoldCall(request);
+        isOversized = !call.fitsWebSocket();
+        calls.add(call);
+        call.node.send(call);
     }
 
     private void publish() {
-        var problem = hold.failure().isEmpty()
-                ? ""
-                : engine.nodes.get((first + hold.failedNode()) % engine.nodes.size()) + ": " + hold.failure();
+        var problem = hold.failure().isEmpty() ? "" : node(hold.failedNode()) + ": " + hold.failure();
+        if (isAwaitingRelease()) {
+            problem = "no node has confirmed the background release that must precede it";
+        }
         status = new Status(hold.state(), hold.until(), hold.tokens(), hold.reason(), hold.answer(), problem);
         if (hold.state() == State.LOST && !hold.tokens().isEmpty() && !isLossReported) {
             isLossReported = true;
             reportLoss();
         }
-        if (hold.state() != State.WAITING) {
-            leaveQueue();
-            if (!isSilent || !hold.tokens().isEmpty()) {
-                settled.complete(null);
-            }
-        }
         isConfirmed = hold.isConfirmed();
+        if (hold.state() != State.WAITING && (!isSilent || !hold.tokens().isEmpty())) {
+            settled.complete(null);
+        }
         if (hold.isOver()) {
+            if (backgroundRelease != null) {
+                backgroundRelease.complete(null);
+            }
             engine.remove(this);
             over.countDown();
         }
@@ -363,14 +395,38 @@ final class Keeper implements Waits.Waiting {
 
     private void reportLoss() {
         interrupt.send();
-        engine.workers.execute(() -> loss.complete(Report.loss(names, status())));
+        engine.callbacks.execute(() -> loss.complete(Report.loss(names, status())));
     }
 
-    private static Object parsed(String body) {
-        try {
-            return Json.read(body);
-        } catch (IllegalArgumentException noJson) {
-            return null;
+    private final class HoldCall extends Call {
+        private final Hold.Request request;
+
+        HoldCall(Hold.Request request) {
+            super(node(request.node()), request.path(), request.body(), request.delay() > 0);
+            this.request = request;
+        }
+
+        @Override
+        void onResponse(int status, Object response) {
+            calls.remove(this);
+            if (hold.answered(request, status, response, readNotes())) {
+                engine.cluster.reportSuccess(node);
+            } else {
+                carrier.reportInvalid();
+            }
+            step();
+        }
+
+        @Override
+        void onFailure(String why, boolean isTransient) {
+            calls.remove(this);
+            LOGGER.log(System.Logger.Level.DEBUG, "{0}: {1}: {2}", names, node, why);
+            if (isTransient) {
+                hold.disconnected(request, why, readNotes());
+            } else {
+                hold.failed(request, why, readNotes());
+            }
+            step();
         }
     }
 }

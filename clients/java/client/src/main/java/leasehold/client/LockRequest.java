@@ -172,7 +172,7 @@ public final class LockRequest {
                                 lock.completeExceptionally(problem);
                             }
                         },
-                        engine.workers);
+                        engine.callbacks);
         return lock;
     }
 
@@ -188,16 +188,16 @@ public final class LockRequest {
     }
 
     /**
-     * Waits in the queue for this time at most.
+     * Waits in the queue for this time at most. A free lock is acquired however short the time is.
      *
      * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node has answered in this time, or for 10 s
+     * @throws ClusterUnavailableException if no node has responded by then (a slow one gets 3 s), or for 10 s
      */
     public Attempt tryAcquire(Duration timeout) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        var keeper = begin(Math.max(nanos(timeout), 0), Thread.currentThread());
+        var keeper = begin(Clock.nanos(timeout), Thread.currentThread());
         keeper.await();
         return attempt(keeper);
     }
@@ -214,6 +214,9 @@ public final class LockRequest {
     }
 
     private static <T> List<T> added(List<T> list, T item) {
+        if (list.isEmpty()) {
+            return List.of(item);
+        }
         var all = new ArrayList<>(list);
         all.add(item);
         return List.copyOf(all);
@@ -256,10 +259,6 @@ public final class LockRequest {
             return new Attempt(null, Report.refusal(names, status.answer()));
         }
         return new Attempt(null, Report.refusal(names, Holders.find(engine, settings.namespace(), keeper)));
-    }
-
-    private static long nanos(Duration duration) {
-        return duration.compareTo(Duration.ofDays(36_500)) > 0 ? Hold.NEVER : duration.toNanos();
     }
 
     /** Returns the names of the locks, for messages. */

@@ -5,7 +5,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
 
@@ -24,8 +23,8 @@ public final class Locks implements AutoCloseable {
     private final Engine engine;
     private final LockRequest request;
 
-    Locks(Settings settings, Clock clock) {
-        engine = new Engine(settings, clock);
+    Locks(Settings settings, Loop loop) {
+        engine = new Engine(settings, loop);
         request = new LockRequest(engine, settings);
     }
 
@@ -69,10 +68,10 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Waits in the queue for this time at most.
+     * Waits in the queue for this time at most. A free lock is acquired however short the time is.
      *
      * @throws InterruptedException if the thread is interrupted. Then it has left the queue
-     * @throws ClusterUnavailableException if no node has answered in this time, or for 10 s
+     * @throws ClusterUnavailableException if no node has responded by then (a slow one gets 3 s), or for 10 s
      */
     public Attempt tryAcquire(String name, Duration timeout) throws InterruptedException {
         return exclusive(name).tryAcquire(timeout);
@@ -102,12 +101,12 @@ public final class Locks implements AutoCloseable {
         return request.permits(name, permits, limit);
     }
 
-    /** The node that answered last. */
+    /** Returns the index of the node at which new holds start. */
     int node() {
-        return engine.first();
+        return engine.cluster.preferredIndex();
     }
 
-    /** Releases all locks that were acquired here. If one is still in use, its loss is reported. */
+    /** Releases all locks that were acquired here, and waits for background releases. If one is still in use, its loss is reported. */
     @Override
     public void close() {
         engine.close();
@@ -129,8 +128,8 @@ public final class Locks implements AutoCloseable {
         }
 
         /**
-         * Names the HTTP addresses of all nodes, such as {@code 10.0.0.1:7402}, also with {@code http://} or {@code https://}.
-         * Default: {@code LEASEHOLD_HTTP}, with commas, or {@code 127.0.0.1:7402}.
+         * Sets the addresses of all nodes, each as {@code [http://|https://]HOST[:PORT][/PREFIX]}. Default: {@code
+         * LEASEHOLD_HTTP}, or {@code 127.0.0.1:7402}.
          */
         public Builder nodes(String... addresses) {
             nodes.addAll(List.of(addresses));
@@ -142,7 +141,7 @@ public final class Locks implements AutoCloseable {
          * scheme are reached over TLS. Default: {@code LEASEHOLD_TLS_CA}.
          */
         public Builder tlsCa(Path certificate) {
-            tls = Settings.trust(certificate);
+            tls = Tls.trust(certificate);
             return this;
         }
 
@@ -161,7 +160,7 @@ public final class Locks implements AutoCloseable {
             return this;
         }
 
-        /** Names a file with the access token. It is read again when the cluster rejects the token. */
+        /** Names a file with the access token. It is read again when the cluster rejects the token, and may be missing at first. */
         public Builder tokenFile(Path file) {
             token = Token.from(file);
             return this;
@@ -196,20 +195,18 @@ public final class Locks implements AutoCloseable {
 
         public Locks build() {
             var authority = Settings.variable(environment, "LEASEHOLD_TLS_CA");
-            var factory = tls == null && !authority.isEmpty() ? Settings.trust(Path.of(authority)) : tls;
+            var factory = tls == null && !authority.isEmpty() ? Tls.trust(Path.of(authority)) : tls;
             var variable = Settings.variable(environment, "LEASEHOLD_HTTP");
-            var addresses = !nodes.isEmpty()
-                    ? nodes.stream()
-                    : Stream.of(variable.isEmpty() ? "127.0.0.1:" + NodeAddress.PORT : variable);
+            var addresses = !nodes.isEmpty() ? String.join(",", nodes) : variable.isEmpty() ? "127.0.0.1" : variable;
             return new Locks(
                     new Settings(
-                            Settings.nodes(addresses, factory),
+                            NodeAddress.parseList(addresses, factory),
                             token == null ? Settings.token(environment) : token,
                             namespace == null ? Settings.variable(environment, "LEASEHOLD_NAMESPACE") : namespace,
                             owner == null ? Settings.ownerOfThisProcess(environment) : owner,
                             ttl,
                             shutdownGrace),
-                    new Clock());
+                    new Loop(new Clock()));
         }
     }
 }

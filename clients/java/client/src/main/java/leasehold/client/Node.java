@@ -1,140 +1,169 @@
 package leasehold.client;
 
-import java.io.BufferedInputStream;
-import java.io.IOException;
-import java.io.InputStream;
 import java.net.InetAddress;
-import java.net.InetSocketAddress;
-import java.net.Socket;
-import java.nio.charset.StandardCharsets;
-import java.util.ArrayDeque;
-import java.util.Deque;
-import java.util.concurrent.Executor;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
-import javax.net.ssl.SSLSocket;
 
-/** The HTTP port of a node, and the connections to it. */
+/** One configured address. It picks the IP address and the transport for each request. Confined to the loop. */
 final class Node {
-    private static final int IDLE_MAX = 16;
-    /** Firewalls drop idle connections silently, but none that was used so recently. */
-    private static final long IDLE_TIME_MAX = TimeUnit.SECONDS.toNanos(15);
+    /** An IP address that was demoted is not returned to for this long, which bounds the rate of new connections. */
+    private static final long DEMOTION_TIME = TimeUnit.SECONDS.toNanos(1);
 
-    private static final int CONNECT_MS_MAX = 2_500;
-    /** Requests that are not delayed, at the same time. */
-    private static final int SHORT_MAX = 50;
+    final Cluster cluster;
+    final Loop loop;
+    final NodeAddress address;
+    final Token token;
 
-    final Slots shortRequests;
-    private final NodeAddress address;
-    private final Token token;
     private final Host host;
-    private final Deque<Connection> idle = new ArrayDeque<>();
-    private int turn;
+    /** The first one is in use. */
+    private final List<Endpoint> endpoints = new ArrayList<>();
+    /** The WebSocket for new requests, which may still be opening, or null. */
+    private Connection connection;
 
-    Node(NodeAddress address, Token token, Executor executor) {
+    Node(Cluster cluster, Loop loop, NodeAddress address, Token token, Host.Resolver resolver) {
+        this.cluster = cluster;
+        this.loop = loop;
         this.address = address;
-        this.token = token;
-        host = new Host(address.host(), InetAddress::getAllByName, executor);
-        shortRequests = new Slots(SHORT_MAX, executor);
+        this.token = address.mayCarryToken() ? token : token.withheld();
+        host = new Host(address.host(), resolver, loop, this::setAddresses);
     }
 
-    /** Has the name of the host looked up if that was long ago, so that a node can move while it is not asked. */
-    void lookUp() {
-        host.refresh();
+    Connection connection() {
+        return connection;
     }
 
-    /** Sends a request that may be repeated, and waits for the answer. */
-    HttpAnswer post(Exchange exchange) throws IOException, InterruptedException {
-        var answer = post(exchange, token.get());
-        if (answer.status() == 401 && token.hasChanged()) {
-            return post(exchange, token.get());
+    List<Endpoint> endpoints() {
+        return endpoints;
+    }
+
+    /** Returns whether new requests go over an open WebSocket. */
+    boolean isMultiplexed() {
+        return connection != null && connection.isOpen();
+    }
+
+    /** Sends a request. Its outcome is reported in a later task of the loop. */
+    void send(Call call) {
+        call.carrier = null;
+        if (endpoints.isEmpty()) {
+            host.whenResolved(() -> loop.run(() -> sendResolved(call)));
+            return;
         }
-        return answer;
+        if (connection == null && call.fitsWebSocket() && endpoints.get(0).mayUpgrade(loop.clock.now())) {
+            host.refresh(Host.FRESH);
+            connection = Connection.open(this, endpoints.get(0));
+            connection.endpoint.recordUpgradeAttempt(loop.clock.now());
+        }
+        var endpoint = endpointInUse();
+        if (call.firstEndpoint == null) {
+            call.firstEndpoint = endpoint;
+        }
+        if (connection != null && call.fitsWebSocket() && (connection.isOpen() || !endpoint.isPlain)) {
+            connection.send(call);
+        } else {
+            Exchange.start(call, endpoint);
+        }
     }
 
-    private HttpAnswer post(Exchange exchange, String secret) throws IOException, InterruptedException {
-        var head = "POST " + exchange.path() + " HTTP/1.1\r\nHost: " + address.authority()
-                + "\r\nUser-Agent: leasehold-client-java\r\nContent-Type: application/json\r\nContent-Length: "
-                + exchange.body().length + (secret.isEmpty() ? "" : "\r\nAuthorization: Bearer " + secret) + "\r\n\r\n";
-        var start = head.getBytes(StandardCharsets.ISO_8859_1);
-        var message = new byte[start.length + exchange.body().length];
-        System.arraycopy(start, 0, message, 0, start.length);
-        System.arraycopy(exchange.body(), 0, message, start.length, exchange.body().length);
+    /** Sends a request again that its carrier never transmitted. */
+    void reroute(Call call) {
+        if (!call.isDone()) {
+            send(call);
+        }
+    }
 
-        var used = takeIdle();
-        if (used != null) {
-            try {
-                return send(message, used, exchange);
-            } catch (IOException closed) {
-                // The other side may have closed it just before. The node may be healthy.
+    void whenResolved(Runnable task) {
+        host.whenResolved(task);
+    }
+
+    void refreshAddresses() {
+        host.refresh(Host.STALE);
+    }
+
+    /** Sends new requests over this open connection. */
+    void use(Connection opened) {
+        connection = opened;
+        opened.endpoint.isPlain = false;
+        if (endpoints.remove(opened.endpoint)) {
+            endpoints.add(0, opened.endpoint);
+        }
+        cluster.onMultiplexed.run();
+    }
+
+    /** The connection takes no more requests. */
+    void forget(Connection retired) {
+        if (connection == retired) {
+            connection = null;
+        }
+    }
+
+    /** Turns away from an IP address that is silent or responds with errors, and replaces its connection. */
+    void demote(Endpoint endpoint) {
+        if (endpoint != endpointInUse()) {
+            return;
+        }
+        cluster.reportFailure(this);
+        host.refresh(Host.FRESH);
+        var next = endpoints.get(endpoints.get(0) == endpoint ? 1 % endpoints.size() : 0);
+        long now = loop.clock.now();
+        if (now - next.demotedAt < DEMOTION_TIME) {
+            return;
+        }
+        endpoint.demotedAt = now;
+        endpoint.closeIdle(0);
+        moveToEnd(endpoint);
+        // A handshake with the only address goes on in the background: it may merely be slow.
+        if (connection != null && (connection.isOpen() || next != endpoint)) {
+            connection.retire();
+        }
+    }
+
+    /** No TCP or TLS connection could be made. The requests try the other IP addresses before they fail. */
+    void reportConnectFailure(Endpoint endpoint, List<Call> calls, String why) {
+        endpoint.isPlain = false; // Whatever listens there next may support the upgrade.
+        moveToEnd(endpoint);
+        host.refresh(Host.FRESH);
+        for (var call : calls) {
+            if (++call.connectFailures < endpoints.size()) {
+                reroute(call);
+            } else {
+                cluster.reportFailure(this);
+                call.fail(why, false);
             }
         }
-        return send(message, connect(exchange), exchange);
     }
 
-    private HttpAnswer send(byte[] message, Connection connection, Exchange exchange) throws IOException {
-        boolean isKept = false;
-        try {
-            exchange.uses(connection.raw());
-            connection.socket().getOutputStream().write(message);
-            var answer = HttpAnswer.read(connection.in());
-            isKept = answer.isKept() && exchange.leaves();
-            return answer;
-        } finally {
-            if (!isKept || !keep(connection)) {
-                connection.close();
-            }
+    /** Adds to the body of a 401 why no token, or an old one, was sent. */
+    Object explainRejection(Object body) {
+        var problem = token.problem();
+        if (problem.isEmpty() || !(body instanceof Map<?, ?> fields)) {
+            return body;
         }
+        var explained = new HashMap<Object, Object>(fields);
+        explained.put("message", fields.get("message") instanceof String message ? problem + "; " + message : problem);
+        return explained;
     }
 
-    /** Tries the addresses of the host in turn. Each time it begins after one that failed or did not answer. */
-    private Connection connect(Exchange exchange) throws IOException, InterruptedException {
-        var addresses = host.addresses();
-        IOException problem = null;
-        int start = turn;
-        for (int next = start; next < start + addresses.length; next++) {
-            turn = next + 1;
-            var raw = new Socket();
-            try {
-                exchange.uses(raw);
-                raw.setTcpNoDelay(true);
-                var to = addresses[Math.floorMod(next, addresses.length)];
-                raw.connect(new InetSocketAddress(to, address.port()), CONNECT_MS_MAX);
-                var socket = address.tls() == null ? raw : encrypted(raw);
-                turn = next;
-                return new Connection(raw, socket, new BufferedInputStream(socket.getInputStream()), 0);
-            } catch (IOException failure) {
-                raw.close();
-                problem = failure;
-            }
+    /** Closes connections that have been idle for too long. Returns whether any remain. */
+    boolean closeIdle() {
+        if (connection != null && connection.idleTime() >= Link.IDLE_MAX) {
+            connection.retire();
         }
-        throw problem;
-    }
-
-    private Socket encrypted(Socket raw) throws IOException {
-        var socket = (SSLSocket) address.tls().createSocket(raw, address.host(), address.port(), true);
-        var parameters = socket.getSSLParameters();
-        parameters.setEndpointIdentificationAlgorithm("HTTPS");
-        socket.setSSLParameters(parameters);
-        socket.startHandshake();
-        return socket;
-    }
-
-    private synchronized Connection takeIdle() {
-        tidy();
-        return idle.pollLast();
-    }
-
-    private synchronized boolean keep(Connection connection) {
-        return idle.size() < IDLE_MAX && idle.add(connection.idleSince(System.nanoTime()));
-    }
-
-    /** Closes connections that were not used for long. Returns whether there are others. */
-    synchronized boolean tidy() {
-        long now = System.nanoTime();
-        while (!idle.isEmpty() && now - idle.peekFirst().idleSince() >= IDLE_TIME_MAX) {
-            idle.pollFirst().close();
+        boolean hasConnections = connection != null;
+        for (var endpoint : endpoints) {
+            hasConnections |= endpoint.closeIdle(Link.IDLE_MAX);
         }
-        return !idle.isEmpty();
+        return hasConnections;
+    }
+
+    /** Closes every connection once its requests have ended. */
+    void disconnect() {
+        if (connection != null) {
+            connection.retire();
+        }
+        endpoints.forEach(endpoint -> endpoint.closeIdle(0));
     }
 
     @Override
@@ -142,18 +171,40 @@ final class Node {
         return address.toString();
     }
 
-    /** With TLS, the socket is a layer over the raw one. */
-    private record Connection(Socket raw, Socket socket, InputStream in, long idleSince) {
-        Connection idleSince(long now) {
-            return new Connection(raw, socket, in, now);
+    private void sendResolved(Call call) {
+        if (endpoints.isEmpty()) {
+            cluster.reportFailure(this);
+            call.fail(host.problem(), false);
+        } else {
+            reroute(call);
         }
+    }
 
-        /** Closes without the farewell of TLS, which could block. */
-        void close() {
-            try {
-                raw.close();
-            } catch (IOException ignored) {
-                // Nothing is left to do with it.
+    private Endpoint endpointInUse() {
+        return connection != null ? connection.endpoint : endpoints.get(0);
+    }
+
+    private void moveToEnd(Endpoint endpoint) {
+        if (endpoints.remove(endpoint)) {
+            endpoints.add(endpoint);
+        }
+    }
+
+    /** Keeps the order of known addresses. New ones go before those that were demoted. */
+    private void setAddresses(List<InetAddress> found) {
+        for (var endpoint : List.copyOf(endpoints)) {
+            if (!found.contains(endpoint.ip)) {
+                endpoints.remove(endpoint);
+                endpoint.closeIdle(0);
+            }
+        }
+        int position = 0;
+        while (position < endpoints.size() && endpoints.get(position).demotedAt == -Hold.NEVER) {
+            position++;
+        }
+        for (var ip : found) {
+            if (endpoints.stream().noneMatch(endpoint -> endpoint.ip.equals(ip))) {
+                endpoints.add(position++, new Endpoint(ip, loop.threads));
             }
         }
     }

@@ -1,43 +1,77 @@
 package leasehold.client;
 
+import java.util.ArrayList;
+import java.util.List;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLSocketFactory;
 
 /**
- * Where the HTTP port of a node is.
+ * The address of a node's HTTP port.
  *
+ * @param prefix the path before {@code /v1}, without a trailing slash
  * @param tls null for plaintext
  */
-record NodeAddress(String host, int port, SSLSocketFactory tls) {
+record NodeAddress(String host, int port, String prefix, SSLSocketFactory tls) {
     static final int PORT = 7402;
 
-    private static final Pattern ADDRESS =
-            Pattern.compile("(?:(https?)://)?(\\[[0-9A-Fa-f:.]+]|[\\w.-]+)(?::(\\d{1,5}))?/?");
+    private static final Pattern ENTRY =
+            Pattern.compile("(?:([^:/]*)://)?(\\[[0-9A-Fa-f:.]+]|[\\w.-]+)(?::([^:/]*))?(/[!-~]*)?");
 
-    /** Reads {@code HOST:PORT}, also with a scheme. Without one, TLS is used if the certificate to trust was named. */
-    static NodeAddress parse(String text, SSLSocketFactory given) {
-        var parts = ADDRESS.matcher(text.strip());
-        if (!parts.matches()) { // The text is not repeated, because it may have a password in it.
-            throw new IllegalArgumentException(
-                    "invalid node address: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT");
+    /**
+     * Parses a list of {@code [http://|https://]HOST[:PORT][/PREFIX]}. Without a scheme, TLS is used if a factory is given. Errors
+     * do not quote the list, because it may contain a password.
+     */
+    static List<NodeAddress> parseList(String list, SSLSocketFactory tls) {
+        if (list.contains("@")) { // Checked first, because a password may contain a separator.
+            throw new IllegalArgumentException("invalid node address: a user name or password is not supported:"
+                    + " remove it, and set LEASEHOLD_TOKEN_FILE to authenticate");
         }
-        var scheme = parts.group(1);
-        var host = parts.group(2).replaceAll("[\\[\\]]", "");
-        if (scheme == null && parts.group(3) == null) {
-            throw new IllegalArgumentException(host + " has no port: use " + parts.group(2) + ":" + PORT);
+        var addresses = new ArrayList<NodeAddress>();
+        for (var quoted : list.split("[,;\\s\\h\\v]+")) {
+            var entry = quoted.replaceAll("^[\"']+|[\"']+$", "").strip();
+            if (!entry.isEmpty()) {
+                addresses.add(parse(entry, addresses.size() + 1, tls));
+            }
         }
-        boolean isEncrypted = scheme == null ? given != null : scheme.equals("https");
-        int port = parts.group(3) != null ? Integer.parseInt(parts.group(3)) : isEncrypted ? 443 : 80;
-        if (port < 1 || port > 65_535) {
-            throw new IllegalArgumentException(port + " is not a valid port");
-        }
-        var tls = given != null ? given : (SSLSocketFactory) SSLSocketFactory.getDefault();
-        return new NodeAddress(host, port, isEncrypted ? tls : null);
+        return addresses;
     }
 
-    /** Whether what is sent there stays on this machine. */
-    boolean isLocal() {
-        return host.equals("localhost") || host.matches("127(\\.\\d+){3}") || host.matches("[0:]*:0*1");
+    private static NodeAddress parse(String entry, int position, SSLSocketFactory given) {
+        if (entry.contains("?") || entry.contains("#")) {
+            throw invalid(position, entry.contains("?") ? "a query is not supported" : "a fragment is not supported");
+        }
+        var parts = ENTRY.matcher(entry);
+        if (!parts.matches()) {
+            throw invalid(position, "the host or prefix is malformed (an IPv6 address needs brackets)");
+        }
+        var scheme = parts.group(1);
+        if (scheme != null && !scheme.matches("(?i)https?")) {
+            throw invalid(position, "the scheme must be http or https");
+        }
+        boolean isEncrypted = scheme == null ? given != null : scheme.equalsIgnoreCase("https");
+        int port = scheme == null ? PORT : isEncrypted ? 443 : 80;
+        if (parts.group(3) != null) {
+            port = parts.group(3).matches("\\d{1,5}") ? Integer.parseInt(parts.group(3)) : 0;
+        }
+        if (port < 1 || port > 65_535) {
+            throw invalid(position, "the port must be between 1 and 65535");
+        }
+        var tls = !isEncrypted ? null : given != null ? given : (SSLSocketFactory) SSLSocketFactory.getDefault();
+        var prefix = parts.group(4) == null ? "" : parts.group(4).replaceFirst("/+$", "");
+        return new NodeAddress(parts.group(2).replaceAll("[\\[\\]]", ""), port, prefix, tls);
+    }
+
+    private static IllegalArgumentException invalid(int position, String why) {
+        return new IllegalArgumentException("invalid node address (entry " + position + "): " + why
+                + ": use [http://|https://]HOST[:PORT][/PREFIX]");
+    }
+
+    /** Returns whether requests are encrypted or stay on this machine. */
+    boolean mayCarryToken() {
+        return tls != null
+                || host.equalsIgnoreCase("localhost")
+                || host.matches("127(\\.\\d+){3}")
+                || host.matches("[0:]*:0*1");
     }
 
     String authority() {
@@ -46,6 +80,6 @@ record NodeAddress(String host, int port, SSLSocketFactory tls) {
 
     @Override
     public String toString() {
-        return (tls == null ? "http://" : "https://") + authority();
+        return (tls == null ? "http://" : "https://") + authority() + prefix;
     }
 }

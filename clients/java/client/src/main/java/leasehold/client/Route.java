@@ -30,6 +30,16 @@ final class Route {
         return failingSince;
     }
 
+    /** Whether every node has failed since the last response. */
+    boolean hasFailedEverywhere() {
+        return failures >= nodes;
+    }
+
+    /** The node's connection was closed, so the node must respond again before it gets a long poll. */
+    void reconnect() {
+        isProven = false;
+    }
+
     void answered(int by) {
         node = by;
         isProven = true;

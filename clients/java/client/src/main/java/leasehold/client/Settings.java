@@ -5,16 +5,9 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.security.GeneralSecurityException;
-import java.security.KeyStore;
-import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Stream;
-import javax.net.ssl.SSLContext;
-import javax.net.ssl.SSLSocketFactory;
-import javax.net.ssl.TrustManagerFactory;
 
 /** What all locks of a client have in common. */
 record Settings(
@@ -28,7 +21,7 @@ record Settings(
                     "no node address: pass one, such as 10.0.0.1:7402, or set LEASEHOLD_HTTP");
         }
         for (var node : nodes) {
-            if (!token.get().isEmpty() && node.tls() == null && !node.isLocal()) {
+            if (!node.mayCarryToken() && !token.get().isEmpty()) {
                 throw new IllegalArgumentException("the access token would be sent to " + node
                         + " in plaintext: use https://, or set tlsCa or LEASEHOLD_TLS_CA "
                         + "to a file with the output of `leasehold secret ca`");
@@ -52,14 +45,6 @@ record Settings(
                 .strip();
     }
 
-    static List<NodeAddress> nodes(Stream<String> addresses, SSLSocketFactory tls) {
-        return addresses
-                .flatMap(text -> Stream.of(text.split(",")))
-                .filter(address -> !address.isBlank())
-                .map(address -> NodeAddress.parse(address, tls))
-                .toList();
-    }
-
     /** Returns the token in the environment, or none. */
     static Token token(Map<String, String> environment) {
         var file = variable(environment, "LEASEHOLD_TOKEN_FILE");
@@ -69,27 +54,6 @@ record Settings(
         var token = variable(environment, "LEASEHOLD_TOKEN");
         // `leasehold lock` sets the same variable for its command, to a fencing token.
         return token.startsWith("lht_") ? Token.of(token) : Token.NONE;
-    }
-
-    /** Trusts the certificates in a file alone. */
-    static SSLSocketFactory trust(Path authority) {
-        try (var file = Files.newInputStream(authority)) {
-            var store = KeyStore.getInstance(KeyStore.getDefaultType());
-            store.load(null, null);
-            for (var certificate : CertificateFactory.getInstance("X.509").generateCertificates(file)) {
-                store.setCertificateEntry("ca-" + store.size(), certificate);
-            }
-            if (store.size() == 0) {
-                throw new IllegalArgumentException(authority + " contains no certificate");
-            }
-            var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
-            trust.init(store);
-            var context = SSLContext.getInstance("TLS");
-            context.init(null, trust.getTrustManagers(), null);
-            return context.getSocketFactory();
-        } catch (IOException | GeneralSecurityException problem) {
-            throw new IllegalArgumentException("cannot read the certificate in " + authority + ": " + problem, problem);
-        }
     }
 
     /** Returns {@code user@host:pid}. */

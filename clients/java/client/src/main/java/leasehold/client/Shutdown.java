@@ -10,50 +10,26 @@ import java.util.Set;
  * <p>Threads go on while it does. So work that can be interrupted is, and a lock is kept until its holder has closed it or
  * cannot go on, for as long as the grace period lasts.
  */
-final class Shutdown {
+final class Shutdown implements Runnable {
     private static final long LOOK_MS = 20;
     private static final Set<String> SPRING = Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private final Engine engine;
     private final Duration grace;
-    private final Thread hook = new Thread(null, this::run, "leasehold-shutdown", 0, false);
-    private boolean isArmed;
 
     Shutdown(Engine engine, Duration grace) {
         this.engine = engine;
         this.grace = grace;
     }
 
-    void arm() {
-        if (!isArmed) {
-            try {
-                Runtime.getRuntime().addShutdownHook(hook);
-                isArmed = true;
-            } catch (IllegalStateException shuttingDown) {
-                // Other hooks may still need locks. What they do not release expires.
-            }
-        }
-    }
-
-    /** Lets the client go, for example with a web application that is undeployed. */
-    void disarm() {
-        if (isArmed) {
-            try {
-                Runtime.getRuntime().removeShutdownHook(hook);
-                isArmed = false;
-            } catch (IllegalStateException shuttingDown) {
-                // It runs, and finds nothing to do.
-            }
-        }
-    }
-
-    private void run() {
+    @Override
+    public void run() {
         try {
             awaitSpring();
             engine.shutDown();
             engine.holds().forEach(Keeper::interruptWork);
-            long end = System.nanoTime() + grace.toNanos();
-            while (System.nanoTime() < end && engine.holds().stream().anyMatch(Shutdown::isInUse)) {
+            long end = System.nanoTime() + Clock.nanos(grace);
+            while (System.nanoTime() - end < 0 && engine.holds().stream().anyMatch(Shutdown::isInUse)) {
                 Thread.sleep(LOOK_MS);
             }
         } catch (InterruptedException hurry) {

@@ -4,7 +4,7 @@ import java.util.ArrayDeque;
 import java.util.Queue;
 import java.util.concurrent.Executor;
 
-/** Runs so many tasks at the same time, and the others in order. */
+/** Runs a limited number of tasks concurrently, and queues the others. */
 final class Slots implements Executor {
     private final Executor executor;
     private final Queue<Runnable> queue = new ArrayDeque<>();
@@ -24,13 +24,27 @@ final class Slots implements Executor {
             }
             free--;
         }
-        executor.execute(() -> runAll(task));
+        try {
+            executor.execute(() -> runAll(task));
+        } catch (RuntimeException | Error noThread) {
+            releaseSlot();
+            throw noThread;
+        }
     }
 
     private void runAll(Runnable first) {
-        for (var task = first; task != null; task = next()) {
-            task.run();
+        try {
+            for (var task = first; task != null; task = next()) {
+                task.run();
+            }
+        } catch (RuntimeException | Error problem) {
+            releaseSlot();
+            throw problem;
         }
+    }
+
+    private synchronized void releaseSlot() {
+        free++;
     }
 
     private synchronized Runnable next() {

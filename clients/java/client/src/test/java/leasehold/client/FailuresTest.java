@@ -9,9 +9,6 @@ import java.net.BindException;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -27,13 +24,13 @@ class FailuresTest {
     /** Its clock can be set forward, as by a suspend of the machine. */
     private Locks client(String... addresses) {
         var settings = new Settings(
-                Settings.nodes(Arrays.stream(addresses), null),
+                NodeAddress.parseList(String.join(",", addresses), null),
                 Token.NONE,
                 "",
                 "alice",
                 Duration.ofSeconds(6),
                 Duration.ZERO);
-        return new Locks(settings, new Clock(System::nanoTime, () -> System.nanoTime() + slept.get()));
+        return new Locks(settings, new Loop(new Clock(System::nanoTime, () -> System.nanoTime() + slept.get())));
     }
 
     @AfterEach
@@ -136,31 +133,5 @@ class FailuresTest {
         var error = assertThrows(RequestRejectedException.class, () -> locks.acquire("orders"));
         assertEquals("TOKEN_NEEDED", error.reason());
         assertEquals("cannot acquire orders: no token (TOKEN_NEEDED)", error.getMessage());
-    }
-
-    @Test
-    void manyWaitsTakeFewConnections() throws Exception {
-        var waiting = new ArrayList<CompletableFuture<HeldLock>>();
-        try (var held = locks.exclusive("orders").ttl(Duration.ofSeconds(30)).acquire()) {
-            for (int number = 0; number < 150; number++) {
-                waiting.add(
-                        locks.exclusive("orders").ttl(Duration.ofSeconds(30)).acquireAsync());
-            }
-            cluster.until("all wait", () -> cluster.queue("orders") == 150);
-            held.check();
-            // The first 16 in the queue, the holder, and those that were overtaken.
-            assertTrue(cluster.delayedMax() <= 40, () -> cluster.delayedMax() + " requests waited at nodes");
-        }
-        try (var next = CompletableFuture.anyOf(waiting.toArray(CompletableFuture<?>[]::new))
-                .thenApply(HeldLock.class::cast)
-                .get()) {
-            next.check();
-        }
-        for (var future : waiting) {
-            if (!future.cancel(false)) { // Its turn came before, so it has the lock, or had it.
-                future.get().close();
-            }
-        }
-        cluster.until("all have left", () -> cluster.queue("orders") == 0 && cluster.holder("orders") == 0);
     }
 }

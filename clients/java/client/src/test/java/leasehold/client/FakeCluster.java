@@ -1,16 +1,7 @@
 package leasehold.client;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import com.sun.net.httpserver.HttpExchange;
-import com.sun.net.httpserver.HttpServer;
-import com.sun.net.httpserver.HttpsConfigurator;
-import com.sun.net.httpserver.HttpsServer;
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.net.InetAddress;
-import java.net.InetSocketAddress;
-import java.net.Socket;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -40,7 +31,7 @@ public final class FakeCluster implements AutoCloseable {
     }
 
     /** A request that a node has received. */
-    public record Asked(Node node, String path, Map<String, Object> body, String authorization) {}
+    public record Asked(Node node, String path, Map<String, Object> body, String authorization, boolean isPlain) {}
 
     private static final class Hold {
         List<String> names = List.of();
@@ -54,8 +45,6 @@ public final class FakeCluster implements AutoCloseable {
             return ended == null && System.nanoTime() < until;
         }
     }
-
-    private static final List<Socket> RESERVATIONS = new ArrayList<>();
 
     public final List<Node> nodes = new ArrayList<>();
     public final List<Asked> asked = new ArrayList<>();
@@ -112,6 +101,11 @@ public final class FakeCluster implements AutoCloseable {
 
     public synchronized long asked(String path) {
         return asked.stream().filter(request -> request.path().equals(path)).count();
+    }
+
+    /** Returns how many long polls are waiting at the nodes. */
+    synchronized int delayed() {
+        return delayed;
     }
 
     /** Returns how many requests have waited at the nodes at the same time. */
@@ -231,45 +225,30 @@ public final class FakeCluster implements AutoCloseable {
         return isReleased ? Map.of("released", true) : Map.of("released", false, "reason", hold.ended);
     }
 
-    /**
-     * Returns a port that stays reserved until the JVM exits. Clients keep retrying a stopped node, and must not reach the node of
-     * another test there.
-     */
-    private static synchronized int reservedPort() throws IOException {
-        var socket = new Socket();
-        socket.setReuseAddress(true);
-        socket.bind(new InetSocketAddress(0));
-        RESERVATIONS.add(socket);
-        return socket.getLocalPort();
-    }
-
     /** One node, on a port of its own. */
     public final class Node {
         public volatile Mood mood = Mood.WELL;
         public volatile int status = 503;
         public volatile String instead = "";
-        private final HttpServer server;
+        /** Whether it has the WebSocket. */
+        volatile boolean isCurrent = true;
+
+        volatile boolean isLeader = true;
+        /** Requests on this path get no response until it is changed. */
+        volatile String stalledPath = "";
+
+        final FakePort port;
 
         private Node(SSLContext tls) {
             try {
-                var address = new InetSocketAddress(InetAddress.getLoopbackAddress(), reservedPort());
-                if (tls == null) {
-                    server = HttpServer.create(address, 0);
-                } else {
-                    var encrypted = HttpsServer.create(address, 0);
-                    encrypted.setHttpsConfigurator(new HttpsConfigurator(tls));
-                    server = encrypted;
-                }
+                port = new FakePort(this, tls, threads);
             } catch (IOException problem) {
                 throw new UncheckedIOException(problem);
             }
-            server.setExecutor(threads);
-            server.createContext("/", this::serve);
-            server.start();
         }
 
         public String address() {
-            return "127.0.0.1:" + server.getAddress().getPort();
+            return "127.0.0.1:" + port.number();
         }
 
         /** From now on, it answers so. */
@@ -282,39 +261,42 @@ public final class FakeCluster implements AutoCloseable {
         /** Closes the port and all connections, as if it had been killed. */
         public void stop() {
             mood = Mood.CUTS;
-            server.stop(0);
+            port.stop();
         }
 
-        private void serve(HttpExchange exchange) throws IOException {
-            try (exchange) {
-                var path = exchange.getRequestURI().getPath();
-                @SuppressWarnings("unchecked")
-                var body = (Map<String, Object>)
-                        Json.read(new String(exchange.getRequestBody().readAllBytes(), UTF_8));
-                synchronized (FakeCluster.this) {
-                    asked.add(new Asked(
-                            this, path, body, exchange.getRequestHeaders().getFirst("Authorization")));
-                    FakeCluster.this.notifyAll();
-                    while (mood == Mood.HANGS) {
-                        FakeCluster.this.wait(20);
-                    }
+        boolean acceptsUpgrade() throws IOException, InterruptedException {
+            misbehave("/v1/connect");
+            return isCurrent;
+        }
+
+        FakePort.Response respond(String path, Object json, String authorization, boolean isPlain)
+                throws IOException, InterruptedException {
+            @SuppressWarnings("unchecked")
+            var body = (Map<String, Object>) json;
+            synchronized (FakeCluster.this) {
+                asked.add(new Asked(this, path, body, authorization, isPlain));
+                FakeCluster.this.notifyAll();
+            }
+            misbehave(path);
+            if (mood == Mood.SAYS) {
+                return new FakePort.Response(status, instead);
+            }
+            var response = switch (path) {
+                case "/v1/hold" -> hold(body);
+                case "/v1/release" -> release(body);
+                default -> look(body.get("name").toString());
+            };
+            return new FakePort.Response(200, Json.write(response));
+        }
+
+        private void misbehave(String path) throws IOException, InterruptedException {
+            synchronized (FakeCluster.this) {
+                while (mood == Mood.HANGS || path.equals(stalledPath)) {
+                    FakeCluster.this.wait(20);
                 }
-                if (mood == Mood.CUTS) {
-                    return;
-                }
-                var answer = mood == Mood.SAYS
-                        ? instead
-                        : Json.write(
-                                switch (path) {
-                                    case "/v1/hold" -> hold(body);
-                                    case "/v1/release" -> release(body);
-                                    default -> look(body.get("name").toString());
-                                });
-                var bytes = answer.getBytes(UTF_8);
-                exchange.sendResponseHeaders(mood == Mood.SAYS ? status : 200, bytes.length);
-                exchange.getResponseBody().write(bytes);
-            } catch (InterruptedException stopped) {
-                Thread.currentThread().interrupt();
+            }
+            if (mood == Mood.CUTS) {
+                throw new IOException("cut");
             }
         }
 

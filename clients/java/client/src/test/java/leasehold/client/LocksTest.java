@@ -78,6 +78,39 @@ class LocksTest {
     }
 
     @Test
+    void waitsOfAnyLengthAcquireAFreeLock() throws Exception {
+        var longest = Duration.ofSeconds(Long.MAX_VALUE);
+        for (var wait : List.of(Duration.ofNanos(1), longest, longest.negated())) {
+            locks.tryAcquire("orders", wait).lock().closeAfter(longest.negated());
+        }
+    }
+
+    @Test
+    void theShortestWaitForAHeldLockTimesOut() throws Exception {
+        try (var held = locks.acquire("orders")) {
+            assertFalse(locks.tryAcquire("orders", Duration.ofNanos(1)).isAcquired());
+            held.check();
+        }
+    }
+
+    @Test
+    void aBackgroundReleasePrecedesOnlyRequestsForItsLocks() throws Exception {
+        cluster.nodes.forEach(node -> node.stalledPath = "/v1/release");
+        var lock = locks.exclusive("orders", "stock").acquire();
+        lock.releaseInBackground();
+        assertFalse(lock.isHeld());
+        lock.close();
+        var next = locks.exclusive("stock").acquireAsync();
+        var other = locks.acquire("prices");
+        assertEquals(0, cluster.queue("stock"));
+        cluster.nodes.forEach(node -> node.stalledPath = "");
+        next.get().releaseInBackground();
+        other.releaseInBackground();
+        locks.close();
+        assertEquals(0, cluster.holder("stock") + cluster.holder("prices"));
+    }
+
+    @Test
     void anInterruptedWaitLeavesNothingBehind() throws Exception {
         try (var held = locks.acquire("orders")) {
             var outcome = new CompletableFuture<Object>();

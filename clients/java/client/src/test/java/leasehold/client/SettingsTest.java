@@ -1,11 +1,12 @@
 package leasehold.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.InetAddress;
 import java.net.UnknownHostException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -13,7 +14,8 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
@@ -21,7 +23,7 @@ import org.junit.jupiter.api.io.TempDir;
 @Timeout(60)
 class SettingsTest {
     private static List<String> nodes(String addresses) {
-        return Settings.nodes(List.of(addresses).stream(), null).stream()
+        return NodeAddress.parseList(addresses, null).stream()
                 .map(NodeAddress::toString)
                 .toList();
     }
@@ -31,10 +33,24 @@ class SettingsTest {
         assertEquals(
                 List.of("http://10.0.0.1:7402", "http://a-b.c:1", "https://x:443", "http://[::1]:7402"),
                 nodes("10.0.0.1:7402, http://a-b.c:1/,https://x,[::1]:7402,"));
-        for (var wrong : new String[] {"node-1", "ftp://x:1", "http://me:secret@x:1", "x:1/path", "x:70000", "a b:1"}) {
-            var error = assertThrows(IllegalArgumentException.class, () -> nodes(wrong), wrong);
-            assertFalse(error.getMessage().contains("secret"));
-        }
+        assertEquals(
+                List.of("http://a_b:7402", "http://c.:80/x/y", "https://[::1]:443", "http://d:1/z"),
+                nodes(" 'a_b';\"HTTP://c./x/y//\"\n\thTTps://[::1] ,, d:1/z"));
+        var problems = Map.of(
+                "ftp://x:1", "scheme",
+                "http://me:secret@x:1", "user name",
+                "http://me:secret,1@x:1", "user name",
+                "x:1/?secret", "query",
+                "x#secret", "fragment",
+                "x:70000", "port",
+                "x:0", "port",
+                "x:secret", "port",
+                "::1", "brackets");
+        problems.forEach((wrong, problem) -> {
+            var message = assertThrows(IllegalArgumentException.class, () -> nodes(wrong), wrong)
+                    .getMessage();
+            assertTrue(message.contains(problem) && !message.contains("secret"), message);
+        });
         assertThrows(IllegalArgumentException.class, () -> new Locks.Builder(Map.of("LEASEHOLD_HTTP", ",")).build());
     }
 
@@ -59,7 +75,9 @@ class SettingsTest {
             Files.writeString(file, "lht_second\n");
             cluster.nodes.get(0).says(401, "{\"reason\": \"TOKEN_UNKNOWN\", \"message\": \"unknown\"}");
             assertThrows(RequestRejectedException.class, () -> locks.acquire("orders"));
-            assertEquals("Bearer lht_second", cluster.asked.get(5).authorization());
+            cluster.until(
+                    "it is sent",
+                    () -> "Bearer lht_second".equals(cluster.asked.get(5).authorization()));
         }
     }
 
@@ -73,40 +91,71 @@ class SettingsTest {
                 .build();
     }
 
-    @Test
-    void aSlowNameServerDelaysOnlyTheFirstRequest() throws Exception {
-        var isSlow = new CountDownLatch(1);
-        var asked = new CompletableFuture<Void>();
-        var found = new InetAddress[] {InetAddress.getLoopbackAddress()};
-        var first = new CompletableFuture<Void>();
-        var host = new Host(
-                "node-1",
-                name -> {
-                    if (first.isDone()) {
-                        asked.complete(null);
-                        await(isSlow);
-                        throw new UnknownHostException(name);
-                    }
-                    return found;
-                },
-                task -> new Thread(task).start());
-        assertEquals(found[0], host.addresses()[0]);
-        first.complete(null);
-        while (!asked.isDone()) { // Until the name is looked up again.
-            assertEquals(found[0], host.addresses()[0]);
-            Thread.sleep(10);
-        }
-        assertEquals(found[0], host.addresses()[0]);
-        isSlow.countDown();
-        assertEquals(found[0], host.addresses()[0]);
+    /** Returns a text in all the forms that Windows programs save. */
+    static List<byte[]> encodings(String text) {
+        var crlf = text.replace("\n", "\r\n");
+        return Stream.of(StandardCharsets.UTF_8, StandardCharsets.UTF_16LE, StandardCharsets.UTF_16BE)
+                .flatMap(charset -> Stream.of(crlf.getBytes(charset), ("\ufeff" + crlf).getBytes(charset)))
+                .toList();
     }
 
-    private static void await(CountDownLatch latch) {
-        try {
-            latch.await();
-        } catch (InterruptedException impossible) {
-            throw new AssertionError(impossible);
+    @Test
+    void tokenFilesAreReadInEveryEncoding(@TempDir Path directory) throws Exception {
+        for (var bytes : encodings("lht_1\n")) {
+            assertEquals(
+                    "lht_1",
+                    Token.from(Files.write(directory.resolve("token"), bytes)).get());
         }
+    }
+
+    @Test
+    void anUnusableTokenFileIsReportedAndReadAgain(@TempDir Path directory) throws Exception {
+        var file = directory.resolve("token");
+        var token = Token.from(file);
+        assertTrue(token.problem().startsWith("cannot read the token file " + file), token.problem());
+        Files.writeString(file, "lht_1");
+        assertEquals("lht_1", token.get());
+        for (var unusable : List.of("", "two words")) {
+            Files.writeString(file, unusable);
+            token.reread();
+            assertEquals("lht_1", token.get());
+        }
+        Files.writeString(file, "lht_2");
+        assertTrue(token.isReplaced("lht_1"));
+        assertTrue(token.isReplaced("lht_1"), "for a concurrent request, too");
+    }
+
+    @Test
+    void aTokenThatAppearsLaterIsNotSentInPlaintext(@TempDir Path directory) throws Exception {
+        var file = Files.writeString(directory.resolve("token"), "");
+        var address = NodeAddress.parseList("remote", null).get(0);
+        var node = new Node(null, new Loop(new Clock()), address, Token.from(file), name -> new InetAddress[0]);
+        Files.writeString(file, "lht_1");
+        assertEquals("", node.token.get());
+    }
+
+    @Test
+    void aSlowNameServerDelaysOnlyTheFirstRequest() throws Exception {
+        var loop = new Loop(new Clock());
+        var lookups = new AtomicInteger();
+        var hang = new CompletableFuture<Void>();
+        Host.Resolver resolver = name -> {
+            if (lookups.incrementAndGet() > 1) {
+                hang.join();
+                throw new UnknownHostException(name);
+            }
+            return new InetAddress[] {InetAddress.getLoopbackAddress()};
+        };
+        var host = new Host("node-1", resolver, loop, addresses -> {});
+        for (int request = 0; request < 3; request++) {
+            var resolved = new CompletableFuture<Void>();
+            loop.run(() -> {
+                host.refresh(0);
+                host.whenResolved(() -> resolved.complete(null));
+            });
+            resolved.get();
+        }
+        hang.complete(null);
     }
 
     @Test

@@ -1,8 +1,11 @@
 package leasehold.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -10,7 +13,12 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyStore;
+import java.security.cert.CertificateException;
+import java.security.cert.CertificateFactory;
+import java.security.cert.X509Certificate;
+import java.util.ArrayList;
 import java.util.Base64;
+import java.util.List;
 import java.util.Map;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
@@ -19,13 +27,24 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** What other ports than those of healthy nodes answer. */
+/** HTTP framing and TLS on one connection. */
 @Timeout(60)
-class NodeTest {
-    private static HttpAnswer post(String address, SSLSocketFactory tls) throws Exception {
-        var node = new Node(NodeAddress.parse(address, tls), Token.NONE, task -> new Thread(task).start());
-        return node.post(new Exchange(
-                node, "/v1/release", "{\"id\": \"1\"}".getBytes(StandardCharsets.UTF_8), (answer, problem) -> {}));
+class LinkTest {
+    private record Response(int status, String body, boolean isReusable) {}
+
+    /** Connects to this machine, whatever the name in the address. */
+    private static Response post(String text, SSLSocketFactory tls) throws IOException {
+        var address = NodeAddress.parseList(text, tls).get(0);
+        var link = new Link();
+        try {
+            link.connect(address, InetAddress.getLoopbackAddress());
+            link.write(HttpHead.request("POST", address, "/v1/release", "", "Content-Length: 2"));
+            link.write("{}".getBytes(StandardCharsets.UTF_8));
+            var head = HttpHead.read(link.in());
+            return new Response(head.status(), head.readBody(link.in()), head.isReusable());
+        } finally {
+            link.close();
+        }
     }
 
     private static String problem(String address, SSLSocketFactory tls) {
@@ -33,18 +52,27 @@ class NodeTest {
     }
 
     @Test
-    void answersAreReadAsProxiesSendThem() throws Exception {
+    void responsesAreReadInEveryFraming() throws Exception {
         var start = "HTTP/1.1 200 OK\r\n";
-        for (var text : new String[] {
-            start + "Transfer-Encoding: chunked\r\n\r\n1;x=y\r\n{\r\n1\r\n}\r\n0\r\nX: y\r\n\r\n",
-            "HTTP/1.1 100 Continue\r\n\r\n" + start + "content-length: 2\r\n\r\n{}",
-            "HTTP/1.0 200 OK\r\n\r\n{}"
-        }) {
-            try (var port = new Port(text)) {
-                var answer = post(port.address(), null);
-                assertEquals("{}", answer.body(), text);
-                assertEquals(200, answer.status());
-                assertEquals(!text.startsWith("HTTP/1.0"), answer.isKept());
+        var reusable = new Response(200, "{}", true);
+        var responses = Map.of(
+                start + "Transfer-Encoding: chunked\r\n\r\n1\t;x=y\r\n{\r\n1\r\n}\r\n0\r\nX: y\r\n\r\n",
+                reusable,
+                start + "Content-Length: x\r\nTRANSFER-ENCODING:\r\n Chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
+                reusable,
+                "HTTP/1.1 100 Continue\r\n\r\n" + start + "content-length: 2\r\n\r\n{}",
+                reusable,
+                "\r\nHTTP/1.1 200\nContent-Length: 2, 2\n\n{}",
+                reusable,
+                "HTTP/1.1 204 No Content\r\n\r\n",
+                new Response(204, "", true),
+                start + "\r\n{}",
+                new Response(200, "{}", false),
+                "HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\n{}",
+                new Response(200, "{}", false));
+        for (var response : responses.entrySet()) {
+            try (var port = new Port(response.getKey())) {
+                assertEquals(response.getValue(), post(port.address(), null), response.getKey());
             }
         }
     }
@@ -68,8 +96,7 @@ class NodeTest {
         try (var cluster = new FakeCluster(1, identity("node.p12", certificate))) {
             // The first encrypted connection of a JVM may take longer than a lock waits for an answer.
             assertEquals(
-                    200,
-                    post(cluster.addresses()[0], Settings.trust(certificate)).status());
+                    200, post(cluster.addresses()[0], Tls.trust(certificate)).status());
             var locks = new Locks.Builder(Map.of("LEASEHOLD_TLS_CA", certificate.toString()))
                     .nodes(cluster.addresses())
                     .build();
@@ -81,17 +108,51 @@ class NodeTest {
         try (var other = new FakeCluster(1, identity("elsewhere.p12", certificate))) {
             assertEquals(
                     "invalid certificate: No subject alternative names matching IP address 127.0.0.1 found",
-                    problem(other.addresses()[0], Settings.trust(certificate)));
+                    problem(other.addresses()[0], Tls.trust(certificate)));
+        }
+    }
+
+    @Test
+    void hostNamesAreVerifiedInEveryForm(@TempDir Path directory) throws Exception {
+        var certificate = directory.resolve("ca.pem");
+        try (var cluster = new FakeCluster(1, identity("names.p12", certificate))) {
+            var tls = Tls.trust(certificate);
+            var port = ":" + cluster.nodes.get(0).port.number();
+            for (var name : List.of("locks", "LOCKS.", "a.example.test.")) {
+                assertEquals(200, post(name + port, tls).status(), name);
+            }
+            assertTrue(problem("other" + port, tls).startsWith("invalid certificate: "));
+        }
+        // The JDK's server rejects an underscore in the handshake, so these names are checked without one.
+        var parsed = (X509Certificate) CertificateFactory.getInstance("X.509")
+                .generateCertificate(new ByteArrayInputStream(Files.readAllBytes(certificate)));
+        Tls.verifyName(parsed, "SHOP_locks_1");
+        Tls.verifyName(parsed, "a_b.example.test");
+        for (var name : List.of("shop_locks_2", "a.b_c.example.test")) {
+            assertThrows(CertificateException.class, () -> Tls.verifyName(parsed, name), name);
+        }
+    }
+
+    @Test
+    void caFilesAreReadInEveryEncoding(@TempDir Path directory) throws Exception {
+        var file = directory.resolve("ca.pem");
+        identity("node.p12", file);
+        var pem = Files.readString(file);
+        var forms = new ArrayList<>(SettingsTest.encodings(pem));
+        forms.add(Base64.getMimeDecoder().decode(pem.replaceAll("-----.*-----", "")));
+        for (var bytes : forms) {
+            assertNotNull(Tls.trust(Files.write(file, bytes)));
         }
     }
 
     /**
      * Returns the identity of a server, and writes its certificate to a file. {@code keytool -genkeypair -keyalg EC -keystore
-     * node.p12 -storepass secret -alias node -dname CN=node -ext san=ip:127.0.0.1 -validity 36500} makes one.
+     * node.p12 -storepass secret -alias node -dname CN=node -ext san=ip:127.0.0.1 -validity 36500} makes one. Keytool
+     * rejects underscores, so {@code names.p12} comes from {@code openssl req -x509} and {@code openssl pkcs12 -export}.
      */
     private static SSLContext identity(String name, Path file) throws Exception {
         var keys = KeyStore.getInstance("PKCS12");
-        try (var store = NodeTest.class.getResourceAsStream(name)) {
+        try (var store = LinkTest.class.getResourceAsStream(name)) {
             keys.load(store, "secret".toCharArray());
         }
         var encoder = Base64.getMimeEncoder(64, new byte[] {'\n'});

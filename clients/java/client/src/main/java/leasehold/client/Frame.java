@@ -1,0 +1,31 @@
+package leasehold.client;
+
+import java.nio.ByteBuffer;
+
+/** A WebSocket control frame, or a whole message (RFC 6455, section 5). */
+record Frame(int opcode, byte[] payload) {
+    static final int CONTINUATION = 0;
+    static final int TEXT = 1;
+    static final int CLOSE = 8;
+    static final int PING = 9;
+    static final int PONG = 10;
+
+    /** Returns it as one final frame from a client. */
+    byte[] encodeMasked() {
+        int length = payload.length;
+        int lengthBytes = length < 126 ? 0 : length <= 0xffff ? 2 : 8;
+        var frame = ByteBuffer.allocate(6 + lengthBytes + length).put((byte) (0x80 | opcode));
+        switch (lengthBytes) {
+            case 0 -> frame.put((byte) (0x80 | length));
+            case 2 -> frame.put((byte) (0x80 | 126)).putShort((short) length);
+            default -> frame.put((byte) (0x80 | 127)).putLong(length);
+        }
+        var mask = Entropy.bytes(4);
+        int start = frame.put(mask).position();
+        var bytes = frame.array();
+        for (int at = 0; at < length; at++) {
+            bytes[start + at] = (byte) (payload[at] ^ mask[at & 3]);
+        }
+        return bytes;
+    }
+}

@@ -1,0 +1,47 @@
+package leasehold.client;
+
+import java.io.BufferedInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.OutputStream;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.util.concurrent.TimeUnit;
+
+/** A TCP connection, with TLS if the address has it. Any thread may close it at any time, also while it connects. */
+final class Link {
+    /** Firewalls drop idle connections silently, but none that was used so recently. */
+    static final long IDLE_MAX = TimeUnit.SECONDS.toNanos(15);
+
+    private static final int CONNECT_MS_MAX = 2_500;
+
+    private final Socket tcp = new Socket();
+    private InputStream in;
+    private OutputStream out;
+
+    void connect(NodeAddress address, InetAddress ip) throws IOException {
+        tcp.setTcpNoDelay(true);
+        tcp.connect(new InetSocketAddress(ip, address.port()), CONNECT_MS_MAX);
+        var socket = address.tls() == null ? tcp : Tls.handshake(tcp, address);
+        in = new BufferedInputStream(socket.getInputStream());
+        out = socket.getOutputStream();
+    }
+
+    InputStream in() {
+        return in;
+    }
+
+    void write(byte[] bytes) throws IOException {
+        out.write(bytes);
+    }
+
+    /** Sends no TLS close_notify, because that could block. */
+    void close() {
+        try {
+            tcp.close();
+        } catch (IOException ignored) {
+            // The descriptor is released either way.
+        }
+    }
+}

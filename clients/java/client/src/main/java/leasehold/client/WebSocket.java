@@ -1,0 +1,211 @@
+package leasehold.client;
+
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.ByteArrayOutputStream;
+import java.io.EOFException;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ProtocolException;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.Base64;
+import java.util.Queue;
+import java.util.concurrent.ArrayBlockingQueue;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.locks.LockSupport;
+
+/**
+ * The I/O of a connection to {@code /v1/connect}. One thread connects and reads, and another writes, so a node that stops reading
+ * blocks neither the loop nor a caller.
+ */
+final class WebSocket {
+    /** Called on the loop. */
+    interface Listener {
+        /** TCP and TLS are established, and the upgrade is being requested. */
+        void onConnected();
+
+        /** The token counts as replaced if the message has a 401 and the token file now has another token. */
+        void onMessage(Message message, boolean isTokenReplaced);
+
+        void onEnd(Throwable problem);
+    }
+
+    /** A message takes no more requests once it has this size. */
+    static final int BATCH_BYTES = 64 * 1024;
+
+    private static final String SUBPROTOCOL = "leasehold.v1";
+    /** From RFC 6455, section 1.3. */
+    private static final String ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+    private static final int TOKEN_REVOKED = 1008;
+    private static final byte[] NORMAL_CLOSURE = {0x03, (byte) 0xe8};
+    private static final int PONGS_MAX = 16;
+
+    private final Node node;
+    private final InetAddress ip;
+    private final Listener listener;
+    private final Queue<Call> outbox = new ConcurrentLinkedQueue<>();
+    private final Queue<byte[]> pongs = new ArrayBlockingQueue<>(PONGS_MAX);
+    private volatile Link link = new Link();
+    private volatile Thread writer;
+    private volatile boolean isClosing;
+    /** The token that the connection was opened with. Confined to the reader. */
+    private String secret;
+
+    WebSocket(Node node, InetAddress ip, Listener listener) {
+        this.node = node;
+        this.ip = ip;
+        this.listener = listener;
+    }
+
+    void start() {
+        try {
+            node.loop.threads.execute(this::read);
+        } catch (OutOfMemoryError noThread) {
+            node.loop.run(() -> listener.onEnd(noThread));
+        }
+    }
+
+    /** Queues a request until the next {@link #flush}. */
+    void enqueue(Call call) {
+        outbox.add(call);
+    }
+
+    void flush() {
+        LockSupport.unpark(writer);
+    }
+
+    /** Sends a close frame, then closes the socket. If the node does not read, only {@link #abort} ends that. */
+    void close() {
+        isClosing = true;
+        flush();
+    }
+
+    void abort() {
+        close();
+        link.close();
+    }
+
+    private void read() {
+        try {
+            handshake();
+            node.loop.threads.execute(this::write);
+            var frames = new FrameReader(link.in());
+            while (true) {
+                receive(frames.next());
+            }
+        } catch (IOException | RuntimeException | OutOfMemoryError problem) {
+            node.loop.run(() -> listener.onEnd(problem));
+        }
+    }
+
+    private void handshake() throws IOException {
+        var key = Base64.getEncoder().encodeToString(Entropy.bytes(16));
+        secret = node.token.get();
+        var head = requestUpgrade(key);
+        if (head.status() == 401 && node.token.isReplaced(secret)) {
+            link.close();
+            link = new Link();
+            secret = node.token.get();
+            head = requestUpgrade(key);
+        }
+        if (head.status() != 101
+                || !head.lists("upgrade", "websocket")
+                || !head.field("sec-websocket-accept").equals(acceptFor(key))) {
+            throw new ProtocolException("the upgrade to a WebSocket failed (HTTP " + head.status() + ")");
+        }
+    }
+
+    private HttpHead requestUpgrade(String key) throws IOException {
+        if (isClosing) { // An abort may have missed this link.
+            link.close();
+        }
+        link.connect(node.address, ip);
+        node.loop.run(listener::onConnected);
+        var fields = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
+                + key + "\r\nSec-WebSocket-Protocol: " + SUBPROTOCOL;
+        link.write(HttpHead.request("GET", node.address, "/v1/connect", secret, fields));
+        return HttpHead.read(link.in());
+    }
+
+    static String acceptFor(String key) {
+        try {
+            var digest = MessageDigest.getInstance("SHA-1").digest((key + ACCEPT_SUFFIX).getBytes(ISO_8859_1));
+            return Base64.getEncoder().encodeToString(digest);
+        } catch (NoSuchAlgorithmException missing) {
+            throw new IllegalStateException(missing);
+        }
+    }
+
+    private void receive(Frame frame) throws IOException {
+        var payload = frame.payload();
+        switch (frame.opcode()) {
+            case Frame.TEXT -> {
+                var message = Message.parse(new String(payload, UTF_8));
+                boolean isTokenReplaced = message.hasStatus(401) && node.token.isReplaced(secret);
+                node.loop.run(() -> listener.onMessage(message, isTokenReplaced));
+            }
+            case Frame.PING -> {
+                while (!pongs.offer(payload)) { // RFC 6455 requires a pong only for the latest ping.
+                    pongs.poll();
+                }
+                flush();
+            }
+            case Frame.PONG -> {}
+            case Frame.CLOSE -> {
+                int code = payload.length < 2 ? 1005 : (payload[0] & 0xff) << 8 | payload[1] & 0xff;
+                if (code == TOKEN_REVOKED) {
+                    node.token.reread();
+                }
+                throw new EOFException("the node closed the connection (code " + code + ")");
+            }
+            default -> throw new ProtocolException(Hold.NO_NODE);
+        }
+    }
+
+    private void write() {
+        writer = Thread.currentThread();
+        var batch = new ByteArrayOutputStream();
+        try {
+            while (!isClosing) {
+                var pong = pongs.poll();
+                if (pong != null) {
+                    link.write(new Frame(Frame.PONG, pong).encodeMasked());
+                } else if (fill(batch)) {
+                    link.write(new Frame(Frame.TEXT, batch.toByteArray()).encodeMasked());
+                } else {
+                    Thread.interrupted(); // A pending interrupt would turn this loop into a spin.
+                    LockSupport.park(this);
+                }
+            }
+            link.write(new Frame(Frame.CLOSE, NORMAL_CLOSURE).encodeMasked());
+        } catch (IOException broken) {
+            // The reader reports it, after the responses that have already arrived.
+        } finally {
+            writer = null;
+            if (isClosing) {
+                link.close();
+            }
+        }
+    }
+
+    /** Replaces the batch with a JSON array of queued requests. Returns false if there are none. */
+    private boolean fill(ByteArrayOutputStream batch) {
+        batch.reset();
+        while (batch.size() < BATCH_BYTES && !outbox.isEmpty()) {
+            var call = outbox.remove();
+            if (!call.isDone()) {
+                var name = call.path.equals(Hold.HOLD) ? "hold" : "release";
+                batch.write(batch.size() == 0 ? '[' : ',');
+                batch.writeBytes(
+                        ("{\"n\":" + call.number + ",\"call\":\"" + name + "\",\"body\":").getBytes(ISO_8859_1));
+                batch.writeBytes(call.body);
+                batch.write('}');
+            }
+        }
+        batch.write(']');
+        return batch.size() > 1;
+    }
+}

@@ -1,0 +1,57 @@
+package leasehold.client;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.io.ByteArrayInputStream;
+import java.net.ProtocolException;
+import java.util.HexFormat;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+class FramesTest {
+    private static FrameReader reader(String hex) {
+        return new FrameReader(new ByteArrayInputStream(HexFormat.of().parseHex(hex.replace(" ", ""))));
+    }
+
+    @Test
+    void fragmentsAreJoinedAroundAPing() throws Exception {
+        var frames = reader("0102 61c3  8901 78  007e0000  807f0000000000000001 a9");
+        assertEquals(Frame.PING, frames.next().opcode());
+        var message = frames.next();
+        assertEquals(Frame.TEXT, message.opcode());
+        assertEquals("aé", new String(message.payload(), UTF_8));
+    }
+
+    @ParameterizedTest
+    @ValueSource(
+            strings = {
+                "8180", // masked
+                "c100", // compressed
+                "8000", // a continuation without a start
+                "0100 8100", // a start within a message
+                "0900", // a fragmented ping
+                "897e007e", // a long ping
+                "817f0000000000200001",
+                "817fffffffffffffffff",
+                "010100 807f0000000000200000"
+            })
+    void invalidFramesAreRejected(String hex) {
+        assertThrows(ProtocolException.class, reader(hex)::next);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"125, 81fd", "126, 81fe007e", "65535, 81feffff", "65536, 81ff0000000000010000"})
+    void lengthsUseTheShortestEncoding(int length, String head) {
+        var frame = new Frame(Frame.TEXT, new byte[length]).encodeMasked();
+        assertEquals(head, HexFormat.of().formatHex(frame, 0, frame.length - length - 4));
+    }
+
+    @Test
+    void theAcceptValueIsThatOfRfc6455() {
+        assertEquals("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=", WebSocket.acceptFor("dGhlIHNhbXBsZSBub25jZQ=="));
+    }
+}

@@ -1,0 +1,57 @@
+package leasehold.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Phaser;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class LoopTest {
+    private final Loop loop = new Loop(new Clock());
+
+    @Test
+    void aCallerReturnsFromALoopThatNeverGoesIdle() throws Exception {
+        var returned = new CompletableFuture<Void>();
+        var ended = new CompletableFuture<Void>();
+        loop.run(new Runnable() {
+            @Override
+            public void run() {
+                loop.run(returned.isDone() ? () -> ended.complete(null) : this);
+            }
+        });
+        returned.complete(null);
+        ended.get();
+    }
+
+    @Test
+    void timersRunInTheOrderOfTheirLatestTimes() throws Exception {
+        var order = new ArrayList<String>();
+        var ended = new CompletableFuture<Void>();
+        loop.run(() -> {
+            var moved = loop.timer(() -> order.add("moved"));
+            var cancelled = loop.timer(() -> order.add("cancelled"));
+            moved.setAt(Hold.NEVER / 2);
+            cancelled.setAt(0);
+            loop.timer(() -> ended.complete(null)).setAt(3);
+            loop.timer(() -> order.add("first")).setAt(1);
+            moved.setAt(2);
+            cancelled.cancel();
+        });
+        ended.get();
+        assertEquals(List.of("first", "moved"), order);
+    }
+
+    @Test
+    void callbacksThatBlockDoNotDelayEachOther() throws Exception {
+        var callbacks = new Callbacks(loop);
+        var all = new Phaser(21);
+        for (int task = 0; task < 20; task++) {
+            callbacks.execute(all::arriveAndAwaitAdvance);
+        }
+        all.awaitAdvanceInterruptibly(all.arrive());
+    }
+}

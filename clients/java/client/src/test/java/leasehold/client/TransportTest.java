@@ -1,0 +1,106 @@
+package leasehold.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** Limits of the two transports. tests/clients/transport covers their behaviour against real nodes. */
+@Timeout(60)
+class TransportTest {
+    private final FakeCluster cluster = new FakeCluster(1);
+    private final FakeCluster.Node node = cluster.nodes.get(0);
+    private final AtomicInteger threadsLeft = new AtomicInteger(Integer.MAX_VALUE);
+    private final ThreadFactory threads = task -> {
+        if (threadsLeft.getAndDecrement() <= 0) {
+            throw new OutOfMemoryError("unable to create native thread");
+        }
+        var thread = new Thread(task);
+        thread.setDaemon(true);
+        return thread;
+    };
+    private final Locks locks = new Locks(
+            new Settings(
+                    NodeAddress.parseList(node.address(), null),
+                    Token.NONE,
+                    "",
+                    "alice",
+                    Duration.ofMinutes(1),
+                    Duration.ZERO),
+            new Loop(new Clock(), threads));
+
+    @AfterEach
+    void stop() {
+        locks.close();
+        cluster.close();
+    }
+
+    @Test
+    void plainLongPollsAreBounded() throws Exception {
+        node.isCurrent = false;
+        var held = locks.acquire("orders");
+        var waiting = Stream.generate(locks.exclusive("orders")::acquireAsync)
+                .limit(120)
+                .toList();
+        cluster.until("all wait", () -> cluster.queue("orders") == 120 && cluster.delayed() >= 99);
+        assertTrue(cluster.delayedMax() <= 100, () -> cluster.delayedMax() + " long polls");
+        waiting.forEach(future -> future.thenAccept(HeldLock::close));
+        held.close();
+        CompletableFuture.allOf(waiting.toArray(CompletableFuture<?>[]::new)).get();
+    }
+
+    @Test
+    void anOversizedRequestIsPlain() throws Exception {
+        locks.exclusive("orders").metadata("x".repeat(WebSocket.BATCH_BYTES)).acquire();
+        assertTrue(cluster.asked.get(0).isPlain());
+    }
+
+    @Test
+    void aClosedClientClosesItsConnection() throws Exception {
+        locks.acquire("orders").close();
+        cluster.until("it is connected", () -> !node.port.webSockets.isEmpty());
+        locks.close();
+        cluster.until("it is disconnected", node.port.webSockets::isEmpty);
+    }
+
+    /** The lookup, the reader, the writer and the callback each need a thread after that of the timers. */
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2, 3})
+    void aShortageOfThreadsOnlyDelaysALock(int available) throws Exception {
+        threadsLeft.set(available);
+        var lock = locks.exclusive("orders").acquireAsync();
+        cluster.until("a thread is missing", () -> threadsLeft.get() < 0 || lock.isDone());
+        threadsLeft.set(Integer.MAX_VALUE);
+        lock.get().close();
+    }
+
+    @Test
+    void aSlotIsNotLostWithItsThread() {
+        var hasThreads = new AtomicBoolean();
+        var slots = new Slots(1, task -> {
+            if (!hasThreads.get()) {
+                throw new OutOfMemoryError("unable to create native thread");
+            }
+            task.run();
+        });
+        var done = new ArrayList<String>();
+        assertThrows(OutOfMemoryError.class, () -> slots.execute(() -> done.add("first")));
+        hasThreads.set(true);
+        assertThrows(ArithmeticException.class, () -> slots.execute(() -> Math.floorMod(1, 0)));
+        slots.execute(() -> done.add("third"));
+        assertEquals(List.of("third"), done);
+    }
+}
