@@ -39,13 +39,10 @@ pub(super) fn parse(body: &[u8]) -> Result<Fields, HttpError> {
     if text.trim().is_empty() {
         return Ok(Fields::new(String::new(), Map::new()));
     }
-    fields(serde_json::from_str(&text).map_err(|error| HttpError::NotJson(error.to_string()))?)
-}
-
-pub(super) fn fields(body: Value) -> Result<Fields, HttpError> {
-    match body {
-        Value::Object(object) => Ok(Fields::new(String::new(), object)),
-        other => Err(HttpError::NotJson(format!("it is {}", kind(&other)))),
+    match serde_json::from_str(&text) {
+        Ok(Value::Object(object)) => Ok(Fields::new(String::new(), object)),
+        Ok(other) => Err(HttpError::NotJson(format!("it is {}", kind(&other)))),
+        Err(error) => Err(HttpError::NotJson(error.to_string())),
     }
 }
 

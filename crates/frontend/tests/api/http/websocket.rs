@@ -107,6 +107,8 @@ async fn each_request_of_a_message_gets_its_own_response() {
     assert!(responses[&3]["body"]["message"].as_str().unwrap().contains("did you mean ttl_ms?"));
     assert_eq!(responses[&6]["body"], json!({"released": true}));
     assert_eq!(socket.call("hold", hold(7, "a")).await["state"], "refused");
+    socket.0.send(Message::text(r#"[{"n":8,"call":"hold","body":{"lock":"\ud800"}}]"#)).await.unwrap();
+    assert_eq!(socket.responses(1).await[&8]["body"]["reason"], "NOT_JSON");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use axum::http::StatusCode;
 use leasehold_proto::v1;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
@@ -19,8 +19,8 @@ const MESSAGE_BYTES: usize = 256 * 1024;
 pub(super) struct Request {
     pub(super) n: u64,
     call: CallName,
-    #[serde(default)]
-    body: Value,
+    /// Parsed later, so that an invalid body fails only its own request.
+    body: Option<Box<RawValue>>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
@@ -45,7 +45,7 @@ pub(super) fn parse(message: &[u8]) -> Result<Vec<Request>, serde_json::Error> {
 impl Request {
     /// The name of the call in metrics, and its operation.
     pub(super) fn read(self) -> (&'static str, Result<Operation, HttpError>) {
-        let fields = body::fields(self.body);
+        let fields = body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
         match self.call {
             CallName::Hold => match fields.and_then(|fields| Ok(hold_request(fields)?)) {
                 Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),

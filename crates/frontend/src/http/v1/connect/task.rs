@@ -13,8 +13,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use leasehold_consensus::{Settled, Submissions};
+use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
+use rand::Rng;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -42,6 +44,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection may have this much unread even when the node has reached `unread_bytes_max`.
 const UNREAD_BYTES_MIN: usize = 64 * 1024;
+/// Further long polls end after a random part of their time. Otherwise thousands that started together would also be
+/// repeated together, and delay handovers.
+const UNSPREAD_LONG_POLLS_MAX: usize = 100;
 /// RFC 6455 limits the payload of a close frame, which starts with the code, to 125 bytes.
 const REASON_BYTES_MAX: usize = 123;
 
@@ -222,6 +227,9 @@ impl Task {
     }
 
     fn start_hold(&mut self, n: u64, call: Call, mut message: v1::HoldRequest, time: CallTime) {
+        if self.long_polls > UNSPREAD_LONG_POLLS_MAX {
+            message.wait_ms = message.wait_ms.map(|wait_ms| wait_ms - random::rng().random_range(0..=wait_ms / 2));
+        }
         let checked = self.admit_long_poll(&mut message).and_then(|share| {
             let was_long_poll = message.wait_ms() > 0;
             Ok((share, was_long_poll, self.calls.check_hold(message, &self.caller)?))
