@@ -39,7 +39,8 @@ pub(crate) async fn serve(mut connections: Connections, routes: Router, calls: A
 }
 
 async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: Shutdown) {
-    let stop = shutdown.stop.clone();
+    // Polled at every wake-up, and a token of its own shares no mutex with other connections.
+    let stop = shutdown.stop.child_token();
     let (requests, routes) = (connection.requests(), TowerToHyperService::new(routes));
     let reported = Arc::clone(&requests);
     let service = service_fn(move |mut request: Request<Incoming>| {

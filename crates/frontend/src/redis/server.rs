@@ -240,7 +240,9 @@ pub(crate) async fn serve(
         prepare(&stream, peer);
         let (id, counted) = server.count_connection();
         let (server, secured) = (Arc::clone(&server), secured.clone());
-        let (stop, cut, open) = (stop.clone(), slot.close.clone(), open.subscribe());
+        // Awaited before every read, and tokens of its own share no mutex or list with other connections.
+        let (stop, leave) = (stop.child_token(), leave.child_token());
+        let (cut, open) = (slot.close.clone(), open.subscribe());
         runtime::spawn(async move {
             let serving = async {
                 let observed = |tcp| ClientStream::new(tcp, Arc::clone(&server.pauses));

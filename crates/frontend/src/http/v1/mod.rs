@@ -161,17 +161,18 @@ impl Api {
         let time = CallTime::begin(None, self.calls.options());
         let Self { calls, lasting, event_cache } = self;
         let handler = Handler { calls, lasting, event_cache, time, caller };
+        // This future is moved several times per request, so the rare calls are boxed to keep it small.
         match asked {
-            Asked::Hold => Box::pin(handler.hold(fields)).await,
+            Asked::Hold => handler.hold(fields).await,
             Asked::Release => handler.release(fields).await,
-            Asked::Locks => handler.locks(fields).await,
-            Asked::Lock => handler.lock(fields).await,
-            Asked::History => handler.history(fields).await,
-            Asked::Sessions => handler.sessions(fields).await,
-            Asked::Events => handler.events(fields).await,
-            Asked::Cluster => handler.cluster(fields).await,
-            Asked::ForceRelease => handler.force_release(fields).await,
-            Asked::CloseSession => handler.close_session(fields).await,
+            Asked::Locks => Box::pin(handler.locks(fields)).await,
+            Asked::Lock => Box::pin(handler.lock(fields)).await,
+            Asked::History => Box::pin(handler.history(fields)).await,
+            Asked::Sessions => Box::pin(handler.sessions(fields)).await,
+            Asked::Events => Box::pin(handler.events(fields)).await,
+            Asked::Cluster => Box::pin(handler.cluster(fields)).await,
+            Asked::ForceRelease => Box::pin(handler.force_release(fields)).await,
+            Asked::CloseSession => Box::pin(handler.close_session(fields)).await,
         }
     }
 }
