@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, Security};
 use leasehold_platform::simulation;
-use leasehold_state_machine::{Event, StateMachine};
+use leasehold_state_machine::{Event, EventKind, StateMachine};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +15,7 @@ use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
 use crate::accept::connections::Connections;
-use crate::calls::{Calls, Followers, News, WaitEnd, Waits};
+use crate::calls::{Calls, Followed, Followers, News, WaitEnd, Waits};
 use crate::metrics::Door;
 use crate::node_health::HealthMonitor;
 use crate::watch::EventHub;
@@ -78,6 +78,16 @@ impl ApplyObserver for Observer {
         self.waits.applied(&events);
         self.followers.applied(&events);
         self.hub.applied(events, state);
+    }
+
+    fn local_waits(&self, events: &[Event]) -> usize {
+        let is_local = |event: &&Event| match event.kind {
+            EventKind::Granted { request, attempt, .. } | EventKind::WaitEnded { request, attempt, .. } => {
+                self.followers.contains(Followed::Request(request)) || self.waits.contains((request, attempt))
+            }
+            _ => false,
+        };
+        events.iter().filter(is_local).count()
     }
 
     fn reset(&self, state: &StateMachine) {

@@ -164,7 +164,9 @@ impl Applier {
         state.set_counting(entry.leader.node == self.node_id && self.shared.leads(entry.leader.term));
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
-        if effects.end_waits() {
+        // Followers are notified at once only if they may have to respond to a waiter.
+        let ended_waits = effects.ended_waits();
+        if ended_waits > 0 && ended_waits > self.shared.observer.local_waits(&effects.events) {
             self.shared.awaited.raise(entry.index);
         }
         let state = RwLockWriteGuard::downgrade(state);

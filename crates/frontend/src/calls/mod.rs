@@ -51,7 +51,7 @@ pub(crate) use self::acquire::{AcquireAnswer, acquire_name};
 pub(crate) use self::by_owner::{CompareOutcome, NewTtl, Unlocked};
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::Cancels;
-pub(crate) use self::followers::{Followers, News};
+pub(crate) use self::followers::{Followed, Followers, News};
 use self::generated_ids::RequestIds;
 pub(crate) use self::hold::{PendingHold, end_hold_response};
 use self::memory::MemoryLimit;

@@ -59,6 +59,10 @@ impl<K: Copy + Ord, T: Clone> Registry<K, T> {
         Ok(Registered { registry: Arc::clone(self), key, receiver })
     }
 
+    pub(crate) fn contains(&self, key: K) -> bool {
+        self.table.lock().find(key..=key).is_some()
+    }
+
     /// Goes through the events of one entry, unless no call waits.
     pub(super) fn for_each(&self, events: &[Event], note: impl Fn(&mut Table<K, T>, &Event)) {
         if events.is_empty() {

@@ -20,13 +20,14 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Whether a call of an earlier entry may be waiting for this one: a wait was granted, or ended without a grant.
-    /// May be false for a granted wait if a command of this entry was answered with an older grant.
+    /// How many waits were granted or ended without a grant. Calls of earlier entries may be waiting for these.
+    /// Too low if a command of this entry was answered with an older grant.
     #[must_use]
-    pub fn end_waits(&self) -> bool {
+    pub fn ended_waits(&self) -> usize {
         let granted = self.events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count();
         let answered = self.outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Granted(_))).count();
-        granted > answered || self.events.iter().any(|event| matches!(event.kind, EventKind::WaitEnded { .. }))
+        let ended = self.events.iter().filter(|event| matches!(event.kind, EventKind::WaitEnded { .. })).count();
+        granted.saturating_sub(answered) + ended
     }
 }
 

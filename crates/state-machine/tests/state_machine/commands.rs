@@ -280,7 +280,7 @@ fn an_entry_says_whether_it_ends_waits() {
             Outcome::Granted(granted) => Some(granted.grants[0].token),
             _ => None,
         });
-        (Effects { outcomes, events: log.events.clone() }.end_waits(), token)
+        (Effects { outcomes, events: log.events.clone() }.ended_waits() > 0, token)
     };
     let (ends, token) = ends_waits(0, vec![try_lock(id(1, 1), "a", 60_000), try_lock(id(1, 2), "b", 60_000)]);
     assert!(!ends, "grants at once are answers");
