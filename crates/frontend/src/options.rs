@@ -23,12 +23,12 @@ pub struct FrontendOptions {
     /// Unanswered operations of one `Connect` stream, without waits. While there are so many, the stream is not read.
     pub stream_operations_max: usize,
     /// Unread bytes of long responses on one `Connect` stream: those to reads and renewals, and refusals that list
-    /// holders. Further ones are replaced by an error.
+    /// holders. Further ones are replaced by an error. A WebSocket with more is closed.
     pub stream_unread_bytes_max: usize,
     /// Bytes of unread long responses on all streams of this node together.
     pub unread_bytes_max: usize,
     /// Queued acquires on one `Connect` stream. Further ones are rejected, later attempts only beyond twice as many.
-    /// The stream is still read, so renewals get through.
+    /// The stream is still read, so renewals get through. A WebSocket takes twice as many long polls.
     pub stream_waits_max: usize,
     /// Queued acquires on a node. Further ones are rejected.
     pub waits_max: usize,
