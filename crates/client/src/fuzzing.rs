@@ -71,7 +71,8 @@ async fn answer(stream: &Stream, mut sent: mpsc::Receiver<v1::Operation>, answer
             last = Some(operation.id);
         }
         let to = if id == TO_WATCH { watch } else { last };
-        stream.deliver(v1::ConnectResponse { answers: vec![v1::Answer { id: to.unwrap_or(id), answer }] });
+        stream
+            .deliver(v1::ConnectResponse { answers: vec![v1::Answer { id: to.unwrap_or(id), answer }], leader: None });
         // The task that gets the answer runs first.
         tokio::task::yield_now().await;
     }
@@ -166,7 +167,7 @@ fn seeds_of_answers() -> Vec<Vec<u8>> {
     ];
     let seed = |(kind, answers): (u8, Vec<(u64, Answer)>)| {
         let answers = answers.into_iter().map(|(id, answer)| v1::Answer { id, answer: Some(answer) });
-        [vec![kind], v1::ConnectResponse { answers: answers.collect() }.encode_to_vec()].concat()
+        [vec![kind], v1::ConnectResponse { answers: answers.collect(), leader: None }.encode_to_vec()].concat()
     };
     calls.into_iter().map(seed).collect()
 }

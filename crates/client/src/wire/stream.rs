@@ -278,7 +278,7 @@ mod tests {
 
     fn answer_to(id: u64) -> ConnectResponse {
         let answer = v1::Answer { id, answer: Some(Answer::Get(v1::GetResponse::default())) };
-        ConnectResponse { answers: vec![answer] }
+        ConnectResponse { answers: vec![answer], leader: None }
     }
 
     #[tokio::test]

@@ -693,6 +693,8 @@ pub mod operation {
 pub struct ConnectResponse {
     #[prost(message, repeated, tag = "1")]
     pub answers: ::prost::alloc::vec::Vec<Answer>,
+    #[prost(bool, optional, tag = "2")]
+    pub leader: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {

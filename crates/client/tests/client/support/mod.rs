@@ -68,7 +68,7 @@ impl Watched {
     async fn say(&self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have gone.
-        let _ = self.replies.send(Ok(v1::ConnectResponse { answers })).await;
+        let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     /// Sends the first message of a watch.
@@ -264,7 +264,7 @@ impl Asked {
     pub(crate) async fn answer(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have gone.
-        let _ = self.replies.send(Ok(v1::ConnectResponse { answers })).await;
+        let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     pub(crate) async fn fail(self, code: tonic::Code, reason: &str) {

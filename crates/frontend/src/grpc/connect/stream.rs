@@ -354,7 +354,9 @@ impl StreamTask {
         {
             bytes += self.add_update(update, &mut answers);
         }
-        v1::ConnectResponse { answers }
+        let node = self.calls.node();
+        let leader = *node.leader().borrow() == Some(node.id());
+        v1::ConnectResponse { answers, leader: Some(leader) }
     }
 
     /// Adds an update of a watch to a message. Returns its length.
