@@ -30,7 +30,7 @@ pub use self::bearer::{Bearer, NamedChannel};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
 pub use self::port::{Encrypted, Plaintext, SecuredPort, Security, Socket};
 use self::port::{Incoming, ONLY_TLS};
-use crate::names::{AddressCache, is_localhost};
+use crate::names::{AddressCache, Resolve, is_localhost};
 use crate::token::TokenSource;
 
 /// The pause after a failed accept. It may have failed for want of file descriptors, and then the next one would fail
@@ -290,6 +290,10 @@ pub trait Dial: Send + Sync + 'static {
     fn look_up(&self, _address: String) -> BoxFuture<'static, io::Result<()>> {
         async { Ok(()) }.boxed()
     }
+    /// Returns a copy that takes its IP addresses from `hosts`, or `None` if that is not supported.
+    fn with_address_cache(&self, _hosts: AddressCache) -> Option<Arc<dyn Dial>> {
+        None
+    }
     /// Returns whether a node that dials so takes TLS on its own ports: `none`, `optional` or `required`.
     fn encryption(&self) -> &'static str {
         "none"
@@ -320,6 +324,10 @@ impl Dial for Tcp {
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
         look_up(&self.0, address)
     }
+
+    fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
+        Some(Arc::new(Self(hosts)))
+    }
 }
 
 fn look_up(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
@@ -340,6 +348,7 @@ pub struct Dialer {
     /// Of the hosts that it has connected to over TCP.
     hosts: AddressCache,
     given_only: bool,
+    prefers_leader: bool,
     /// Of the client that dials.
     token: Option<TokenSource>,
 }
@@ -353,7 +362,7 @@ impl fmt::Debug for Dialer {
 impl Default for Dialer {
     fn default() -> Self {
         let hosts = AddressCache::default();
-        Self { dial: Arc::new(Tcp(hosts.clone())), hosts, given_only: false, token: None }
+        Self { dial: Arc::new(Tcp(hosts.clone())), hosts, given_only: false, prefers_leader: true, token: None }
     }
 }
 
@@ -380,6 +389,26 @@ impl Dialer {
     #[must_use]
     pub fn with_hosts(self, hosts: AddressCache) -> Self {
         Self { hosts, ..self }
+    }
+
+    /// Returns a copy that resolves host names with `resolver`. TLS still verifies the host name. Returns `None` if the
+    /// [`Dial`] does not support this.
+    #[must_use]
+    pub fn with_resolver(&self, resolver: Arc<dyn Resolve>) -> Option<Self> {
+        let hosts = AddressCache::new(resolver);
+        Some(Self { dial: self.dial.with_address_cache(hosts.clone())?, hosts, ..self.clone() })
+    }
+
+    /// Keeps a client on its node even if another one is the leader.
+    #[must_use]
+    pub fn without_leader_preference(self) -> Self {
+        Self { prefers_leader: false, ..self }
+    }
+
+    /// Returns whether a client moves to the leader.
+    #[must_use]
+    pub fn prefers_leader(&self) -> bool {
+        self.prefers_leader
     }
 
     /// Opens none to addresses that a client has learnt from the cluster.

@@ -66,6 +66,10 @@ impl Dial for ToNodes {
         look_up(&self.1, address)
     }
 
+    fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
+        Some(Arc::new(Self(self.0.clone(), hosts)))
+    }
+
     fn is_encrypted(&self) -> bool {
         true
     }
