@@ -191,6 +191,14 @@ impl ClientOptions {
         self
     }
 
+    /// Keeps the client on a randomly chosen endpoint. By default it moves to the leader, if that is one of `endpoints`,
+    /// which saves a round trip per operation. If you set `dialer`, do so first.
+    #[must_use]
+    pub fn without_leader_preference(mut self) -> Self {
+        self.dialer = self.dialer.without_leader_preference();
+        self
+    }
+
     /// Returns the default options for these nodes. Each string can be a list separated by commas, semicolons or
     /// spaces. Quotes around an address, `http://`, a trailing slash and empty items are ignored.
     pub fn new<I, S>(endpoints: I) -> Self

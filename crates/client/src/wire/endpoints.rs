@@ -1,9 +1,11 @@
 //! The nodes of the cluster as the client sees them, and which of them it uses.
 //!
 //! Configured endpoints come first. The others were learnt from the cluster (`discovery`). They are used only while no
-//! configured one serves, because the client may not be able to reach them.
+//! configured one serves, because the client may not be able to reach them. Single IP addresses of a configured host
+//! name (`pinned`) count as configured. Among the configured endpoints, the leader comes first (`leader`).
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +22,9 @@ use crate::options::ClientOptions;
 use crate::runtime::{Spawner, within};
 use crate::wire::discovery;
 use crate::wire::failure;
+use crate::wire::leader;
 use crate::wire::link;
+use crate::wire::pinned::{self, PinnedConnector};
 use crate::wire::stream::Stream;
 
 /// After so many answers in a row that come from no node, an endpoint counts as something else. One is not enough: a
@@ -28,12 +32,17 @@ use crate::wire::stream::Stream;
 const STRANGERS_MAX: u32 = 5;
 /// The most endpoints that are learnt. A cluster has a handful of nodes.
 const LEARNT_MAX: usize = 16;
+/// The most connections to single IP addresses of host names.
+const PINNED_MAX: usize = 8;
 
 /// The endpoints, and which of them can be used now.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    /// The configured ones, and then room for those that are learnt.
+    /// The endpoints in the options, then room for pinned ones, then room for those that are learnt.
     slots: Vec<Slot>,
+    /// The number of endpoints in the options.
+    listed: usize,
+    /// The index of the first learnt slot.
     configured: usize,
     /// No slot from this one on was ever taken.
     end: AtomicUsize,
@@ -52,7 +61,11 @@ struct Slot(Mutex<SlotState>);
 struct SlotState {
     /// Empty if the slot is free.
     address: String,
+    /// The IP address of a pinned endpoint.
+    ip: Option<IpAddr>,
     live: Option<Live>,
+    /// The role that the node reported last on this stream.
+    is_leader: Option<bool>,
     /// Why there is no stream.
     problem: Option<String>,
     /// How often in a row something else than a node has answered.
@@ -75,9 +88,18 @@ impl Endpoints {
     /// Starts to connect to all that are configured, with one task each, until `stop`.
     pub(crate) fn start(options: &ClientOptions, spawner: &Spawner, stop: &CancellationToken) -> Arc<Self> {
         assert!(!options.endpoints.is_empty(), "options were validated");
-        let endpoints = Arc::new(Self::of(&options.endpoints, random::rng().random_range(0..options.endpoints.len())));
-        for index in 0..endpoints.configured {
+        let has_names = options.endpoints.iter().any(|address| pinned::is_host_name(address));
+        let start = random::rng().random_range(0..options.endpoints.len());
+        let endpoints = Arc::new(Self::of(&options.endpoints, if has_names { PINNED_MAX } else { 0 }, start));
+        for index in 0..endpoints.listed {
             spawner.spawn(link::keep_open(endpoints.clone(), index, options.clone(), stop.clone()));
+        }
+        let pinned = PinnedConnector::new(endpoints.clone(), options.clone(), spawner.clone(), stop.clone());
+        if has_names {
+            spawner.spawn(pinned.clone().connect_on_failure());
+        }
+        if endpoints.configured > 1 && options.dialer.prefers_leader() {
+            spawner.spawn(leader::follow(endpoints.clone(), pinned, options.namespace.clone(), stop.clone()));
         }
         if options.dialer.takes_learnt_addresses() {
             spawner.spawn(discovery::run(endpoints.clone(), options.clone(), spawner.clone(), stop.clone()));
@@ -85,18 +107,19 @@ impl Endpoints {
         endpoints
     }
 
-    pub(crate) fn of(configured: &[String], start: usize) -> Self {
+    pub(crate) fn of(listed: &[String], pinned_max: usize, start: usize) -> Self {
         let slot = |address: &String| Slot(Mutex::new(SlotState { address: address.clone(), ..SlotState::default() }));
-        let room = std::iter::repeat_with(Slot::default).take(LEARNT_MAX);
-        let slots = configured.iter().map(slot).chain(room).collect();
-        let (configured, end) = (configured.len(), AtomicUsize::new(configured.len()));
-        Self { slots, configured, end, start, changes: watch::Sender::new(0), cluster: Mutex::default() }
+        let room = std::iter::repeat_with(Slot::default).take(pinned_max + LEARNT_MAX);
+        let slots = listed.iter().map(slot).chain(room).collect();
+        let (listed, configured) = (listed.len(), listed.len() + pinned_max);
+        let end = AtomicUsize::new(configured);
+        Self { slots, listed, configured, end, start, changes: watch::Sender::new(0), cluster: Mutex::default() }
     }
 
     /// One endpoint with a stream that is already there.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn of_one(stream: Arc<Stream>) -> Arc<Self> {
-        let endpoints = Self::of(&[String::new()], 0);
+        let endpoints = Self::of(&[String::new()], 0, 0);
         endpoints.opened(0, Live { stream, channel: None });
         Arc::new(endpoints)
     }
@@ -126,7 +149,8 @@ impl Endpoints {
         for index in among {
             let slot = self.slots[index].0.lock();
             let Some(live) = &slot.live else { continue };
-            let rank = (Some(index) == avoid, slot.demoted, self.place(index));
+            let is_leader = slot.is_leader == Some(true);
+            let rank = (Some(index) == avoid, slot.demoted, self.is_learnt(index), !is_leader, self.place(index));
             if best.as_ref().is_none_or(|(other, _)| rank < *other) {
                 best = Some((rank, take(live)));
             }
@@ -135,10 +159,69 @@ impl Endpoints {
     }
 
     /// The place of an endpoint in the order in which this client uses them.
-    fn place(&self, index: usize) -> (bool, usize) {
-        let (is_learnt, first, count) =
-            if self.is_learnt(index) { (true, self.configured, LEARNT_MAX) } else { (false, 0, self.configured) };
-        (is_learnt, (index - first + count - self.start % count) % count)
+    fn place(&self, index: usize) -> usize {
+        if self.is_pinned(index) {
+            return index;
+        }
+        let (first, count) = if self.is_learnt(index) { (self.configured, LEARNT_MAX) } else { (0, self.listed) };
+        first + (index - first + count - self.start % count) % count
+    }
+
+    fn is_pinned(&self, index: usize) -> bool {
+        (self.listed..self.configured).contains(&index)
+    }
+
+    /// Returns the endpoint that gets new operations.
+    pub(crate) fn in_use(&self) -> Option<usize> {
+        self.best(self.all(), None, |live| live.stream.endpoint)
+    }
+
+    /// Returns whether the node in use is the leader, or `None` if it has not reported its role.
+    pub(crate) fn uses_leader(&self) -> Option<bool> {
+        self.slots[self.in_use()?].0.lock().is_leader
+    }
+
+    /// Records the role in a node's response. A node that newly reports leadership is no longer demoted.
+    pub(crate) fn record_role(&self, endpoint: usize, is_leader: bool) {
+        let mut slot = self.slots[endpoint].0.lock();
+        if slot.is_leader.replace(is_leader) == Some(is_leader) {
+            return;
+        }
+        slot.demoted &= !is_leader;
+        drop(slot);
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Forgets the roles of the configured nodes that are not in use, and pings them to learn their current ones.
+    pub(crate) fn probe_roles(&self, namespace: &str) {
+        let in_use = self.in_use();
+        for index in (0..self.configured).filter(|index| Some(*index) != in_use) {
+            let mut slot = self.slots[index].0.lock();
+            slot.is_leader = None;
+            if let Some(live) = &slot.live {
+                live.stream.ping(namespace);
+            }
+        }
+    }
+
+    /// Returns whether every listed endpoint has completed a connection attempt.
+    pub(crate) fn all_listed_tried(&self) -> bool {
+        self.slots[..self.listed]
+            .iter()
+            .map(|slot| slot.0.lock())
+            .all(|slot| slot.live.is_some() || slot.problem.is_some())
+    }
+
+    /// Reserves a slot for one IP address of `address`, until [`Endpoints::free`]. Returns `None` if the IP address
+    /// already has one, or if none is free.
+    pub(crate) fn pin(&self, address: &str, ip: IpAddr) -> Option<usize> {
+        let mut slots: Vec<_> = self.slots[self.listed..self.configured].iter().map(|slot| slot.0.lock()).collect();
+        if slots.iter().any(|slot| slot.ip == Some(ip) && slot.address == address) {
+            return None;
+        }
+        let free = slots.iter().position(|slot| slot.address.is_empty())?;
+        *slots[free] = SlotState { address: address.to_owned(), ip: Some(ip), ..SlotState::default() };
+        Some(self.listed + free)
     }
 
     pub(crate) fn is_learnt(&self, index: usize) -> bool {
@@ -220,7 +303,7 @@ impl Endpoints {
 
     /// Uses others first from now on if this endpoint is in use.
     pub(crate) fn demote(&self, endpoint: usize) {
-        if self.pick(None).is_none_or(|used| used.endpoint != endpoint) {
+        if self.in_use() != Some(endpoint) {
             return;
         }
         self.slots[endpoint].0.lock().demoted = true;
@@ -253,7 +336,8 @@ impl Endpoints {
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.all().map(|index| self.address(index)).filter(|address| !address.is_empty()).collect()
+        let unpinned = self.all().filter(|index| !self.is_pinned(*index));
+        unpinned.map(|index| self.address(index)).filter(|address| !address.is_empty()).collect()
     }
 
     /// Returns why this endpoint cannot be used, in words.
@@ -270,12 +354,12 @@ impl Endpoints {
                 None => (!self.is_learnt(index)).then(|| format!("{}: not connected yet", slot.address)),
             }
         };
-        self.all().filter_map(tell).collect::<Vec<_>>().join("; ")
+        self.all().filter(|index| !self.is_pinned(*index)).filter_map(tell).collect::<Vec<_>>().join("; ")
     }
 
     pub(crate) fn opened(&self, endpoint: usize, live: Live) {
         let mut slot = self.slots[endpoint].0.lock();
-        (slot.live, slot.problem, slot.strangers) = (Some(live), None, 0);
+        (slot.live, slot.problem, slot.strangers, slot.is_leader) = (Some(live), None, 0, None);
         drop(slot);
         self.changes.send_modify(|count| *count += 1);
     }
@@ -316,12 +400,13 @@ impl Endpoints {
         begun
     }
 
-    /// Makes room for another learnt endpoint.
+    /// Makes room for another learnt or pinned endpoint.
     pub(crate) fn free(&self, endpoint: usize) {
         let slot = std::mem::take(&mut *self.slots[endpoint].0.lock());
         if let Some(live) = slot.live {
             live.stream.end();
         }
+        self.changes.send_modify(|count| *count += 1);
     }
 }
 
@@ -334,7 +419,7 @@ mod tests {
     }
 
     fn three(start: usize) -> Endpoints {
-        Endpoints::of(&["a:1", "b:1", "c:1"].map(str::to_owned), start)
+        Endpoints::of(&["a:1", "b:1", "c:1"].map(str::to_owned), 0, start)
     }
 
     fn used(endpoints: &Endpoints) -> usize {
@@ -356,6 +441,20 @@ mod tests {
             endpoints.demote(second);
             assert_eq!(used(&endpoints), first);
         }
+    }
+
+    #[test]
+    fn demoted_leader_is_used_again_only_after_a_probe() {
+        let endpoints = three(0);
+        (0..3).for_each(|index| open(&endpoints, index));
+        endpoints.record_role(2, true);
+        assert_eq!(used(&endpoints), 2);
+        endpoints.demote(2);
+        endpoints.record_role(2, true);
+        assert_eq!(used(&endpoints), 0);
+        endpoints.probe_roles("default");
+        endpoints.record_role(2, true);
+        assert_eq!(used(&endpoints), 2);
     }
 
     fn learn(endpoints: &Endpoints, addresses: impl IntoIterator<Item = &'static str>) -> Vec<usize> {

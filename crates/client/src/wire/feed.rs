@@ -287,7 +287,7 @@ mod tests {
             runtime.block_on(async {
                 let only = ["127.0.0.1:1".to_owned()];
                 let connection =
-                    Connection::over(ClientOptions::new(&only), |_, _, _| Arc::new(Endpoints::of(&only, 0)));
+                    Connection::over(ClientOptions::new(&only), |_, _, _| Arc::new(Endpoints::of(&only, 0, 0)));
                 (0..9).for_each(|_| connection.endpoints.failed(0, WRONG_PORT.to_owned()));
                 let mut feed = Feed::new(connection, "default".to_owned(), None, None);
                 done.send(poll!(pin!(feed.next())).is_pending()).unwrap();

@@ -85,7 +85,7 @@ pub(crate) async fn hold(
     endpoints.opened(index, live);
     let problem = tokio::select! {
         () = stop.cancelled() => "the client is closed".to_owned(),
-        problem = pump(&stream, inbound, options) => problem,
+        problem = pump(endpoints, &stream, inbound, options) => problem,
     };
     tracing::debug!(endpoint = endpoints.address(index), problem, "stream ended");
     endpoints.demote(index);
@@ -94,7 +94,7 @@ pub(crate) async fn hold(
 }
 
 /// Delivers answers until the stream ends or the node gives no sign of life. Returns which of them happened.
-async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> String {
+async fn pump(endpoints: &Endpoints, stream: &Stream, inbound: Inbound, options: &ClientOptions) -> String {
     let Inbound { mut answers, bearer, .. } = inbound;
     let clock = &options.clock;
     let mut heard = clock.now();
@@ -111,6 +111,9 @@ async fn pump(stream: &Stream, inbound: Inbound, options: &ClientOptions) -> Str
                     return "the client's access token changed".to_owned();
                 }
                 Ok(Some(frame)) => {
+                    if let Some(is_leader) = frame.leader.filter(|_| options.dialer.prefers_leader()) {
+                        endpoints.record_role(stream.endpoint, is_leader);
+                    }
                     stream.deliver(frame);
                     heard = clock.now();
                     pinged = None;

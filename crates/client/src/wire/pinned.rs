@@ -1,0 +1,136 @@
+//! Connections to the single IP addresses of a configured host name.
+//!
+//! A name's own connection goes to the first address that accepts it, and a hung node still accepts. So when that
+//! connection fails or leads to a follower, each address gets a stream of its own, and is judged by its responses. The
+//! streams that are not used are closed again.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use leasehold_platform::names::{Resolve, ResolveError};
+use leasehold_platform::net::{Dialer, host_of};
+use tokio_util::sync::CancellationToken;
+
+use crate::options::ClientOptions;
+use crate::runtime::{Spawner, sleep, within};
+use crate::wire::backoff::Backoff;
+use crate::wire::endpoints::{Endpoints, Live};
+use crate::wire::stream::Stream;
+use crate::wire::{link, transport};
+
+/// How long the first connection to a name may take before its other addresses are tried.
+const FIRST_CONNECT_DELAY: Duration = Duration::from_millis(250);
+/// After this time, the last known addresses are used.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
+/// How often to check whether a stream is still used.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Returns whether the host of `HOST:PORT` is not an IP address.
+pub(crate) fn is_host_name(address: &str) -> bool {
+    host_of(address).parse::<IpAddr>().is_err()
+}
+
+#[derive(Clone)]
+pub(crate) struct PinnedConnector {
+    endpoints: Arc<Endpoints>,
+    options: ClientOptions,
+    spawner: Spawner,
+    stop: CancellationToken,
+}
+
+impl PinnedConnector {
+    pub(crate) fn new(
+        endpoints: Arc<Endpoints>,
+        options: ClientOptions,
+        spawner: Spawner,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { endpoints, options, spawner, stop }
+    }
+
+    /// Connects to all addresses whenever no configured endpoint serves, until the client stops.
+    pub(crate) async fn connect_on_failure(self) {
+        let connecting = async {
+            within(FIRST_CONNECT_DELAY, self.endpoints.until(Endpoints::all_listed_tried)).await;
+            let mut backoff = Backoff::new();
+            loop {
+                if self.endpoints.configured_serve() {
+                    backoff.reset();
+                    self.endpoints.until(|endpoints| !endpoints.configured_serve()).await;
+                }
+                // The reconnects of the names themselves keep their addresses current.
+                self.connect();
+                sleep(backoff.step()).await;
+            }
+        };
+        let _stopped = self.stop.run_until_cancelled(connecting).await;
+    }
+
+    /// Resolves the names again, and connects to all their addresses.
+    pub(crate) async fn refresh_and_connect(&self) {
+        let lookups = self.options.endpoints.iter().map(|address| self.options.dialer.look_up(address));
+        within(LOOKUP_TIMEOUT, join_all(lookups)).await;
+        self.connect();
+    }
+
+    /// Starts a connection to each address that has none, for the names that have several.
+    fn connect(&self) {
+        let known = self.options.dialer.hosts().known();
+        for address in &self.options.endpoints {
+            let ips = known.get(&host_of(address).to_ascii_lowercase()).filter(|ips| ips.len() > 1);
+            for ip in ips.into_iter().flatten() {
+                if let Some(dialer) = self.options.dialer.with_resolver(Arc::new(FixedResolver(*ip)))
+                    && let Some(index) = self.endpoints.pin(address, *ip)
+                {
+                    let connector = self.clone();
+                    self.spawner.spawn(async move {
+                        let _stopped = connector.stop.run_until_cancelled(connector.serve(index, dialer)).await;
+                        connector.endpoints.free(index);
+                    });
+                }
+            }
+        }
+    }
+
+    /// Offers a stream in slot `index` until it fails or is no longer used.
+    async fn serve(&self, index: usize, dialer: Dialer) {
+        let Self { endpoints, options, stop, .. } = self;
+        let address = endpoints.address(index);
+        let (stream, operations) = Stream::new(index, options.observer.clone());
+        let (inbound, channel) = match transport::open(&dialer, &address, options.connect_timeout, operations).await {
+            Ok(opened) if endpoints.is_of_cluster(opened.0.cluster.as_ref()) => opened,
+            Ok(_) => return tracing::debug!(address, "an IP address of the name belongs to another cluster"),
+            Err(problem) => return tracing::debug!(address, problem, "cannot connect to an IP address of the name"),
+        };
+        let stream = Arc::new(stream);
+        // The response reports whether this node is the leader.
+        stream.ping(&options.namespace);
+        let live = Live { stream: stream.clone(), channel: Some(channel) };
+        tokio::select! {
+            () = link::hold(endpoints, live, inbound, options, stop) => {}
+            () = self.end_when_unused(&stream) => {}
+        }
+    }
+
+    /// Never returns: ending the stream ends [`link::hold`].
+    async fn end_when_unused(&self, stream: &Stream) {
+        loop {
+            sleep(IDLE_CHECK_INTERVAL).await;
+            if self.endpoints.in_use() != Some(stream.endpoint) {
+                stream.end_if_unused();
+            }
+        }
+    }
+}
+
+/// Resolves every name to one address.
+struct FixedResolver(IpAddr);
+
+impl Resolve for FixedResolver {
+    fn resolve(&self, _: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
+        std::future::ready(Ok(vec![self.0])).boxed()
+    }
+}
