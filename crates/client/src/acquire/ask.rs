@@ -23,6 +23,9 @@ use crate::wire::verdict::Verdict;
 const WAIT_SLICE: Duration = Duration::from_secs(30);
 /// A longer wait sends its next attempt after this time, while it still has its place in the queue (M15).
 const REARM_AFTER: Duration = Duration::from_secs(20);
+/// However short the wait, the cluster has this long to return a first result: the limit applies to queueing. It covers a
+/// commit between distant sites, or the failover from a hung node.
+const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take, beyond the caller's time, to say that the wait has ended. After that the client cancels.
 const WAIT_END_GRACE: Duration = Duration::from_millis(100);
 /// How long to wait for the answer to that cancel. After that, the caller hears that the fate of its request is
@@ -51,6 +54,8 @@ pub(crate) struct Ask<'a> {
     spec: &'a AcquireSpec,
     wait: Wait,
     give_up: Option<Moment>,
+    /// When attempts stop. It equals `give_up` after the first result, and may be later before.
+    deadline: Option<Moment>,
     /// Whether anything was sent yet, under any id.
     asked: bool,
     troubles: Troubles,
@@ -61,7 +66,9 @@ pub(crate) struct Ask<'a> {
 impl<'a> Ask<'a> {
     pub(crate) fn new(inner: &'a Arc<Inner>, spec: &'a AcquireSpec, wait: Wait, give_up: Option<Moment>) -> Self {
         let trouble_since = inner.clock.now();
-        Self { inner, spec, wait, give_up, asked: false, troubles: Troubles::new(true), trouble_since }
+        let first_result_by = trouble_since.after(FIRST_RESULT_TIMEOUT.min(inner.options.call_timeout));
+        let deadline = give_up.map(|end| end.max(first_result_by));
+        Self { inner, spec, wait, give_up, deadline, asked: false, troubles: Troubles::new(true), trouble_since }
     }
 
     /// Returns whether the request may have had an effect that this client does not know of.
@@ -78,7 +85,7 @@ impl<'a> Ask<'a> {
         }
         loop {
             let now = self.inner.clock.now();
-            if self.asked && self.give_up.is_some_and(|end| now >= end) {
+            if self.asked && self.deadline.is_some_and(|end| now >= end) {
                 return match (self.troubles.avoid, request.first_sent()) {
                     (Some(_), _) => Err(self.out_of_time()),
                     (None, Some(_)) => Ok(Asked::GiveUp),
@@ -131,7 +138,7 @@ impl<'a> Ask<'a> {
 
     /// Returns a live stream, within the caller's time and the bound on outages.
     async fn stream(&self, now: Moment) -> Result<Arc<Stream>, Error> {
-        let end = self.give_up.map_or(self.outage_end(), |end| end.min(self.outage_end()));
+        let end = self.deadline.map_or(self.outage_end(), |end| end.min(self.outage_end()));
         let left = end.since(now);
         // A wait of no length is sent all the same, so that the node can say what is wrong with it.
         let bound = if self.asked { left } else { left.max(Duration::from_millis(1)) };
@@ -166,7 +173,7 @@ impl<'a> Ask<'a> {
 
     /// How long to wait for an answer to this attempt.
     fn attempt_limit(&self, sent: Moment, patience: Duration) -> Duration {
-        match (self.wait, self.give_up) {
+        match (self.wait, self.deadline) {
             (Wait::Try, _) => patience.min(self.outage_end().since(sent)),
             (_, Some(end)) if end.since(sent) <= WAIT_SLICE => end.since(sent) + WAIT_END_GRACE,
             _ => REARM_AFTER,
@@ -195,6 +202,7 @@ impl<'a> Ask<'a> {
         };
         self.troubles.recovered();
         self.troubles.attempts.record_settled();
+        self.deadline = self.give_up;
         Ok(match result {
             acquire_response::Result::Granted(granted) => Next::Done(Asked::Granted(granted)),
             acquire_response::Result::Held(held) => Next::Done(Asked::Answered(Obtained::Held(held.into()))),

@@ -241,6 +241,21 @@ async fn a_wait_that_is_over_is_cancelled_before_the_caller_hears_of_it() {
 }
 
 #[tokio::test]
+async fn short_wait_survives_a_slow_failover_before_its_first_result() {
+    let mut cluster = FakeCluster::start(1).await;
+    let (clock, hand) = Hand::clock();
+    let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
+    let waiting = tokio::spawn(client.lock("a").own_lease().acquire_timeout(Duration::from_millis(1)));
+    let (_, asked) = cluster.next_acquire().await;
+    hand.advance(SECOND / 2);
+    asked.fail(Code::Unavailable, "NO_LEADER").await;
+    let (request, asked) = cluster.next_acquire().await;
+    assert_eq!(request.wait_ms, Some(1));
+    asked.granted(7, 30_000, false).await;
+    assert!(waiting.await.unwrap().unwrap().is_some());
+}
+
+#[tokio::test]
 async fn a_wait_whose_end_nobody_confirms_has_an_unknown_fate() {
     let (mut cluster, client) = FakeCluster::connected(1).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_timeout(Duration::from_millis(200)));
