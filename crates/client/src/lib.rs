@@ -12,9 +12,9 @@
 //! # }
 //! ```
 //!
-//! A [`Client`] keeps a stream open to each configured node, and fails over when a node goes down. It discovers the
-//! other nodes from the cluster, so one reachable address is enough. Unanswered requests are retried with the same id,
-//! so each takes effect only once.
+//! A [`Client`] keeps a stream open to each configured node, and fails over when a node goes down. It prefers the
+//! leader, also among the IP addresses of one host name. It discovers the other nodes from the cluster, so one reachable
+//! address is enough. Unanswered requests are retried with the same id, so each takes effect only once.
 //!
 //! A client's locks are attached to one [`Session`], which the client opens with the first lock and renews for all of
 //! them. Each guard has a deadline, measured from when the last acknowledged renewal was sent, so it can detect the
@@ -26,6 +26,7 @@
 //!   may also hold it. Then call [`acquire`](LockBuilder::acquire), [`acquire_timeout`](LockBuilder::acquire_timeout)
 //!   or [`try_acquire`](LockBuilder::try_acquire). You get a [`Guard`], whose type reflects the lock mode.
 //! - **Several locks, all or nothing:** [`Client::locks`]. Their modes may differ. You get a [`MultiGuard`].
+//! - **Releasing without waiting:** [`Guard::release_in_background`].
 //! - **Changing mode without releasing:** [`Guard::upgrade`] and [`Guard::downgrade`].
 //! - **Fencing:** send [`Guard::token`] with each write, and have the resource reject older tokens. See
 //!   `examples/fenced_storage.rs`.

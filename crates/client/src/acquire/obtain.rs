@@ -24,6 +24,19 @@ pub(crate) fn give_up_at(inner: &Inner, wait: Wait) -> Option<Moment> {
     }
 }
 
+/// Waits for this client's pending background releases of the locks in `spec`. This is not queueing, so `call_timeout`
+/// limits it, and not the caller's wait.
+async fn await_background_releases(inner: &Inner, spec: &AcquireSpec) -> Result<(), Error> {
+    let Some(released) = inner.background_releases.completion(&spec.locks) else { return Ok(()) };
+    let timeout = inner.options.call_timeout;
+    within(timeout, released).await.ok_or_else(|| Error::Unavailable {
+        message: format!(
+            "the background release of {} was not confirmed within {timeout:?}: check the cluster's health, and retry",
+            spec.names()
+        ),
+    })
+}
+
 /// Acquires `spec`. If a grant has ended before it could be used, it asks again under a new id. `fate` tells what
 /// becomes of a convert whose future is dropped.
 pub(crate) async fn obtain(
@@ -33,6 +46,7 @@ pub(crate) async fn obtain(
     give_up: Option<Moment>,
     fate: Option<&FateSender>,
 ) -> Result<Obtained, Error> {
+    await_background_releases(inner, spec).await?;
     let mut ask = Ask::new(inner, spec, wait, give_up);
     let mut asked_again = false;
     loop {

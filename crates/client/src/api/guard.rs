@@ -128,6 +128,18 @@ impl<M> Guard<M> {
         let first = released.first().map(|lock| Released { released: lock.released, reason: lock.reason });
         first.ok_or_else(|| Error::Server { message: "empty response to a release request".to_owned() })
     }
+
+    /// Releases the lock without waiting for the response. The release is retried until the cluster confirms it or the
+    /// lease ends.
+    ///
+    /// Unlike after dropping the guard, this client's next acquire of the lock is sent only after that. It fails with
+    /// [`Error::Unavailable`] if the release is still pending after `call_timeout`.
+    ///
+    /// Before the runtime ends, flush pending releases with [`Client::shutdown`](crate::Client::shutdown) or
+    /// [`Client::settle`](crate::Client::settle).
+    pub fn release_in_background(self) {
+        self.hold.release_in_background();
+    }
 }
 
 impl Guard<Exclusive> {

@@ -96,6 +96,12 @@ impl MultiGuard {
     pub async fn release(self) -> Result<Vec<ReleasedLock>, Error> {
         self.hold.release().await
     }
+
+    /// Releases all locks without waiting for the response; see
+    /// [`Guard::release_in_background`](crate::Guard::release_in_background).
+    pub fn release_in_background(self) {
+        self.hold.release_in_background();
+    }
 }
 
 impl fmt::Debug for MultiGuard {

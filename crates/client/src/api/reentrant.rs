@@ -139,10 +139,21 @@ impl ReentrantGuard {
     /// Releases this guard. If it is the last one, releases the lock and waits for the response. Returns `None` if the
     /// lock is still held.
     pub async fn release(self) -> Result<Option<Released>, Error> {
-        match Arc::into_inner(self.held).and_then(|mut held| held.guard.take()) {
+        match self.into_last() {
             Some(guard) => guard.release().await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Releases this guard. If it is the last one, releases the lock as [`Guard::release_in_background`] does.
+    pub fn release_in_background(self) {
+        if let Some(guard) = self.into_last() {
+            guard.release_in_background();
+        }
+    }
+
+    fn into_last(self) -> Option<Guard> {
+        Arc::into_inner(self.held)?.guard.take()
     }
 }
 

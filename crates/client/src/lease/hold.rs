@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId};
+use crate::lease::background_releases::PendingRelease;
 use crate::lease::held_grants::HeldGrants;
 use crate::lease::held_lease::{HeldLease, UnderLease};
 use crate::lease::inner::Inner;
@@ -149,11 +150,15 @@ impl Hold {
         });
         answered.await.unwrap_or(Err(Error::Closed))
     }
-}
 
-impl Drop for Hold {
-    fn drop(&mut self) {
-        if self.done || !self.stop_keeping() {
+    /// Like dropping the hold, but later acquires of its locks wait for the release.
+    pub(crate) fn release_in_background(mut self) {
+        let pending = self.inner.background_releases.begin(&self.grants.grants);
+        self.spawn_release(Some(pending));
+    }
+
+    fn spawn_release(&mut self, pending: Option<PendingRelease>) {
+        if std::mem::replace(&mut self.done, true) || !self.stop_keeping() {
             return;
         }
         let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
@@ -166,8 +171,14 @@ impl Drop for Hold {
         let on_the_way = inner.returning.begin(&grants);
         self.inner.spawner.spawn_errand(async move {
             inner.give_back(&namespace, &grants, &under).await;
-            drop(on_the_way);
+            drop((on_the_way, pending));
         });
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.spawn_release(None);
     }
 }
 

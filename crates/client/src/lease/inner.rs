@@ -11,6 +11,7 @@ use leasehold_proto::v1::{self, operation::Operation};
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, Token};
+use crate::lease::background_releases::BackgroundReleases;
 use crate::lease::held_lease::UnderLease;
 use crate::lease::keeper::{Keeper, renewal_of};
 use crate::lease::retiring::Retiring;
@@ -35,6 +36,7 @@ pub(crate) struct Inner {
     pub(crate) instance: Instance,
     pub(crate) keeper: Arc<Keeper>,
     pub(crate) returning: Returning,
+    pub(crate) background_releases: BackgroundReleases,
     pub(crate) retiring: Retiring,
 }
 
@@ -61,7 +63,14 @@ impl Inner {
         let Connection { options, spawner, endpoints, stop, .. } = &*connection;
         let keeper = Keeper::start(options, endpoints.clone(), spawner, stop);
         let (instance, returning, retiring) = (Instance::new(), Returning::default(), Retiring::default());
-        Arc::new(Self { connection, instance, keeper, returning, retiring })
+        Arc::new(Self {
+            connection,
+            instance,
+            keeper,
+            returning,
+            background_releases: BackgroundReleases::default(),
+            retiring,
+        })
     }
 
     pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<Renewal, Error> {

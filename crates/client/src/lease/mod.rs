@@ -3,6 +3,7 @@
 //! This folder decides when something counts as lost. It does not ask for locks. It may use `wire` and the small
 //! modules next to the folders.
 
+pub(crate) mod background_releases;
 pub(crate) mod client_core;
 pub(crate) mod held_grants;
 pub(crate) mod held_lease;

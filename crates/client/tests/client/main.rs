@@ -3,6 +3,7 @@
 
 mod access;
 mod acquire;
+mod background_release;
 mod convert;
 mod discovery;
 mod guard;

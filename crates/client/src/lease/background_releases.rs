@@ -1,0 +1,60 @@
+//! Orders a client's acquires after its own background releases of the same locks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::ids::Token;
+use crate::mode::{GrantInfo, LockSpec};
+
+/// The pending releases by lock name and fencing token. Each value is cancelled when its release is confirmed or
+/// abandoned.
+///
+/// The map needs no limit: each entry stems from a successful acquire, so it stops growing when the cluster stalls.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct BackgroundReleases(Arc<Mutex<BTreeMap<(String, Token), CancellationToken>>>);
+
+impl BackgroundReleases {
+    /// Marks the release of these grants as pending, until the returned value is dropped.
+    pub(crate) fn begin(&self, grants: &[GrantInfo]) -> PendingRelease {
+        let keys: Vec<_> = grants.iter().map(|grant| (grant.name.clone(), grant.token)).collect();
+        self.0.lock().extend(keys.iter().map(|key| (key.clone(), CancellationToken::new())));
+        PendingRelease { releases: self.clone(), keys }
+    }
+
+    /// Returns a future for the end of the releases of these locks that are pending now, or `None` if there is none.
+    /// Later releases do not count, so that the other holders of a shared lock cannot starve the caller.
+    pub(crate) fn completion(&self, locks: &[LockSpec]) -> Option<impl Future<Output = ()> + use<>> {
+        let pending = self.0.lock();
+        if pending.is_empty() {
+            return None;
+        }
+        let of_lock =
+            |lock: &LockSpec| pending.range((lock.name.clone(), Token(0))..=(lock.name.clone(), Token(u64::MAX)));
+        let releases: Vec<_> = locks.iter().flat_map(of_lock).map(|(_, done)| done.clone()).collect();
+        if releases.is_empty() {
+            return None;
+        }
+        Some(async move {
+            for done in releases {
+                done.cancelled().await;
+            }
+        })
+    }
+}
+
+/// Unblocks the acquires that wait for a release when it is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingRelease {
+    releases: BackgroundReleases,
+    keys: Vec<(String, Token)>,
+}
+
+impl Drop for PendingRelease {
+    fn drop(&mut self) {
+        let mut pending = self.releases.0.lock();
+        self.keys.iter().filter_map(|key| pending.remove(key)).for_each(|done| done.cancel());
+    }
+}
