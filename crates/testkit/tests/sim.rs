@@ -92,6 +92,16 @@ fn broken_promises_of_holds_are_found() {
     }
 }
 
+/// Takes longer than 5 s: whole simulated runs, each twice.
+#[test]
+fn holds_on_the_websocket_keep_their_promises_under_faults() {
+    let (output, summary) = sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
+    assert!(output.status.success(), "{}", problems(&summary));
+    for event in ["granted", "granted-in-first-long-poll", "renewed", "abandoned", "cut"] {
+        assert!(summary["websocket_events"][event].as_u64() > Some(0), "{event}: {summary}");
+    }
+}
+
 #[test]
 fn bad_words_are_named() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();

@@ -21,7 +21,7 @@ use super::resource::{self, Resources};
 use super::target::TargetName;
 use super::{Competitor, Habits};
 use crate::history::Journal;
-use crate::workload::{WorkloadOptions, drive, drive_foreign, is_foreign};
+use crate::workload::{WorkloadOptions, drive, drive_foreign, is_foreign, spread_over_nodes};
 
 /// Between two words about the grants so far.
 const TELL_EVERY: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ pub async fn everything(args: ClientArgs) -> Result<()> {
         through = through.with_authority_file(authority)?.with_token_file(token)?;
     }
     at_work(&args, |number, recording, journal, stop| {
-        let mut client_options = through.clone();
+        let mut client_options = spread_over_nodes(through.clone(), number);
         client_options.owner = format!("worker-{number}");
         client_options.session_ttl = options.session_ttl;
         client_options.observer = Some(recording);

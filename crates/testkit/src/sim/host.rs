@@ -44,6 +44,11 @@ pub(super) fn endpoint(id: u64) -> String {
     format!("{}:{CLIENT_PORT}", node_name(id))
 }
 
+/// The address of a node's HTTP port.
+pub(super) fn http_address(id: u64) -> String {
+    format!("{}:{HTTP_PORT}", node_name(id))
+}
+
 /// One node's part of a simulation.
 #[derive(Clone)]
 pub(super) struct NodeHost {
@@ -160,7 +165,7 @@ impl ClientHost {
             options.connect_timeout = Duration::from_secs(1);
             options.call_timeout = Duration::from_secs(5);
             // It is told of all nodes. What it would ask beside its work would make other runs of the known seeds.
-            options = options.without_discovery();
+            options = workload::spread_over_nodes(options.without_discovery(), self.number);
             if let Some(file) = &self.token {
                 options = options.with_token_file(file)?;
             }

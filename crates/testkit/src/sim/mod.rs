@@ -23,6 +23,7 @@ mod run;
 mod sites;
 mod stage;
 mod verdict;
+mod websocket;
 mod world;
 
 pub use callers::CallerChange;
@@ -30,3 +31,4 @@ pub(crate) use clock::elapsed;
 pub use faults::SimFault;
 pub use members::MemberChange;
 pub use run::{Hit, Role, SimOptions, SimOutcome, run};
+pub use websocket::WebSocketEvent;

@@ -64,7 +64,14 @@ impl Accept for Port {
 /// The round trip from this process to an address.
 type RoundTrip = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
-struct Network(AddressCache, RoundTrip);
+pub(super) struct Network(AddressCache, RoundTrip);
+
+impl Network {
+    /// For a client that needs plain byte streams, at the same site as the nodes.
+    pub(super) fn local() -> Self {
+        Self(AddressCache::new(Arc::new(SimResolver)), Arc::new(|_| Duration::ZERO))
+    }
+}
 
 /// Dials hosts by their name, and remembers their addresses as one process does.
 pub(super) fn dialer() -> Dialer {

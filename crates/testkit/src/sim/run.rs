@@ -20,6 +20,7 @@ use super::host::{client_name, node_name};
 use super::links::{Link, Pair, ordered};
 use super::members::{MemberChange, Members};
 use super::names::NameServers;
+use super::websocket::{self, HoldChecker, WebSocketEvent};
 use super::world::World;
 use crate::chaos::phase::Phase;
 use crate::checker::{Ending, Report, check_progress};
@@ -67,6 +68,8 @@ pub struct SimOptions {
     pub level: Option<u32>,
     /// The round trip between sites. None: drawn from the seed.
     pub round_trip_ms: Option<u64>,
+    /// Always run WebSocket clients, and therefore no access tokens. False: depends on the seed.
+    pub websocket: bool,
 }
 
 impl SimOptions {
@@ -92,6 +95,7 @@ impl SimOptions {
             fixed_members: false,
             level: None,
             round_trip_ms: None,
+            websocket: false,
         }
     }
 }
@@ -141,6 +145,8 @@ pub struct SimOutcome {
     pub member_changes: BTreeMap<MemberChange, u64>,
     /// Changes of who may use the cluster. None where it takes all.
     pub caller_changes: BTreeMap<CallerChange, u64>,
+    /// What happened to WebSocket clients. Empty if the run had none.
+    pub websocket_events: BTreeMap<WebSocketEvent, u64>,
     /// What locks were in the middle of when the faults were brought about.
     pub cells: Vec<(Hit, Phase)>,
     /// Steps in all.
@@ -244,6 +250,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
         hits: std::mem::take(&mut run.hits),
         member_changes: run.members.as_ref().map(Members::made).unwrap_or_default(),
         caller_changes: run.world.admin.as_ref().map(Admin::made).unwrap_or_default(),
+        websocket_events: run.world.websocket.as_ref().map(HoldChecker::events).unwrap_or_default(),
         cells,
         steps: run.step,
         calls,
@@ -418,7 +425,9 @@ impl Run<'_> {
     fn apply_links(&mut self) {
         let mut wanted: BTreeMap<Pair, Link> = BTreeMap::new();
         let nodes = self.nodes();
-        let clients: Vec<String> = self.world.clients.keys().map(|number| client_name(*number)).collect();
+        let websocket_hosts: &[&str] = if self.world.websocket.is_some() { &websocket::HOSTS } else { &[] };
+        let mut clients: Vec<String> = self.world.clients.keys().map(|number| client_name(*number)).collect();
+        clients.extend(websocket_hosts.iter().map(|host| (*host).to_owned()));
         let mut want = |a: &str, b: &str, link: Link| {
             let (pair, link) = ordered(a, b, link);
             let known = wanted.entry(pair).or_insert(link);
@@ -458,6 +467,9 @@ impl Run<'_> {
                     let client = client_name(active.client);
                     for id in nodes.iter().filter(|id| active.wide || **id == active.node) {
                         want(&client, &node_name(*id), Link::Held);
+                        if let Some(host) = websocket_hosts.get(active.client as usize % websocket::HOSTS.len()) {
+                            want(host, &node_name(*id), Link::Held);
+                        }
                     }
                 }
                 _ => {}

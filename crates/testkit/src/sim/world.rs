@@ -25,6 +25,7 @@ use super::operator::{self, Operator};
 use super::run::SimOptions;
 use super::sites::Sites;
 use super::stage::Stage;
+use super::websocket::{self, HoldChecker};
 use crate::checker::NodeEnd;
 use crate::history::Recorder;
 use crate::workload::{Wire, WorkloadOptions};
@@ -72,6 +73,8 @@ pub(super) struct World<'a> {
     pub(super) stop: CancellationToken,
     /// Who says which clients may use the cluster. None: it takes all.
     pub(super) admin: Option<Admin>,
+    /// None if the run has no WebSocket clients.
+    pub(super) websocket: Option<HoldChecker>,
     /// All nodes are of this build.
     is_new: bool,
     links: Links,
@@ -110,6 +113,7 @@ impl World<'_> {
             wires: Vec::new(),
             stop: CancellationToken::new(),
             admin: None,
+            websocket: None,
             is_new: true,
             links: Links::default(),
             latency,
@@ -121,7 +125,7 @@ impl World<'_> {
         };
         // In some seeds one node is of an older build: the level of the cluster is that of the oldest.
         let oldest = if random.random_ratio(1, 4) { random.random_range(LEVEL_FIRST..=LEVEL_MAX) } else { LEVEL_MAX };
-        let oldest = options.level.unwrap_or(oldest);
+        let oldest = options.level.unwrap_or(if options.websocket { LEVEL_MAX } else { oldest });
         world.is_new = oldest == LEVEL_MAX;
         world.stage.note(format_args!("latency {latency:?} level {oldest} {:?}", world.tuning));
         world.stage.note(format_args!("{:?} {:?}", world.sites, world.wrong_clock));
@@ -131,7 +135,7 @@ impl World<'_> {
         }
         // Drawn apart, so that the other half of the seeds does not depend on it.
         let mut of_callers = StdRng::seed_from_u64(options.seed.reverse_bits());
-        if of_callers.random() && oldest >= LEVEL_ACCESS {
+        if of_callers.random() && oldest >= LEVEL_ACCESS && !options.websocket {
             let (stage, stop) = (world.stage.clone(), world.stop.clone());
             let admin = Admin::new(of_callers, options.clients, folder, stage, stop);
             admin.move_in(&mut world.sim);
@@ -140,6 +144,14 @@ impl World<'_> {
         // It has no token, and lower levels do not keep all promises of `Hold`.
         if world.admin.is_none() && options.level.map_or(oldest >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS) {
             world.add_holder(StdRng::seed_from_u64(!options.seed));
+        }
+        // These have no tokens either. Odd seeds go without them, because they slow a run down.
+        if world.admin.is_none() && oldest >= LEVEL_HOLD_ORDER && (options.websocket || options.seed.is_multiple_of(2))
+        {
+            let checker = HoldChecker::new(world.stage.clone());
+            let random = StdRng::seed_from_u64(options.seed.swap_bytes());
+            websocket::add_hosts(&mut world.sim, random, &checker, &world.stop);
+            world.websocket = Some(checker);
         }
         let mut workload = WorkloadOptions::new(options.seed);
         workload.locks = random.random_range(LOCKS);

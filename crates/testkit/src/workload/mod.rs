@@ -83,6 +83,11 @@ pub fn is_foreign(place: u32) -> bool {
     place % FOREIGN_ONE_IN == FOREIGN_ONE_IN - 1
 }
 
+/// Lets every second client stay on a random node, so that followers serve sessions and waits, too.
+pub(crate) fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOptions {
+    if number.is_multiple_of(2) { options } else { options.without_leader_preference() }
+}
+
 /// One client at work until `stop`, on whatever runtime and network its options name; what it sends and hears is in
 /// `wire`.
 pub async fn work(
@@ -137,7 +142,7 @@ impl Workload {
         let of_all = (0..options.clients).map(|_| endpoints);
         for (number, endpoints) in (0..).zip(of_all.chain(of_one)) {
             let wire = Arc::new(Wire::new(number));
-            let mut client_options = ClientOptions::new(endpoints.iter().cloned());
+            let mut client_options = spread_over_nodes(ClientOptions::new(endpoints.iter().cloned()), number);
             client_options.owner = format!("worker-{number}");
             client_options.session_ttl = options.session_ttl;
             client_options.observer = Some(wire.clone());

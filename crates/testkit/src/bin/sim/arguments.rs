@@ -8,7 +8,7 @@ use leasehold_testkit::sim::{SimFault, SimOptions};
 
 /// Shown when that cannot be understood.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -18,6 +18,7 @@ pub(super) const USAGE: &str =
   --fixed-members  no node joins, leaves or loses its data, and no leadership is transferred
   --level L     the format level of the cluster (drawn from the seed); at level 3, Hold breaks promises
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
+  --websocket   every seed has clients on /v1/connect (default: even seeds without access tokens)
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
   --once        run each seed once only, without comparing
@@ -44,6 +45,7 @@ pub(super) struct Arguments {
     pub(super) fixed_members: bool,
     pub(super) level: Option<u32>,
     pub(super) round_trip_ms: Option<u64>,
+    pub(super) websocket: bool,
     pub(super) without: BTreeSet<SimFault>,
     pub(super) only: Option<SimFault>,
     pub(super) once: bool,
@@ -69,6 +71,7 @@ impl Arguments {
             fixed_members: false,
             level: None,
             round_trip_ms: None,
+            websocket: false,
             without: BTreeSet::new(),
             only: None,
             once: false,
@@ -89,6 +92,7 @@ impl Arguments {
                 "--clock-ppm" => arguments.clock_ppm = number(&word, &value()?, CLOCK_PPM_MAX)? as u32,
                 "--lying-disks" => arguments.lying_disks = true,
                 "--fixed-members" => arguments.fixed_members = true,
+                "--websocket" => arguments.websocket = true,
                 "--level" => arguments.level = Some(number(&word, &value()?, LEVEL_MAX.into())? as u32),
                 "--round-trip" => {
                     arguments.round_trip_ms = Some(value()?.parse().map_err(|error| format!("--round-trip: {error}"))?);
@@ -126,6 +130,7 @@ impl Arguments {
         }
         words.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));
         words.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
+        words.extend(self.websocket.then(|| "--websocket".to_owned()));
         words.extend(self.level.iter().flat_map(|level| ["--level".to_owned(), level.to_string()]));
         words.extend(self.round_trip_ms.iter().flat_map(|ms| ["--round-trip".to_owned(), ms.to_string()]));
         if !self.without.is_empty() {

@@ -21,6 +21,7 @@ pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
         fixed_members: arguments.fixed_members,
         without: arguments.without.clone(),
         only: arguments.only,
+        websocket: arguments.websocket,
         level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
         ..SimOptions::new(arguments.first, arguments.steps)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_testkit::chaos::phase::Phase;
-use leasehold_testkit::sim::{CallerChange, Hit, MemberChange, SimOutcome};
+use leasehold_testkit::sim::{CallerChange, Hit, MemberChange, SimOutcome, WebSocketEvent};
 
 use super::arguments::Arguments;
 use super::children::Verdict;
@@ -20,6 +20,7 @@ pub(super) struct Summary {
     hits: BTreeMap<Hit, u64>,
     member_changes: BTreeMap<MemberChange, u64>,
     caller_changes: BTreeMap<CallerChange, u64>,
+    websocket_events: BTreeMap<WebSocketEvent, u64>,
     cells: BTreeMap<(Hit, Phase), u64>,
     steps: u64,
     calls: u64,
@@ -42,6 +43,7 @@ impl Summary {
             hits: BTreeMap::new(),
             member_changes: BTreeMap::new(),
             caller_changes: BTreeMap::new(),
+            websocket_events: BTreeMap::new(),
             cells: BTreeMap::new(),
             steps: 0,
             calls: 0,
@@ -78,6 +80,9 @@ impl Summary {
         }
         for (change, count) in &outcome.caller_changes {
             *self.caller_changes.entry(*change).or_default() += count;
+        }
+        for (event, count) in &outcome.websocket_events {
+            *self.websocket_events.entry(*event).or_default() += count;
         }
         for cell in &outcome.cells {
             *self.cells.entry(*cell).or_default() += 1;
@@ -141,6 +146,7 @@ impl Summary {
         );
         println!("changes of members: {:?}", self.member_changes);
         println!("changes of callers: {:?}", self.caller_changes);
+        println!("holds on the WebSocket: {:?}", self.websocket_events);
         println!("{:<14} {:<9} {:>8} {:>8?}", "fault", "role", "hits", Phase::ALL.map(Phase::name));
         for (hit, count) in &self.hits {
             let phases = Phase::ALL.map(|phase| self.cells.get(&(*hit, phase)).copied().unwrap_or(0));
@@ -178,7 +184,7 @@ impl Summary {
             "calls": self.calls, "grants": self.grants, "entries": self.entries, "syncs": self.syncs, "terms": self.terms,
             "hits": hits, "cells": cells,
             "never_hit": self.missing(), "member_changes": self.member_changes,
-            "caller_changes": self.caller_changes,
+            "caller_changes": self.caller_changes, "websocket_events": self.websocket_events,
             "broken": broken,
         });
         Ok(serde_json::to_string_pretty(&summary)?)

@@ -1,0 +1,136 @@
+//! Runs one hold after another as the clients do (tests/vectors/README.md), and sometimes as a client that stalls or
+//! crashes. A hold that is abandoned expires, which shows whether its last response promised too much.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use super::checker::{HoldChecker, WebSocketEvent};
+use super::connection::{Connection, Connector};
+use crate::clock::Moment;
+
+const LOCKS: u32 = 3;
+const TTLS_MS: [u64; 3] = [400, 900, 2_400];
+/// A response is late this long after its `wait_ms`. It covers a commit between distant sites.
+const LATE_AFTER_MS: u64 = 1_000;
+/// One request in this many has its connection cut while it is in flight.
+const CUT_ONE_IN: u32 = 50;
+
+#[derive(Deserialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+enum State {
+    Held { locks: [Grant; 1], ttl_ms: u64 },
+    Waiting { ttl_ms: u64 },
+    Lost { reason: String },
+}
+
+#[derive(Deserialize)]
+struct Grant {
+    token: String,
+}
+
+pub(super) struct Worker<'a> {
+    connector: &'a Connector,
+    checker: &'a HoldChecker,
+    random: StdRng,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(connector: &'a Connector, checker: &'a HoldChecker, random: StdRng) -> Self {
+        Self { connector, checker, random }
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            self.hold().await;
+            self.pause(0..100).await;
+        }
+    }
+
+    async fn hold(&mut self) {
+        let id = format!("{:032x}", self.random.random::<u128>());
+        let lock = format!("websocket-{}", self.random.random_range(0..LOCKS));
+        let ttl_ms = TTLS_MS[self.random.random_range(0..TTLS_MS.len())];
+        let mut renewals = if self.random.random_ratio(1, 5) { self.random.random_range(1..4) } else { 0 };
+        let mut body = json!({ "id": id, "lock": lock, "ttl_ms": ttl_ms, "owner": "websocket" });
+        let (mut wait_ms, mut failed) = (0, None);
+        self.checker.begin(&id, &lock);
+        for send in 1_u32.. {
+            (body["send"], body["wait_ms"]) = (send.into(), wait_ms.into());
+            let Some((sent, response)) = self.call("hold", &body, wait_ms, &mut failed).await else {
+                wait_ms = 0;
+                continue;
+            };
+            match State::deserialize(&response).unwrap_or_else(|error| panic!("{error}: {response}")) {
+                State::Lost { reason } => return self.checker.lost(&id, &reason),
+                State::Waiting { ttl_ms: left_ms } => {
+                    self.checker.waiting(&id, sent.plus_ms(left_ms));
+                    match self.random.random_range(0..40) {
+                        0 => return self.checker.count(WebSocketEvent::Abandoned),
+                        // The later the long poll follows, the more of the TTL the node must deduct.
+                        1..10 => self.pause(0..ttl_ms / 4).await,
+                        _ => {}
+                    }
+                }
+                State::Held { locks: [Grant { token }], ttl_ms: left_ms } => {
+                    self.checker.held(&id, token.parse().expect("a token is a number"), sent.plus_ms(left_ms));
+                    self.checker.count(match (body.get("token"), send, wait_ms) {
+                        (Some(_), ..) => WebSocketEvent::Renewed,
+                        (None, 2, 1..) => WebSocketEvent::GrantedInFirstLongPoll,
+                        (None, ..) => WebSocketEvent::Granted,
+                    });
+                    body["token"] = token.into();
+                    if renewals == 0 {
+                        break;
+                    }
+                    renewals -= 1;
+                }
+            }
+            wait_ms = ttl_ms / 6;
+        }
+        if self.random.random_ratio(1, 6) {
+            return self.checker.count(WebSocketEvent::Abandoned);
+        }
+        self.pause(0..30).await;
+        self.checker.releasing(&id);
+        while self.call("release", &json!({ "id": id }), 0, &mut failed).await.is_none() {}
+    }
+
+    /// Makes one attempt, and returns its send time and its response. After a failure, `failed` has the connection.
+    async fn call(
+        &mut self,
+        call: &'static str,
+        body: &Value,
+        wait_ms: u64,
+        failed: &mut Option<Rc<Connection>>,
+    ) -> Option<(Moment, Value)> {
+        let connection = self.connector.get(failed.take()).await;
+        let is_cut = self.random.random_ratio(1, CUT_ONE_IN);
+        let limit_ms = if is_cut { self.random.random_range(1..20) } else { wait_ms + LATE_AFTER_MS };
+        let sent = Moment::now();
+        let response = timeout(Duration::from_millis(limit_ms), connection.call(call, body.clone())).await;
+        if is_cut {
+            connection.cut();
+            self.checker.count(WebSocketEvent::Cut);
+        }
+        let response = response.ok().flatten();
+        self.checker.trace(format_args!("{call} {body} sent to node {} at {sent}: {response:?}", connection.node));
+        match response {
+            Some(response) if response.status == 200 => return Some((sent, response.body)),
+            Some(response) if response.status < 500 => self.checker.rejected(body, &response.body),
+            _ => {}
+        }
+        *failed = Some(connection);
+        None
+    }
+
+    async fn pause(&mut self, ms: Range<u64>) {
+        sleep(Duration::from_millis(self.random.random_range(ms))).await;
+    }
+}
