@@ -1,5 +1,5 @@
 //! The clients for Python, TypeScript, Go and Java against three real nodes: no two of their holds of a lock overlap, and
-//! tokens rise, while the leader is killed, nodes freeze, and connections are cut.
+//! tokens rise, while the leader is killed, nodes freeze, and connections go silent or break.
 
 use std::path::Path;
 use std::process::Command;
@@ -20,6 +20,8 @@ const WORKERS: &str = "4";
 const HOLDS: usize = 60;
 /// The same while a node is silent: a holder that queries that node waits for a timeout.
 const HOLDS_FEW: usize = 15;
+/// How often all connections are broken.
+const DISCONNECTS: usize = 4;
 /// Holds of a whole run.
 const HOLDS_MIN: usize = 1_000;
 
@@ -78,6 +80,12 @@ async fn no_two_small_clients_hold_a_lock_at_once_whatever_fails() -> Result<()>
 
 async fn fail_in_turn(cluster: &mut Cluster, wires: &[Proxy], programs: &mut [Program]) -> Result<()> {
     progress(programs, HOLDS, "all nodes").await?;
+
+    for _ in 0..DISCONNECTS {
+        let broken: usize = wires.iter().map(Proxy::disconnect).sum();
+        ensure!(broken >= programs.len(), "only {broken} connections were open");
+        progress(programs, HOLDS_FEW, "all connections were broken").await?;
+    }
 
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(leader).kill()?;

@@ -11,6 +11,8 @@ mod faults;
 mod files;
 mod followers;
 mod guarded;
+#[cfg(target_os = "linux")]
+mod host_name;
 mod input;
 mod membership;
 mod restoring;

@@ -4,6 +4,7 @@
 //! time.
 
 mod binary;
+mod metrics;
 mod node;
 mod ports;
 mod proxy;

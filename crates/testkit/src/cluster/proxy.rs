@@ -1,7 +1,7 @@
-//! A TCP proxy in front of a node, which a test can cut or slow down.
+//! A TCP proxy in front of a node, which a test can cut, disconnect or slow down.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,6 +22,8 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 pub struct Proxy {
     address: SocketAddr,
     cut: watch::Sender<bool>,
+    /// Each open connection has a receiver, and ends at the next change.
+    disconnect: watch::Sender<()>,
     accepting: JoinHandle<()>,
 }
 
@@ -33,15 +35,22 @@ impl Proxy {
 
     /// The same, with a round trip. Connecting takes one round trip, as TCP's handshake does.
     pub async fn start_distant(target: String, round_trip: Duration) -> io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), target, round_trip).await
+    }
+
+    /// The same, listening on a given address.
+    pub async fn start_at(listen: SocketAddr, target: String, round_trip: Duration) -> io::Result<Self> {
+        let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
         let (cut, is_cut) = watch::channel(false);
+        let disconnect = watch::Sender::new(());
+        let disconnects = disconnect.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, target.clone(), round_trip, is_cut.clone()));
+                tokio::spawn(carry(near, target.clone(), round_trip, is_cut.clone(), disconnects.subscribe()));
             }
         });
-        Ok(Self { address, cut, accepting })
+        Ok(Self { address, cut, disconnect, accepting })
     }
 
     /// Where the client connects instead.
@@ -59,6 +68,14 @@ impl Proxy {
     pub fn heal(&self) {
         self.cut.send_replace(false);
     }
+
+    /// Closes all open connections at both ends, and discards the bytes in flight. Returns how many there were.
+    #[must_use]
+    pub fn disconnect(&self) -> usize {
+        let open = self.disconnect.receiver_count();
+        self.disconnect.send_replace(());
+        open
+    }
 }
 
 impl Drop for Proxy {
@@ -67,7 +84,13 @@ impl Drop for Proxy {
     }
 }
 
-async fn carry(near: TcpStream, target: String, round_trip: Duration, cut: watch::Receiver<bool>) {
+async fn carry(
+    near: TcpStream,
+    target: String,
+    round_trip: Duration,
+    cut: watch::Receiver<bool>,
+    mut disconnect: watch::Receiver<()>,
+) {
     let mut was_cut = cut.clone();
     let both = async {
         pause(round_trip).await;
@@ -90,6 +113,7 @@ async fn carry(near: TcpStream, target: String, round_trip: Duration, cut: watch
     tokio::select! {
         _done = both => {}
         () = reset => {}
+        Ok(()) = disconnect.changed() => {}
     }
 }
 
