@@ -12,3 +12,4 @@ mod judge;
 mod pins;
 mod redis_clients;
 mod redis_differential;
+mod transport;
