@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::Program;
 use leasehold_testkit::clients::tools::{self, Runner};
+use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, Proxy};
 use leasehold_tests::turn;
 
@@ -78,8 +79,34 @@ async fn no_two_small_clients_hold_a_lock_at_once_whatever_fails() -> Result<()>
     judge(&holds, wires.len(), "http")
 }
 
+/// Waits for a round of holds in which every program uses the WebSocket. A client may fall back to plain requests for a
+/// while if its upgrade is slow.
+async fn require_websocket(cluster: &Cluster, programs: &mut [Program]) -> Result<()> {
+    let holds = async |door| {
+        let mut count = 0;
+        for id in cluster.ids() {
+            count += usize::try_from(cluster.node(id).calls(door, "hold").await?)?;
+        }
+        anyhow::Ok(count)
+    };
+    let began = Moment::now();
+    loop {
+        let before = (holds("websocket").await?, holds("http").await?);
+        progress(programs, HOLDS, "all nodes").await?;
+        let (websocket, plain) = (holds("websocket").await? - before.0, holds("http").await? - before.1);
+        // One program on plain requests would send about `HOLDS` of them.
+        if websocket > 0 && plain < HOLDS / 2 {
+            return Ok(());
+        }
+        ensure!(
+            began.elapsed() < WORKLOAD_MAX,
+            "{plain} holds came as plain requests, and {websocket} on the WebSocket"
+        );
+    }
+}
+
 async fn fail_in_turn(cluster: &mut Cluster, wires: &[Proxy], programs: &mut [Program]) -> Result<()> {
-    progress(programs, HOLDS, "all nodes").await?;
+    require_websocket(cluster, programs).await?;
 
     for _ in 0..DISCONNECTS {
         let broken: usize = wires.iter().map(Proxy::disconnect).sum();
