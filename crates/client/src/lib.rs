@@ -13,8 +13,8 @@
 //! ```
 //!
 //! A [`Client`] keeps a stream open to each configured node, and fails over when a node goes down. It prefers the
-//! leader, also among the IP addresses of one host name. It discovers the other nodes from the cluster, so one reachable
-//! address is enough. Unanswered requests are retried with the same id, so each takes effect only once.
+//! leader, also among the IP addresses of one host name. It discovers the other nodes from the cluster, so one
+//! reachable address is enough. Unanswered requests are retried with the same id, so each takes effect only once.
 //!
 //! A client's locks are attached to one [`Session`], which the client opens with the first lock and renews for all of
 //! them. Each guard has a deadline, measured from when the last acknowledged renewal was sent, so it can detect the

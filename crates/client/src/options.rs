@@ -191,8 +191,8 @@ impl ClientOptions {
         self
     }
 
-    /// Keeps the client on a randomly chosen endpoint. By default it moves to the leader, if that is one of `endpoints`,
-    /// which saves a round trip per operation. If you set `dialer`, do so first.
+    /// Keeps the client on a randomly chosen endpoint. By default it moves to the leader, if that is one of
+    /// `endpoints`, which saves a round trip per operation. If you set `dialer`, do so first.
     #[must_use]
     pub fn without_leader_preference(mut self) -> Self {
         self.dialer = self.dialer.without_leader_preference();

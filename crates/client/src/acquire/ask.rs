@@ -23,8 +23,8 @@ use crate::wire::verdict::Verdict;
 const WAIT_SLICE: Duration = Duration::from_secs(30);
 /// A longer wait sends its next attempt after this time, while it still has its place in the queue (M15).
 const REARM_AFTER: Duration = Duration::from_secs(20);
-/// However short the wait, the cluster has this long to return a first result: the limit applies to queueing. It covers a
-/// commit between distant sites, or the failover from a hung node.
+/// However short the wait, the cluster has this long to return a first result: the limit applies to queueing. It covers
+/// a commit between distant sites, or the failover from a hung node.
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take, beyond the caller's time, to say that the wait has ended. After that the client cancels.
 const WAIT_END_GRACE: Duration = Duration::from_millis(100);
