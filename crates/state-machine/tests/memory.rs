@@ -1,12 +1,14 @@
-//! How much memory a held lock takes: see docs/performance.md.
+//! How much memory a held lock and an ended hold take: see docs/performance.md.
 #![allow(clippy::unwrap_used)]
 
 #[path = "state_machine/log.rs"]
 mod log;
 
 use allocation_counter::measure;
-use leasehold_state_machine::{Operation, StateMachine, Wait};
+use leasehold_state_machine::{Bounds, EndHold, Hold, LeaseRequest, Limits, Operation, StateMachine, Wait};
 use log::{Log, acquire_of, id};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 /// Hash tables double as they grow. With so many locks they are as full as with a million, which is less than half.
 const LOCKS: u64 = 125_000;
@@ -15,6 +17,10 @@ const FIRST: u64 = 1_000;
 const CLIENTS: u64 = 64;
 const PER_ENTRY: u64 = 256;
 const BYTES_MAX: i64 = 400;
+/// Nodes spread holds over 65,536 client numbers, and remember 1.8 million at 30,000 per second. This is a 32nd of each.
+const HOLD_CLIENTS: u64 = 2_048;
+const HOLDS: u64 = 56_250;
+const HOLDS_PER_ENTRY: u64 = 100;
 
 /// Takes locks under leases of their own, and leaves nothing to write to the checkpoint.
 fn hold(log: &mut Log, from: u64, to: u64) {
@@ -60,4 +66,33 @@ fn the_locks_of_one_request_share_its_metadata_and_value() {
     for (large, small) in bytes(1_024, 4_096).into_iter().zip(bytes(1, 1)) {
         assert!(large - small < 4 * (1_024 + 4_096), "{large} bytes instead of {small}");
     }
+}
+
+/// Acquires and releases holds with random ids and new lock names, 30 per millisecond.
+fn cycle_holds(log: &mut Log, rng: &mut StdRng, from: u64, to: u64) {
+    for first in (from..to).step_by(HOLDS_PER_ENTRY as usize) {
+        let (mut holds, mut ends) = (Vec::new(), Vec::new());
+        for number in first..to.min(first + HOLDS_PER_ENTRY) {
+            let request = id(rng.random_range(0..HOLD_CLIENTS), rng.random_range(1..u64::MAX));
+            let mut acquire = acquire_of(request, &[&format!("orders/{number:08}")], 30_000, Wait::Try);
+            (acquire.owner, acquire.lease) = ("worker".to_owned(), LeaseRequest::Hold { ttl_ms: 30_000 });
+            holds.push(Operation::Hold(Hold { acquire, token: None }));
+            ends.push(Operation::EndHold(EndHold { request }));
+        }
+        log.entry(first / 30, holds);
+        log.entry(first / 30, ends);
+    }
+    log.events.clear();
+    drop(log.machine.take());
+}
+
+#[test]
+fn an_ended_hold_takes_at_most_100_bytes() {
+    // The table of losses has a fixed size, and is full before the measurement starts.
+    let mut log = Log::founded_with(Limits::default(), Bounds { losses_max: 100, ..Bounds::default() });
+    let mut rng = StdRng::seed_from_u64(1);
+    cycle_holds(&mut log, &mut rng, 0, FIRST);
+    let bytes = measure(|| cycle_holds(&mut log, &mut rng, FIRST, HOLDS)).bytes_current / (HOLDS - FIRST).cast_signed();
+    assert!(bytes <= 100, "{bytes} bytes for each ended hold");
+    println!("{bytes} bytes for each ended hold");
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 /// The most members of a list. To move so many is faster than to find one in a tree.
 const LISTED_MAX: usize = 256;
+/// From this length on, a list grows by a quarter at a time.
+const DOUBLED_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum SmallMap<K, V = ()> {
@@ -29,6 +31,10 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
                 } else {
                     list.partition_point(|(other, _)| *other < key)
                 };
+                // Doubling would leave a third of the memory unused, and there are two lists for each ended hold.
+                if list.len() == list.capacity() && list.len() >= DOUBLED_MAX {
+                    list.reserve_exact(list.len() / 4);
+                }
                 list.insert(at, (key, value));
             }
             Self::List(list) => {

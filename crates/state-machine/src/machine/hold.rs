@@ -109,6 +109,7 @@ impl StateMachine {
     pub(super) fn end_hold(&mut self, end: &EndHold) -> Result<Outcome, Refusal> {
         let id = end.request;
         validate::request_id(id)?;
+        self.tables.set_current_client(id.client);
         self.touch_request(id);
         self.hand_over();
         let known = self.tables.requests().get(&id).cloned();

@@ -55,7 +55,7 @@ impl Tables {
     /// Sets the client whose rows are looked up next.
     pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
-        self.current_instance = self.instances.find(&client).unwrap_or_default();
+        self.current_instance = self.find_instance(client).unwrap_or_default();
     }
 
     pub(crate) fn find_instance(&self, client: u64) -> Option<SlotId> {

@@ -66,8 +66,9 @@ impl<T: Copy + Ord + fmt::Debug> Times<T> {
         }
     }
 
-    fn first(&self) -> Option<T> {
-        self.by_time.first_key_value()?.1.first()
+    /// The first item, if it has this deadline.
+    fn first_at(&self, deadline: LogTime) -> Option<T> {
+        if self.earliest == deadline { self.by_time.first_key_value()?.1.first() } else { None }
     }
 }
 
@@ -75,6 +76,8 @@ impl<T: Copy + Ord + fmt::Debug> Times<T> {
 pub(crate) struct Deadlines {
     /// Leases that are no sessions, by number. There can be a million of them.
     own: Times<u64>,
+    /// Ended requests. There can be millions of them.
+    requests: Times<RequestId>,
     others: Times<Item>,
 }
 
@@ -82,6 +85,7 @@ impl Deadlines {
     pub(super) fn insert(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.insert(deadline, number),
+            Item::Request(id) => self.requests.insert(deadline, id),
             item => self.others.insert(deadline, item),
         }
     }
@@ -89,6 +93,7 @@ impl Deadlines {
     pub(super) fn remove(&mut self, deadline: LogTime, item: Item) {
         match item {
             Item::Lease(0, number) => self.own.remove(deadline, number),
+            Item::Request(id) => self.requests.remove(deadline, id),
             item => self.others.remove(deadline, item),
         }
     }
@@ -107,7 +112,7 @@ impl Deadlines {
     }
 
     pub(crate) fn earliest(&self) -> Option<LogTime> {
-        let earliest = self.own.earliest.min(self.others.earliest);
+        let earliest = self.own.earliest.min(self.requests.earliest).min(self.others.earliest);
         (earliest != NEVER).then_some(earliest)
     }
 
@@ -115,8 +120,10 @@ impl Deadlines {
     pub(crate) fn first(&self) -> Option<(LogTime, Item)> {
         let earliest = self.earliest()?;
         // Sessions have greater ids.
-        let own = || self.own.first().map(|number| Item::Lease(0, number));
-        let item = if self.own.earliest == earliest { own() } else { self.others.first() };
+        let item = self.own.first_at(earliest).map(|number| Item::Lease(0, number)).or_else(|| {
+            let request = self.requests.first_at(earliest).map(Item::Request);
+            request.into_iter().chain(self.others.first_at(earliest)).min()
+        });
         Some((earliest, item.expect("there is no time without items")))
     }
 }

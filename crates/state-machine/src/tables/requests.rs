@@ -35,7 +35,7 @@ impl Requests {
 
     /// Sets the client whose requests are looked up next.
     pub(super) fn set_current_client(&mut self, client: u64) {
-        self.current_client = self.by_client.find(&client).unwrap_or_default();
+        self.current_client = self.find_client(client).unwrap_or_default();
     }
 
     fn find_client(&self, client: u64) -> Option<SlotId> {
