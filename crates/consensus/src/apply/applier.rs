@@ -267,6 +267,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             if let Some(wait) = self.pace.applied(changed, &self.checkpointer.rate) {
                 tokio::time::sleep(wait).await;
             }
+            self.checkpointer.checkpoint_during_replay(changed).await?;
         }
         Ok(())
     }
@@ -343,7 +344,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
         };
         let file = loop {
             self.snapshots.wait_for_room().await;
-            match spawn_blocking(write.clone()).await.map_err(io::Error::other)? {
+            let mut written = spawn_blocking(write.clone()).await.map_err(io::Error::other)?;
+            if let Err(error @ SnapshotError::Damaged { .. }) = &written {
+                tracing::error!(%error, "the previous snapshot is corrupt: pausing this node to write one from memory");
+                written = self.checkpointer.snapshot_from_memory(self.snapshots.dir.clone()).await?;
+            }
+            match written {
                 Err(ref error @ SnapshotError::Io { ref source, .. })
                     if source.kind() == io::ErrorKind::StorageFull =>
                 {

@@ -6,19 +6,25 @@
 //!
 //! Two things bound the pause: a restart has to apply the log after the checkpoint again, and the rows are encoded
 //! under the lock of the tables.
+//!
+//! While holds are frequent, the rows go to a backlog in memory instead: see [`super::deferral`].
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::StateMachine;
-use leasehold_state_machine::storage::{Checkpoint, SnapshotFile};
-use tokio::sync::Mutex;
+use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
+use parking_lot::RwLockWriteGuard;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::pace::CheckpointRate;
+use crate::apply::deferral::{self, Deferral};
+use crate::apply::pace::{CheckpointRate, UNPACED_ROWS};
 use crate::apply::shared::Shared;
 use crate::descriptors::{of_snapshot, wait_for_one};
 use crate::runtime::{spawn, spawn_blocking};
@@ -34,6 +40,14 @@ fn pause_after(spent: Duration) -> Duration {
     (PAUSE_TIMES * spent).min(PAUSE_MAX)
 }
 
+fn lock_whole_state(shared: &Shared) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
+    let state = shared.state.write();
+    if !state.is_whole() {
+        return Err(io::Error::other("an entry was only partly applied, so the state must not be saved"));
+    }
+    Ok(state)
+}
+
 /// The owner of the checkpoint. Rows are taken and written under one lock, so that they reach the disk in order.
 pub(crate) struct Checkpointer {
     shared: Arc<Shared>,
@@ -44,11 +58,16 @@ pub(crate) struct Checkpointer {
     broken: Mutex<bool>,
     /// How fast rows are written, for the applier, which must not run away from the checkpoint.
     pub(crate) rate: CheckpointRate,
+    deferral: Arc<Deferral>,
+    /// Whether [`Self::run`] was called.
+    is_running: AtomicBool,
 }
 
 impl Checkpointer {
     pub(crate) fn new(shared: Arc<Shared>, checkpoint: Checkpoint) -> Arc<Self> {
-        Arc::new(Self { shared, checkpoint, broken: Mutex::new(false), rate: CheckpointRate::default() })
+        let deferral = Arc::new(Deferral::new(shared.clock.monotonic()));
+        let (broken, rate, is_running) = Default::default();
+        Arc::new(Self { shared, checkpoint, broken, rate, deferral, is_running })
     }
 
     /// Writes a checkpoint every `interval`, or less often as described above, until stopped. If one cannot be written,
@@ -59,10 +78,16 @@ impl Checkpointer {
         stop: CancellationToken,
         fatal: impl FnOnce(String) + Send + 'static,
     ) -> JoinHandle<()> {
+        self.is_running.store(true, Ordering::Relaxed);
         let this = Arc::clone(self);
         spawn(async move {
             let (mut written, mut rested) = (None, Duration::ZERO);
             while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+                match this.catch_up_if_due().await {
+                    Ok(true) => written = None,
+                    Ok(false) => {}
+                    Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
+                }
                 let applied = *this.shared.applied.borrow();
                 let begin = this.shared.clock.monotonic();
                 let many = || this.shared.state.read().changed_rows() >= PAUSE_ROWS_MAX;
@@ -73,42 +98,95 @@ impl Checkpointer {
                     Ok(()) => written = Some(applied),
                     Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
                 }
+                if this.checkpoint.is_backlog_full() {
+                    this.shared.snapshot_wanted.notify_one();
+                }
                 let end = this.shared.clock.monotonic();
                 rested = end + pause_after(end.saturating_sub(begin));
             }
         })
     }
 
-    /// Writes what changed since the last checkpoint.
-    pub(crate) async fn checkpoint_now(&self) -> io::Result<()> {
-        let mut broken = self.broken.lock().await;
-        if *broken {
-            return Err(io::Error::other("an earlier checkpoint failed"));
+    /// Bounds the changed rows in memory while openraft replays the log at startup, which precedes [`Self::run`].
+    pub(crate) async fn checkpoint_during_replay(&self, changed_rows: usize) -> io::Result<()> {
+        if changed_rows >= UNPACED_ROWS && !self.is_running.load(Ordering::Relaxed) {
+            self.checkpoint_now().await?;
         }
+        Ok(())
+    }
+
+    async fn lock_unbroken(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let broken = self.broken.lock().await;
+        if *broken { Err(io::Error::other("an earlier checkpoint failed")) } else { Ok(broken) }
+    }
+
+    /// Writes what changed since the last checkpoint, or appends it to the backlog.
+    pub(crate) async fn checkpoint_now(&self) -> io::Result<()> {
+        let mut broken = self.lock_unbroken().await?;
         // Until the rows are written, they are only here. A failure, or a caller that goes away, breaks the chain.
         *broken = true;
         let begin = self.shared.clock.monotonic();
         let (shared, checkpoint) = (Arc::clone(&self.shared), self.checkpoint.clone());
+        let deferral = Arc::clone(&self.deferral);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
             // In two steps, because the tables are locked only during the first one.
-            let taken = {
-                let mut state = shared.state.write();
-                if !state.is_whole() {
-                    return Err(io::Error::other("an entry was only partly applied, so the state must not be saved"));
-                }
-                state.take()
-            };
+            let taken = lock_whole_state(&shared)?.take();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
             let rows = changes.rows.len();
-            checkpoint.write(changes).map_err(io::Error::other)?;
+            if deferral.should_defer(changes.scattered_requests(), begin) {
+                checkpoint.defer(changes);
+            } else {
+                checkpoint.write(changes).map_err(io::Error::other)?;
+            }
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
         self.rate.note(rows, self.shared.clock.monotonic().saturating_sub(begin));
         *broken = false;
         Ok(())
+    }
+
+    /// Writes the backlog to the checkpoint once the load has ended. Returns whether it did.
+    async fn catch_up_if_due(&self) -> io::Result<bool> {
+        let now = self.shared.clock.monotonic();
+        if !self.deferral.is_over(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_held() {
+            return Ok(false);
+        }
+        let mut broken = self.lock_unbroken().await?;
+        *broken = true;
+        let checkpoint = self.checkpoint.clone();
+        let caught_up = match spawn_blocking(move || checkpoint.catch_up()).await.map_err(io::Error::other)? {
+            Ok(()) => true,
+            Err(error @ SnapshotError::Damaged { .. }) => {
+                tracing::error!(%error, "cannot update the checkpoint from a corrupt snapshot: writing a new snapshot");
+                self.deferral.extend(now);
+                self.shared.snapshot_wanted.notify_one();
+                false
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        };
+        *broken = false;
+        Ok(caught_up)
+    }
+
+    /// Writes a snapshot of the state in memory, and restarts the backlog from it. This blocks all access to the state,
+    /// so it is only for a backlog whose base is corrupt. After the inner error, the call can be repeated.
+    pub(crate) async fn snapshot_from_memory(&self, dir: PathBuf) -> io::Result<Result<SnapshotFile, SnapshotError>> {
+        let mut broken = self.lock_unbroken().await?;
+        *broken = true;
+        let (shared, checkpoint) = (Arc::clone(&self.shared), self.checkpoint.clone());
+        let write = move || -> io::Result<Result<SnapshotFile, SnapshotError>> {
+            let mut state = lock_whole_state(&shared)?;
+            let written = SnapshotFile::write_state(&dir, &mut state);
+            let rebased = written.and_then(|file| checkpoint.defer_install(&file).map(|()| file));
+            // The snapshot contains the changes since the last checkpoint.
+            Ok(rebased.inspect(|_| drop(state.take())))
+        };
+        let written = spawn_blocking(write).await.map_err(io::Error::other)??;
+        *broken = false;
+        Ok(written)
     }
 
     /// Reads a snapshot and replaces the checkpoint by it. Then it calls `swap` with the state of the snapshot, before
@@ -121,11 +199,12 @@ impl Checkpointer {
             failpoint!("install::load::before")?;
             let state = wait_for_one(|| file.load().map_err(of_snapshot))?;
             failpoint!("install::load::after")?;
-            wait_for_one(|| checkpoint.install(&file).map_err(of_snapshot))?;
+            wait_for_one(|| deferral::install(&checkpoint, &file).map_err(of_snapshot))?;
             failpoint!("install::checkpoint::after")?;
             Ok(state)
         };
         swap(spawn_blocking(work).await.map_err(io::Error::other)??);
+        self.deferral.extend(self.shared.clock.monotonic());
         *broken = false;
         Ok(())
     }

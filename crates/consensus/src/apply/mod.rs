@@ -6,6 +6,7 @@
 
 pub(crate) mod applier;
 pub(crate) mod checkpointer;
+pub(crate) mod deferral;
 pub(crate) mod head_start;
 pub(crate) mod level;
 pub(crate) mod observer;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Up to this many changed rows, no entry waits. Half a second of checkpoints writes as many.
-const UNPACED_ROWS: usize = 40_000;
+pub(super) const UNPACED_ROWS: usize = 40_000;
 /// A checkpoint with fewer rows does not tell how long a row takes.
 const TELLING_ROWS: usize = 1_000;
 /// The longest time that a row counts with, so that a disk that hangs does not stop the applier for hours.

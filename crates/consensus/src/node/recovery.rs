@@ -26,6 +26,7 @@ use rustix::fs::FlockOperation;
 
 use crate::StartError;
 use crate::apply::applier::stored_membership;
+use crate::apply::deferral;
 use crate::apply::head_start::HeadStart;
 use crate::apply::level::{AboveLevel, LevelGuard};
 use crate::log_store::LogStore;
@@ -238,7 +239,7 @@ fn open_all(
             // The checkpoint may need the room that older snapshots take.
             file.remove_older(snapshot_dir).map_err(|error| data(&error))?;
             failpoint!("recovery::install::before").map_err(|error| data(&error))?;
-            checkpoint.install(file).map_err(|error| data(&error))?;
+            deferral::install(&checkpoint, file).map_err(|error| data(&error))?;
             failpoint!("recovery::install::after").map_err(|error| data(&error))?;
             tracing::info!(log_index = index_of(&state), "rebuilt the state from snapshot {}", file.path.display());
             state

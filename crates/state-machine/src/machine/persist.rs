@@ -2,6 +2,7 @@
 
 use super::state::StateMachine;
 use crate::tables::all::Tables;
+use crate::tables::keys::request_group;
 use crate::tables::ledger::TakenRows;
 use crate::{EntryId, HEADER_KEY, RestoreError, Revision};
 
@@ -26,6 +27,16 @@ pub struct Changes {
     pub newest_event: Revision,
     /// See [`StateMachine::stored_bytes`].
     pub stored_bytes: u64,
+}
+
+impl Changes {
+    /// How many changed requests share their page of the checkpoint with no other changed row. These are expensive to
+    /// write. The requests of holds are scattered like this, because their ids are random.
+    #[must_use]
+    pub fn scattered_requests(&self) -> usize {
+        let same_page = |one: &RowChange, next: &RowChange| request_group(&one.key) == request_group(&next.key);
+        self.rows.chunk_by(same_page).filter(|rows| rows.len() == 1 && request_group(&rows[0].key).is_some()).count()
+    }
 }
 
 /// Rows that were taken from the tables and are not sorted yet.
@@ -85,6 +96,10 @@ impl StateMachine {
     /// Every row, header first, as a snapshot contains them.
     #[must_use]
     pub fn rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        self.iter_rows().collect()
+    }
+
+    pub(crate) fn iter_rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.tables.rows()
     }
 

@@ -16,12 +16,14 @@ use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 
+use super::backlog::{Backlog, Base};
 use super::bounded_batch::BoundedBatch;
 use super::gate::Gate;
+use super::merged_rows::MergedRows;
 use super::pages::{IntoPages, Page};
 use super::snapshot_format::{Head, check_row};
 use super::store::{Store, io_error};
-use super::{CheckpointError, RowScan, RowStore};
+use super::{CheckpointError, RowScan, RowStore, SnapshotError, SnapshotFile};
 use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHead, StateMachine, codec, decode_head};
 
 /// The most rows of one batch.
@@ -49,6 +51,7 @@ struct Inner {
     dir: PathBuf,
     store: Box<dyn RowStore>,
     gate: Gate,
+    backlog: Backlog,
     /// Whether [`KEY_REPLACING`] exists.
     replacing: AtomicBool,
 }
@@ -83,6 +86,7 @@ impl Checkpoint {
                 dir: dir.to_owned(),
                 store,
                 gate: Gate::default(),
+                backlog: Backlog::default(),
                 replacing: AtomicBool::new(replacing),
             }),
         })
@@ -136,7 +140,8 @@ impl Checkpoint {
         decode_head(&row).map(Some).map_err(undecodable)
     }
 
-    /// Writes changed rows, which must be in key order. Waits while a snapshot holds the checkpoint.
+    /// Writes changed rows, which must be in key order. Waits while a snapshot holds the checkpoint. If there is a
+    /// backlog, the rows are appended to it instead.
     ///
     /// Up to 50,000 rows are written atomically. More rows go in by small batches, and a crash between them leaves no
     /// checkpoint.
@@ -148,6 +153,10 @@ impl Checkpoint {
     /// # Panics
     /// When a key or a value exceeds what a snapshot can hold.
     pub fn write(&self, changes: Changes) -> Result<(), CheckpointError> {
+        if self.has_backlog() {
+            self.defer(changes);
+            return Ok(());
+        }
         let _writing = self.inner.gate.write();
         if self.is_replacing() {
             return Err(CheckpointError::Replacing { path: self.inner.dir.clone() });
@@ -187,6 +196,51 @@ impl Checkpoint {
         }
         if in_parts { self.end_replacing(batch) } else { batch.apply() }?;
         self.inner.store.compact(changes.stored_bytes)
+    }
+
+    /// Appends changed rows to the backlog in memory. Snapshots include them, but the checkpoint on disk stays as it is
+    /// until [`Self::catch_up`]. Does not wait for a hold, and must not run concurrently with another change.
+    ///
+    /// # Panics
+    /// When the rows are not in key order, or too large for a snapshot.
+    pub fn defer(&self, changes: Changes) {
+        self.inner.backlog.push(changes);
+    }
+
+    /// Like [`Self::install`], but only starts a backlog on top of the snapshot, which must be durable.
+    pub fn defer_install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
+        let base = Base::open(&snapshot.path)?;
+        let _writing = self.inner.gate.write();
+        self.inner.backlog.reset(Some(base));
+        Ok(())
+    }
+
+    /// Whether the checkpoint on disk is out of date, because changes or a snapshot were deferred.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        !self.inner.backlog.is_empty()
+    }
+
+    /// Whether the backlog is so large that the caller should write a snapshot, which frees its memory.
+    #[must_use]
+    pub fn is_backlog_full(&self) -> bool {
+        self.inner.backlog.is_full()
+    }
+
+    /// Writes the backlog to the checkpoint. This reads the whole state, and a crash has the same effect as in
+    /// [`Self::replace`]. After an error the backlog is unchanged.
+    pub fn catch_up(&self) -> Result<(), SnapshotError> {
+        let _writing = self.inner.gate.write();
+        if self.has_backlog() {
+            let (reading, base, changes) = self.inner.backlog.read();
+            self.overwrite(MergedRows::new(self, base, changes)?.into_rows())?;
+            reading.rebase(None);
+        }
+        Ok(())
+    }
+
+    pub(super) fn backlog(&self) -> &Backlog {
+        &self.inner.backlog
     }
 
     /// A page as it is now. Empty if there is none.
@@ -291,14 +345,25 @@ impl Checkpoint {
         Ok(Rows { checkpoint: self, stored: self.inner.store.scan(&[ROW])?, page: Vec::new().into_iter() })
     }
 
-    /// Makes the content equal to `rows`. Equal rows are not written again: a follower that fell behind has most rows
-    /// of the snapshot that it gets.
+    /// Makes the content equal to `rows`, and drops the backlog.
     pub(super) fn replace_all<I, E>(&self, rows: I) -> Result<(), E>
     where
         I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
         E: From<CheckpointError>,
     {
         let _writing = self.inner.gate.write();
+        self.overwrite(rows)?;
+        self.inner.backlog.reset(None);
+        Ok(())
+    }
+
+    /// The caller must be the gate's writer. Equal rows are not written again: a follower that fell behind has most rows
+    /// of the snapshot that it gets.
+    fn overwrite<I, E>(&self, rows: I) -> Result<(), E>
+    where
+        I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
+        E: From<CheckpointError>,
+    {
         let store = &*self.inner.store;
         self.begin_replacing()?;
 
@@ -346,10 +411,7 @@ pub struct Hold {
 impl Hold {
     /// The head of a snapshot of this checkpoint. None: there is nothing to make one from.
     pub(super) fn head(&self) -> Result<Option<Head>, CheckpointError> {
-        let Some(StateHead { cluster, applied, membership, .. }) = self.checkpoint.read_head()? else {
-            return Ok(None);
-        };
-        Ok(applied.is_some().then_some(Head { cluster, last: applied, membership }))
+        Ok(self.checkpoint.read_head()?.map(Head::from).filter(|head| head.last.is_some()))
     }
 
     pub(super) fn rows(&self) -> Result<Rows<'_>, CheckpointError> {

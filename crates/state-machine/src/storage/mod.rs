@@ -3,6 +3,7 @@
 //! All functions here block, so call them outside of async threads. A data folder belongs to one process, and the
 //! caller makes sure of that.
 
+mod backlog;
 mod bounded_batch;
 mod checkpoint;
 mod checkpoint_error;
@@ -10,6 +11,8 @@ mod compaction;
 pub mod files;
 mod gate;
 mod gathered;
+mod merged_rows;
+mod packed_changes;
 mod pages;
 mod receiver;
 pub mod removal;

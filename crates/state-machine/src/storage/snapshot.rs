@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use leasehold_failpoints::failpoint;
 
+use super::backlog::Base;
 use super::files::if_found;
+use super::merged_rows::MergedRows;
 use super::snapshot_format::{FileRow, Head, Reader, Writer};
 use super::temporary::TemporaryFile;
 use super::{Checkpoint, SnapshotError, SnapshotHead, removal};
-use crate::{ClusterId, EntryId, HEADER_KEY, RowsCheck, StateHead, StateMachine, decode_head};
+use crate::{ClusterId, EntryId, HEADER_KEY, RestoreError, RowsCheck, StateHead, StateMachine, decode_head};
 
 /// Begin and end of the names of snapshot files; log index and term stand between, so that names sort as positions do.
 pub(super) const FILE_PREFIX: &str = "snapshot-";
@@ -44,8 +46,14 @@ impl SnapshotFile {
     /// it is complete and durable. If the rows do not have the recorded state hash there is no snapshot, because the
     /// log is purged behind it. The checkpoint is flushed too, so that a power cut does not put it behind the snapshot.
     /// Older snapshots stay until [`Self::remove_older`]. None: there is nothing to write.
+    ///
+    /// The snapshot includes the backlog. [`SnapshotError::Damaged`] reports that the snapshot on which the backlog is
+    /// based cannot be read: use [`Self::write_state`] and [`Checkpoint::defer_install`] then.
     pub fn write(dir: &Path, checkpoint: &Checkpoint) -> Result<Option<Self>, SnapshotError> {
         let hold = checkpoint.hold();
+        if checkpoint.has_backlog() {
+            return Self::write_backlog(dir, checkpoint).map(Some);
+        }
         let Some(head) = hold.head()? else { return Ok(None) };
         let mut new = NewSnapshot::create(dir, head)?;
         let mut check = RowsCheck::default();
@@ -61,10 +69,39 @@ impl SnapshotFile {
         Ok(Some(snapshot))
     }
 
-    /// Writes a snapshot of tables in memory (tests, tools).
+    /// Merges the backlog with its base, and makes the result the new base. The caller must hold the checkpoint.
+    fn write_backlog(dir: &Path, checkpoint: &Checkpoint) -> Result<Self, SnapshotError> {
+        let (reading, base, changes) = checkpoint.backlog().read();
+        let mut rows = MergedRows::new(checkpoint, base, changes)?;
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        if !rows.row(&mut key, &mut value)? || key != HEADER_KEY {
+            return Err(rows.invalid(RestoreError::NoHeader));
+        }
+        let head =
+            decode_head(&value).map_err(|source| rows.invalid(RestoreError::Row { key: key.clone(), source }))?;
+        let mut new = NewSnapshot::create(dir, head.into())?;
+        let mut check = RowsCheck::default();
+        loop {
+            check.row(&key, &value).map_err(|error| rows.invalid(error))?;
+            new.row(&key, &value)?;
+            if !rows.row(&mut key, &mut value)? {
+                break;
+            }
+        }
+        check.finish().map_err(|error| rows.invalid(error))?;
+        let snapshot = new.finish()?;
+        match Base::open(&snapshot.path) {
+            Ok(base) => reading.rebase(Some(base)),
+            // The backlog is still valid with its old base.
+            Err(error) => tracing::warn!(%error, "cannot reopen a new snapshot: keeping the checkpoint backlog"),
+        }
+        Ok(snapshot)
+    }
+
+    /// Writes a snapshot of the state in memory.
     pub fn write_state(dir: &Path, state: &mut StateMachine) -> Result<Self, SnapshotError> {
         let mut new = NewSnapshot::create(dir, Head::of(state))?;
-        for (key, value) in state.rows() {
+        for (key, value) in state.iter_rows() {
             new.row(&key, &value)?;
         }
         new.finish()

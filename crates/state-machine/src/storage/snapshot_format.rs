@@ -8,13 +8,14 @@
 //! Keys ascend. Integers are little endian. The number of rows comes last because a stream knows it last.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{SnapshotError, room};
-use crate::{ClusterId, EntryId, StateMachine, codec};
+use crate::{ClusterId, EntryId, StateHead, StateMachine, codec};
 
 /// What stands at the head of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +69,12 @@ impl Head {
     }
 }
 
+impl From<StateHead> for Head {
+    fn from(StateHead { cluster, applied, membership, .. }: StateHead) -> Self {
+        Self { cluster, last: applied, membership }
+    }
+}
+
 /// Panics if the row is too large for a snapshot.
 pub(super) fn check_row(key: &[u8], value: &[u8]) {
     assert!(key.len() <= ROW_KEY_BYTES_MAX, "a row key of {} bytes exceeds {ROW_KEY_BYTES_MAX}", key.len());
@@ -76,7 +83,9 @@ pub(super) fn check_row(key: &[u8], value: &[u8]) {
 
 /// Writes the layout, front to back.
 pub(super) struct Writer {
-    file: BufWriter<File>,
+    file: File,
+    /// Not yet written, and not yet in `crc`, which is many times faster on large pieces.
+    buffer: Vec<u8>,
     crc: crc32fast::Hasher,
     rows: u64,
     last_key: Vec<u8>,
@@ -88,9 +97,9 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(file: File, head: &Head) -> io::Result<Self> {
-        let file = BufWriter::with_capacity(BUFFER_BYTES, file);
+        let buffer = Vec::with_capacity(BUFFER_BYTES);
         let (crc, last_key) = (crc32fast::Hasher::new(), Vec::new());
-        let mut writer = Self { file, crc, rows: 0, last_key, bytes: 0, looked_at: 0, unsynced_bytes: 0 };
+        let mut writer = Self { file, buffer, crc, rows: 0, last_key, bytes: 0, looked_at: 0, unsynced_bytes: 0 };
         let head = codec::encode(head);
         assert!(head.len() <= HEAD_BYTES_MAX, "a snapshot header of {} bytes exceeds {HEAD_BYTES_MAX}", head.len());
         writer.put(&MAGIC)?;
@@ -113,12 +122,12 @@ impl Writer {
         self.put(value)?;
         if self.unsynced_bytes >= SYNC_EVERY_BYTES {
             self.unsynced_bytes = 0;
-            self.file.flush()?;
-            self.file.get_ref().sync_data()?;
+            self.flush()?;
+            self.file.sync_data()?;
         }
         if self.bytes >= self.looked_at + ROOM_EVERY_BYTES {
             self.looked_at = self.bytes;
-            room::check(self.file.get_ref(), self.bytes)?;
+            room::check(&self.file, self.bytes)?;
         }
         Ok(())
     }
@@ -128,28 +137,46 @@ impl Writer {
         let rows = self.rows;
         self.put(&END_OF_ROWS.to_le_bytes())?;
         self.put(&rows.to_le_bytes())?;
+        self.flush()?;
         let crc = self.crc.clone().finalize();
         self.put(&crc.to_le_bytes())?;
-        let bytes = self.bytes;
-        let file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
-        Ok((file, rows, bytes))
+        self.flush()?;
+        Ok((self.file, rows, self.bytes))
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.crc.update(bytes);
+        if self.buffer.len() + bytes.len() > BUFFER_BYTES {
+            self.flush()?;
+        }
         self.bytes += bytes.len() as u64;
         self.unsynced_bytes += bytes.len();
-        self.file.write_all(bytes)
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.crc.update(&self.buffer);
+        self.file.write_all(&self.buffer)?;
+        self.buffer.clear();
+        Ok(())
     }
 }
 
 /// The key and value of a row, or the error that reading it returned.
 pub(super) type FileRow = Result<(Vec<u8>, Vec<u8>), SnapshotError>;
 
+/// The key and value of the row at the start of `bytes`. None if it is incomplete.
+fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (key_length, rest) = bytes.split_first_chunk()?;
+    let (value_length, rest) = rest.split_first_chunk()?;
+    let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_length) as usize)?;
+    Some((key, rest.get(..u32::from_le_bytes(*value_length) as usize)?))
+}
+
 /// Reads the layout, front to back, and checks it. Only after the last row is it known to be whole.
 pub(super) struct Reader {
     path: PathBuf,
-    file: BufReader<File>,
+    file: BufReader<Arc<File>>,
     crc: crc32fast::Hasher,
     rows: u64,
     last_key: Vec<u8>,
@@ -160,6 +187,12 @@ impl Reader {
     /// Reads the head.
     pub(super) fn open(path: &Path) -> Result<(Self, Head), SnapshotError> {
         let file = File::open(path).map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
+        Self::rewind(path, Arc::new(file))
+    }
+
+    /// The same for an open file, which must have no other reader.
+    pub(super) fn rewind(path: &Path, mut file: Arc<File>) -> Result<(Self, Head), SnapshotError> {
+        file.rewind().map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
         let file = BufReader::with_capacity(BUFFER_BYTES, file);
         let mut reader = Self {
             path: path.to_owned(),
@@ -189,6 +222,32 @@ impl Reader {
 
     /// Reads the next row into two buffers; false after the last one, when everything has been checked.
     pub(super) fn row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, SnapshotError> {
+        if !self.buffered_row(key, value) && !self.unbuffered_row(key, value)? {
+            return Ok(false);
+        }
+        if self.rows > 0 && *key <= self.last_key {
+            return Err(self.damaged(format!("row {} is not in key order", self.rows)));
+        }
+        self.last_key.clone_from(key);
+        self.rows += 1;
+        Ok(true)
+    }
+
+    /// Reads the next row if all of it is in the buffer, which also implies that its lengths are within the limits.
+    fn buffered_row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {
+        const { assert!(BUFFER_BYTES <= ROW_KEY_BYTES_MAX && BUFFER_BYTES <= ROW_VALUE_BYTES_MAX) };
+        let buffer = self.file.buffer();
+        let Some((found_key, found_value)) = split_row(buffer) else { return false };
+        found_key.clone_into(key);
+        found_value.clone_into(value);
+        let length = 2 * size_of::<u32>() + key.len() + value.len();
+        self.crc.update(&buffer[..length]);
+        self.bytes += length as u64;
+        self.file.consume(length);
+        true
+    }
+
+    fn unbuffered_row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, SnapshotError> {
         let key_length = u32::from_le_bytes(self.take("a row")?);
         if key_length == END_OF_ROWS {
             self.end()?;
@@ -204,11 +263,6 @@ impl Reader {
         }
         self.fill(key, key_length, "a row")?;
         self.fill(value, value_length, "a row")?;
-        if self.rows > 0 && *key <= self.last_key {
-            return Err(self.damaged(format!("row {} is not in key order", self.rows)));
-        }
-        self.last_key.clone_from(key);
-        self.rows += 1;
         Ok(true)
     }
 

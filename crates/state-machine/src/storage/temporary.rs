@@ -64,6 +64,8 @@ impl TemporaryFile {
             std::fs::rename(&self.path, to)?;
             self.renamed.store(true, Ordering::Relaxed);
         }
+        // Readers take a shared lock, and other references to this value may still exist.
+        self.lock.unlock()?;
         failpoint!("snapshot::rename::after")?;
         sync_parent(to)
     }

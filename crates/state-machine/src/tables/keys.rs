@@ -149,6 +149,12 @@ pub(crate) fn row_group(key: &[u8]) -> Option<(Vec<u8>, u8)> {
     Some((group, place))
 }
 
+/// Identifies the group of a request's row. None: the key is not that of a request.
+pub(crate) fn request_group(key: &[u8]) -> Option<(u64, u64)> {
+    let (client, counter) = parse_pair(key.strip_prefix(&[5])?)?;
+    Some((client, counter / u64::from(GROUP_ROWS)))
+}
+
 impl RowKey {
     /// The tag of the table, then the key in a form that keeps the order: integers big endian, text as it is.
     pub(super) fn to_bytes(&self) -> Vec<u8> {

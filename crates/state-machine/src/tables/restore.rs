@@ -137,10 +137,11 @@ impl Tables {
     }
 
     /// Every row, header first.
-    pub(crate) fn rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let header = (HEADER_KEY.to_vec(), self.header_row());
-        let row = |key: RowKey| self.encoded(&key).map(|value| (key.to_bytes(), value));
-        std::iter::once(header).chain(self.keys().filter_map(row)).collect()
+        let tables = &*self;
+        let row = |key: RowKey| tables.encoded(&key).map(|value| (key.to_bytes(), value));
+        std::iter::once(header).chain(tables.keys().filter_map(row))
     }
 
     pub(crate) fn header_row(&mut self) -> Vec<u8> {

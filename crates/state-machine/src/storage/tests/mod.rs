@@ -8,6 +8,7 @@ use super::snapshot_format::Head;
 use super::{Checkpoint, CheckpointError, SnapshotError, SnapshotFile};
 use crate::{Changes, ClusterId, EntryId, LeaderStamp, RowChange};
 
+mod backlog;
 mod checkpoint;
 mod compaction;
 mod crash;

@@ -1,0 +1,180 @@
+//! Checkpoints, snapshots and restarts of a node that applies many holds.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use leasehold_state_machine::{
+    Batch, ClusterId, Command, EndHold, EntryId, Found, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation, RequestId,
+};
+use openraft::storage::RaftSnapshotBuilder as _;
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::apply::applier::{Applier, Snapshots};
+use crate::apply::checkpointer::Checkpointer;
+use crate::apply::pace::UNPACED_ROWS;
+use crate::apply::shared::Shared;
+use crate::clock::{Clock, TimeSource};
+use crate::node::lone_node::{Deaf, SOON};
+use crate::node::recovery::{DataDir, recover};
+use crate::storage::Storage;
+
+const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
+
+#[derive(Default)]
+struct ManualTime(AtomicU64);
+
+impl TimeSource for ManualTime {
+    fn monotonic(&self) -> Duration {
+        Duration::from_secs(self.0.load(Ordering::Relaxed))
+    }
+
+    fn unix(&self) -> Duration {
+        self.monotonic()
+    }
+}
+
+/// The state and storage of a node, without Raft.
+struct Fixture {
+    shared: Arc<Shared>,
+    checkpointer: Arc<Checkpointer>,
+    applier: Applier,
+    time: Arc<ManualTime>,
+}
+
+impl Fixture {
+    async fn open(path: &Path) -> Self {
+        let dir = DataDir::lock(path).unwrap();
+        let found = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+        let time = Arc::new(ManualTime::default());
+        let shared = Shared::new(Clock::new(time.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
+        let checkpointer = Checkpointer::new(Arc::clone(&shared), found.checkpoint);
+        let snapshots = Arc::new(Snapshots { dir: dir.snapshots(), newest: Mutex::new(found.snapshot) });
+        let applier = Applier::new(LEADER.node, Arc::clone(&shared), Arc::clone(&checkpointer), snapshots);
+        Self { shared, checkpointer, applier, time }
+    }
+
+    async fn bootstrap(path: &Path) -> Self {
+        let node = Self::open(path).await;
+        let found = Found { cluster: ClusterId(7), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
+        node.apply([Operation::Found(found)]);
+        node.checkpointer.checkpoint_now().await.unwrap();
+        node
+    }
+
+    fn apply(&self, operations: impl IntoIterator<Item = Operation>) {
+        let command = |operation| Command { principal: None, not_after: None, operation };
+        let batch =
+            Batch { at: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
+        let mut state = self.shared.state.write();
+        let index = state.applied().map_or(1, |entry| entry.index + 1);
+        state.apply(EntryId { leader: LEADER, index }, &batch);
+    }
+
+    /// Adds ended requests whose counters are `step` apart.
+    fn end_holds(&self, client: u64, count: u64, step: u64) {
+        self.apply(
+            (1..=count).map(|n| Operation::EndHold(EndHold { request: RequestId { client, counter: n * step } })),
+        );
+    }
+
+    fn hash(&self) -> u128 {
+        self.shared.state.write().state_hash()
+    }
+
+    fn hash_on_disk(&self) -> u128 {
+        self.checkpointer.checkpoint().head().unwrap().unwrap().state_hash
+    }
+
+    async fn snapshot(&mut self) -> SnapshotFile {
+        let file = self.applier.build_snapshot().await.unwrap().snapshot;
+        assert_eq!(file.load().unwrap().state_hash(), self.hash());
+        file
+    }
+}
+
+#[test]
+fn changes_are_deferred_by_their_rate_until_ended_requests_are_forgotten() {
+    let seconds = Duration::from_secs;
+    let deferral = Deferral::new(seconds(0));
+    assert!(!deferral.should_defer(299, seconds(0)));
+    assert!(!deferral.should_defer(999, seconds(1)));
+    assert!(deferral.should_defer(1_000, seconds(2)));
+    assert!(deferral.should_defer(2_000, seconds(1_000)));
+    assert!(!deferral.should_defer(10, seconds(1_001)));
+    assert!(!deferral.is_over(seconds(1_000) + Duration::from_millis(REMEMBER_MS)));
+    assert!(deferral.is_over(seconds(1_000) + CATCH_UP_DELAY));
+}
+
+#[tokio::test]
+async fn scattered_requests_reach_the_checkpoint_only_after_the_load_has_ended() {
+    let dir = TempDir::new().unwrap();
+    let mut node = Fixture::bootstrap(dir.path()).await;
+    node.end_holds(1, 1_000, 1);
+    node.checkpointer.checkpoint_now().await.unwrap();
+    let before = node.hash();
+    assert_eq!(node.hash_on_disk(), before, "consecutive requests are written at once");
+
+    node.end_holds(2, 1_000, 1 << 20);
+    node.snapshot().await;
+    node.end_holds(3, 1, 1);
+    node.checkpointer.checkpoint_now().await.unwrap();
+    assert_eq!(node.hash_on_disk(), before);
+
+    node.time.0.store(CATCH_UP_DELAY.as_secs(), Ordering::Relaxed);
+    let stop = CancellationToken::new();
+    let task = node.checkpointer.run(Duration::from_millis(5), stop.clone(), |error| panic!("{error}"));
+    let caught_up = async {
+        while node.checkpointer.checkpoint().has_backlog() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(SOON, caught_up).await.unwrap();
+    stop.cancel();
+    task.await.unwrap();
+    assert_eq!(node.checkpointer.checkpoint().load().unwrap().unwrap().state_hash(), node.hash());
+}
+
+#[tokio::test]
+async fn a_restart_continues_from_a_large_snapshot_without_writing_it_to_the_checkpoint() {
+    let dir = TempDir::new().unwrap();
+    let mut node = Fixture::bootstrap(dir.path()).await;
+    let before = node.hash();
+    node.end_holds(1, INSTALLED_ROWS_MAX, 1 << 20);
+    node.applier.build_snapshot().await.unwrap();
+    let expected = node.hash();
+    drop(node);
+
+    let mut node = Fixture::open(dir.path()).await;
+    assert_eq!((node.hash(), node.hash_on_disk()), (expected, before));
+    node.end_holds(2, 1, 1);
+    let file = node.applier.build_snapshot().await.unwrap().snapshot;
+    assert_eq!(file.state_head().unwrap().state_hash, node.hash());
+}
+
+#[tokio::test]
+async fn a_corrupt_base_snapshot_is_replaced_from_memory() {
+    let dir = TempDir::new().unwrap();
+    let mut node = Fixture::bootstrap(dir.path()).await;
+    node.end_holds(1, 1_000, 1 << 20);
+    let base = node.snapshot().await;
+    let mut bytes = std::fs::read(&base.path).unwrap();
+    bytes[5_000] ^= 1;
+    std::fs::write(&base.path, bytes).unwrap();
+    for client in [2, 3] {
+        node.end_holds(client, 10, 1);
+        node.snapshot().await;
+    }
+}
+
+#[tokio::test]
+async fn replay_at_startup_does_not_accumulate_changed_rows() {
+    let dir = TempDir::new().unwrap();
+    let node = Fixture::bootstrap(dir.path()).await;
+    node.end_holds(1, UNPACED_ROWS as u64, 1 << 20);
+    let changed = || node.shared.state.read().changed_rows();
+    node.checkpointer.checkpoint_during_replay(changed()).await.unwrap();
+    assert_eq!(changed(), 0);
+}
