@@ -1,0 +1,67 @@
+"""Builds each driver against the clients of a checkout."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from pathlib import Path
+
+from .checks import Skipped
+from .processes import output
+
+ROOT = Path(__file__).resolve().parents[4]
+DRIVERS = Path(__file__).resolve().parents[1] / "drivers"
+
+# The words of LEASEHOLD_CLIENTS_REQUIRED. Cargo builds the Rust driver, so it has none.
+TOOLCHAINS = {"go": "go", "python": "python", "asyncio": "python", "typescript": "node", "java": "java"}
+
+
+async def build(language: str, checkout: Path, out: Path) -> list[str]:
+    """Returns the command that starts the driver."""
+    out.mkdir()
+    clients = checkout / "clients"
+    if language == "go":
+        return await _go(clients / "go", out)
+    if language == "typescript":
+        return await _typescript(clients / "typescript", out)
+    if language == "java":
+        return await _java(clients / "java/client/src/main/java", out)
+    script = DRIVERS / "python" / ("threads.py" if language == "python" else "tasks.py")
+    return ["env", f"PYTHONPATH={clients / 'python/src'}", f"PYTHONPYCACHEPREFIX={out}", "PYTHONUTF8=1", sys.executable, str(script)]
+
+
+def _need(*programs: str) -> None:
+    for program in programs:
+        if not shutil.which(program):
+            raise Skipped(f"{program} is not installed")
+
+
+async def _go(client: Path, out: Path) -> list[str]:
+    _need("go")
+    shutil.copy(DRIVERS / "go/main.go", out)
+    (out / "go.mod").write_text(f'module driver\ngo 1.21\nrequire leasehold v0.0.0\nreplace leasehold => "{client}"\n')
+    await output("go", "build", "-buildvcs=false", "-o", "driver", ".", cwd=out, GOTOOLCHAIN="local")
+    return [str(out / "driver")]
+
+
+async def _typescript(client: Path, out: Path) -> list[str]:
+    _need("node")
+    candidates = (client / "node_modules", ROOT / "clients/typescript/node_modules")
+    modules = next((path for path in candidates if (path / "typescript").is_dir()), None)
+    if modules is None:
+        raise Skipped("the TypeScript compiler is not installed (tests/clients/install installs it)")
+    package = out / "node_modules/leasehold"
+    package.mkdir(parents=True)
+    shutil.copy(client / "package.json", package)
+    shutil.copy(DRIVERS / "typescript/driver.mjs", out)
+    await output("node", modules / "typescript/bin/tsc", "-p", client, "--outDir", package / "dist/esm", "--typeRoots", modules / "@types")
+    return ["node", str(out / "driver.mjs")]
+
+
+async def _java(client: Path, out: Path) -> list[str]:
+    _need("javac", "java")
+    # A driver exits before the optimizing compiler pays off.
+    quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
+    sources = [DRIVERS / "java/Driver.java", *client.rglob("*.java")]
+    await output("javac", *(f"-J{flag}" for flag in quick), "-proc:none", "-encoding", "UTF-8", "-d", out, *sources)
+    return ["java", *quick, "-cp", str(out), "Driver"]

@@ -1,0 +1,66 @@
+"""How a scenario waits, fails and is skipped."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from typing import Awaitable, Callable, Iterator, TypeVar, Union
+
+T = TypeVar("T")
+
+# Only detects a hang. No scenario comes near it, even on a loaded machine.
+DEADLINE_S = 60.0
+# No client retries a request, or gives up a try-lock or a release, earlier than this.
+CLIENT_TIMEOUT_S = 2.0
+
+
+class Failure(Exception):
+    """The client behaved incorrectly."""
+
+
+class Hang(Exception):
+    """Something did not happen before the deadline."""
+
+
+class Inconclusive(Exception):
+    """The machine was too slow to show whether the client is correct."""
+
+
+class Skipped(Exception):
+    """The machine lacks something that the scenario needs."""
+
+
+def require(condition: object, problem: str) -> None:
+    if not condition:
+        raise Failure(problem)
+
+
+async def bounded(what: str, work: Awaitable[T]) -> T:
+    try:
+        return await asyncio.wait_for(work, DEADLINE_S)
+    except asyncio.TimeoutError:
+        raise Hang(f"timed out waiting until {what}") from None
+
+
+async def until(what: str, condition: Callable[[], Union[object, Awaitable[object]]], interval_s: float = 0.03) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        result = condition()
+        if await result if isinstance(result, Awaitable) else result:
+            return
+        if time.monotonic() > deadline:
+            raise Hang(f"timed out waiting until {what}")
+        await asyncio.sleep(interval_s)
+
+
+@contextlib.contextmanager
+def before_client_timeout() -> Iterator[None]:
+    """Wraps checks that are valid only while no timeout of the client expires. If one may have expired, the scenario is repeated."""
+    start = time.monotonic()
+    try:
+        yield
+    except Failure as failure:
+        if time.monotonic() - start > CLIENT_TIMEOUT_S:
+            raise Inconclusive(str(failure)) from None
+        raise

@@ -1,0 +1,32 @@
+"""Released clients with this server, and these clients with a released server."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from harness.trial import ALL_APIS, HTTP, Scenario, Trial
+
+from .steps import basic_operations, require_held, until_free
+
+TTL_MS = 6000
+
+
+async def across_versions(trial: Trial, released_server: bool) -> None:
+    for secure in (False, True):
+        cluster = await trial.cluster(size=3, secure=secure, released=released_server)
+        if secure:
+            await trial.set_token(cluster)
+            trial.set_ca(cluster.ca)
+        driver = await trial.driver(",".join(map(trial.address, cluster.nodes)), released=not released_server)
+        hold = await driver.acquire(trial.unique("renewed"), ttl_ms=TTL_MS)
+        await asyncio.gather(basic_operations(trial, cluster, driver), asyncio.sleep(TTL_MS / 1000))
+        await require_held(cluster, hold)
+        await (hold.release_in_background() if released_server else hold.release())
+        await until_free(cluster, hold.lock)
+
+
+SCENARIOS = [
+    Scenario("released-server", partial(across_versions, released_server=True), ALL_APIS, optional=True),
+    Scenario("released-clients", partial(across_versions, released_server=False), (*HTTP, "asyncio"), optional=True),
+]

@@ -1,0 +1,143 @@
+"""Tokens, CA files and TLS."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from pathlib import Path
+
+from harness.checks import before_client_timeout, until
+from harness.cluster import Cluster
+from harness.driver import Driver
+from harness.trial import ALL, Scenario, Trial
+
+from .steps import require_held, until_free
+
+INVALID_FILES = {"missing": None, "empty": b"", "not text": b"\xff\x00\xc3\n\x01", "two lines": b"lht_a b\nc\n", "truncated": b"lht_"}
+
+
+def _replace(file: Path, content: bytes | None) -> None:
+    if content is None:
+        file.unlink()
+    else:
+        new = file.with_suffix(".new")
+        new.touch(0o600)
+        new.write_bytes(content)
+        new.replace(file)
+
+
+async def _rotate(cluster: Cluster, principal: str, file: Path) -> None:
+    _replace(file, (await cluster.cli("access", "rotate", principal)).encode())
+    await cluster.cli("access", "rotate", principal, "--finish")
+
+
+async def _until_accepted(trial: Trial, driver: Driver) -> None:
+    async def is_accepted() -> bool:
+        kind, _ = await driver.start(trial.unique("recovered")).expect("held", "rejected", "unavailable", "error")
+        return kind == "held"
+
+    await until("the client uses the valid token", is_accepted, 0.2)
+
+
+async def token_rotation(trial: Trial, plain: bool) -> None:
+    cluster = await trial.cluster(secure=True)
+    principal, file = await trial.set_token(cluster)
+    proxy = await trial.proxy(cluster.nodes[0])
+    if plain:
+        proxy.refuse_upgrades()
+    else:
+        trial.set_ca(cluster.ca)
+    # Makes the concurrent requests overlap.
+    proxy.delay_s = 0.05
+    driver = await trial.driver(proxy.address)
+
+    async def concurrent_cycles() -> None:
+        await asyncio.gather(*(driver.cycle(trial.unique("job")) for _ in range(8)))
+
+    await concurrent_cycles()
+    trial.step("rotation while the client is idle")
+    await _rotate(cluster, principal, file)
+    await concurrent_cycles()
+    trial.step("rotation while the client holds a lock")
+    hold = await driver.acquire(trial.unique("kept"))
+    await _rotate(cluster, principal, file)
+    await concurrent_cycles()
+    await require_held(cluster, hold)
+    await hold.release()
+    await until_free(cluster, hold.lock)
+
+
+async def token_revocation(trial: Trial) -> None:
+    cluster = await trial.cluster(secure=True)
+    principal, _ = await trial.set_token(cluster)
+    trial.set_ca(cluster.ca)
+    driver = await trial.driver(trial.address(cluster.nodes[0]))
+    lock = trial.unique("queued")
+    await cluster.hold(lock)
+    waiter = driver.start(lock)
+    await cluster.until_queued(lock, 1)
+    await cluster.cli("access", "revoke", principal)
+    # The node also cancels the wait, and either result may arrive first.
+    await waiter.expect("rejected", "error")
+    with before_client_timeout():
+        await driver.start(trial.unique("free")).expect("rejected")
+
+
+async def token_file_invalid(trial: Trial) -> None:
+    cluster, driver = await trial.cluster(secure=True), None
+    principal, file = await trial.set_token(cluster)
+    trial.set_ca(cluster.ca)
+    for name, content in INVALID_FILES.items():
+        trial.step(f"{name} at first use")
+        valid = file.read_bytes()
+        _replace(file, content)
+        driver = await trial.new_client(driver, (await trial.proxy(cluster.nodes[0])).address)
+        await driver.start(trial.unique("denied"), wait=0).expect("rejected", "unavailable", "error")
+        _replace(file, valid)
+        await _until_accepted(trial, driver)
+
+        trial.step(f"{name} during a rotation")
+        await _rotate(cluster, principal, file)
+        valid = file.read_bytes()
+        _replace(file, content)
+        # The client may have read the new token before the file became invalid.
+        await driver.start(trial.unique("denied"), wait=0).expect("rejected", "unavailable", "error", "held")
+        _replace(file, valid)
+        await _until_accepted(trial, driver)
+
+
+async def windows_files(trial: Trial) -> None:
+    cluster, driver = await trial.cluster(secure=True), None
+    _, token = await trial.set_token(cluster)
+    ca = trial.directory / "ca.pem"
+    trial.set_ca(ca)
+    texts = {token: token.read_text(), ca: cluster.ca.read_text()}
+    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+        for mark in ("", "\ufeff"):
+            trial.step(f"{encoding} {'with' if mark else 'without'} a byte order mark")
+            for file, text in texts.items():
+                _replace(file, (mark + text.replace("\n", "\r\n")).encode(encoding))
+            driver = await trial.new_client(driver, (await trial.proxy(cluster.nodes[0])).address)
+            await driver.cycle(trial.unique("windows"))
+
+
+async def tls_host_names(trial: Trial) -> None:
+    cluster, driver = await trial.cluster(secure=True), None
+    names = ["locks", "locks.example.test", "locks.example.test.", "shop_locks_1"]
+    await trial.set_host_names({name: ["127.0.0.1"] for name in names})
+    await trial.set_token(cluster)
+    trial.set_ca(cluster.ca)
+    port = trial.address(cluster.nodes[0]).rpartition(":")[2]
+    for name in names:
+        driver = await trial.new_client(driver, f"{name}:{port}")
+        await driver.cycle(trial.unique("tls"))
+
+
+SCENARIOS = [
+    Scenario("token-file-invalid", token_file_invalid, ALL),
+    Scenario("token-rotation", partial(token_rotation, plain=False), ALL),
+    Scenario("token-rotation-plain", partial(token_rotation, plain=True)),
+    Scenario("token-revocation", token_revocation, ALL),
+    Scenario("windows-files", windows_files, ALL),
+    Scenario("tls-host-names", tls_host_names, ALL),
+]

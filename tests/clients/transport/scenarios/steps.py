@@ -1,0 +1,72 @@
+"""Steps that several scenarios share."""
+
+from __future__ import annotations
+
+from harness.addresses import private_ips
+from harness.checks import before_client_timeout, require, until
+from harness.cluster import Cluster, Node
+from harness.driver import Driver, Hold
+from harness.proxy import Proxy
+from harness.trial import Trial
+
+
+async def one_node(trial: Trial) -> tuple[Cluster, Proxy, Driver]:
+    cluster = await trial.cluster()
+    proxy = await trial.proxy(cluster.nodes[0])
+    return cluster, proxy, await trial.driver(proxy.address)
+
+
+async def several_addresses(trial: Trial, nodes: list[Node], one_name: bool) -> tuple[list[Proxy], str]:
+    """Returns a proxy for each node, and the client's setting for them: a list of addresses, or one host name."""
+    if not one_name:
+        proxies = [await trial.proxy(node) for node in nodes]
+        return proxies, ",".join(proxy.address for proxy in proxies)
+    ips = private_ips(len(nodes))
+    await trial.set_host_names({"locks.example.test": ips})
+    first = await trial.proxy(nodes[0], ips[0])
+    others = [await trial.proxy(node, ip, first.port) for node, ip in zip(nodes[1:], ips[1:])]
+    return [first, *others], f"locks.example.test:{first.port}"
+
+
+async def until_connected(trial: Trial, driver: Driver, proxy: Proxy) -> None:
+    """Acquires and releases locks until the client uses a WebSocket, or once for gRPC."""
+
+    async def is_connected() -> bool:
+        lock = trial.unique("connect")
+        await driver.cycle(lock)
+        return not trial.uses_http or all(request.connection.is_websocket for request in proxy.holds(lock))
+
+    await until("the client uses a WebSocket", is_connected, 0.5)
+
+
+async def until_long_poll(proxy: Proxy, lock: str) -> None:
+    await until(f"a long poll for {lock} is open", lambda: any(request.is_open_long_poll for request in proxy.holds(lock)))
+
+
+async def require_held(cluster: Cluster, hold: Hold) -> None:
+    await hold.check()
+    require(await cluster.tokens(hold.lock) == [hold.token], f"the cluster no longer has the grant of {hold.handle}")
+
+
+async def until_free(cluster: Cluster, lock: str) -> None:
+    async def is_free() -> bool:
+        return not await cluster.tokens(lock)
+
+    await until(f"{lock} is free", is_free)
+
+
+async def basic_operations(trial: Trial, cluster: Cluster, driver: Driver) -> None:
+    """A grant, a denied try-lock, a handover, a loss and a release."""
+    lock = trial.unique("basic")
+    first = await driver.acquire(lock)
+    with before_client_timeout():
+        await driver.start(lock, wait=0).expect("busy")
+    second = driver.start(lock)
+    await cluster.until_queued(lock, 1)
+    await first.release()
+    await second.held()
+    require(second.token > first.token, "the fencing token did not increase")
+    await cluster.force_release(lock, second.token)
+    await second.expect("lost")
+    await driver.cycle(lock)
+    await until_free(cluster, lock)

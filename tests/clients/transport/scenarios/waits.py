@@ -1,0 +1,36 @@
+"""A wait limit applies to queueing, not to the first attempt."""
+
+from __future__ import annotations
+
+from harness.checks import before_client_timeout
+from harness.trial import ALL_APIS, Scenario, Trial
+
+from .steps import one_node
+
+
+async def short_wait(trial: Trial) -> None:
+    cluster, driver = await trial.cluster(), None
+    taken = trial.unique("taken")
+    await cluster.hold(taken)
+    for is_free in (True, False):
+        proxy = await trial.proxy(cluster.nodes[0])
+        proxy.delay_s = 0.04
+        driver = await trial.new_client(driver, proxy.address)
+        for step in ("without a connection", "with a connection"):
+            trial.step(step)
+            with before_client_timeout():
+                await driver.start(trial.unique("free") if is_free else taken, wait=1).expect("held" if is_free else "busy")
+        await cluster.until_queued(taken, 0)
+
+
+async def longest_wait(trial: Trial) -> None:
+    cluster, _, driver = await one_node(trial)
+    lock = trial.unique("longest")
+    first = await driver.acquire(lock, wait="longest")
+    second = driver.start(lock, wait="longest")
+    await cluster.until_queued(lock, 1)
+    await first.release()
+    await second.held()
+
+
+SCENARIOS = [Scenario("short-wait", short_wait, ALL_APIS), Scenario("longest-wait", longest_wait, ALL_APIS)]
