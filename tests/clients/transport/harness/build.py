@@ -26,8 +26,7 @@ async def build(language: str, checkout: Path, out: Path) -> list[str]:
         return await _typescript(clients / "typescript", out)
     if language == "java":
         return await _java(clients / "java/client/src/main/java", out)
-    script = DRIVERS / "python" / ("threads.py" if language == "python" else "tasks.py")
-    return ["env", f"PYTHONPATH={clients / 'python/src'}", f"PYTHONPYCACHEPREFIX={out}", "PYTHONUTF8=1", sys.executable, str(script)]
+    return await _python(clients / "python/src", "threads.py" if language == "python" else "tasks.py", out)
 
 
 def _need(*programs: str) -> None:
@@ -42,6 +41,13 @@ async def _go(client: Path, out: Path) -> list[str]:
     (out / "go.mod").write_text(f'module driver\ngo 1.21\nrequire leasehold v0.0.0\nreplace leasehold => "{client}"\n')
     await output("go", "build", "-buildvcs=false", "-o", "driver", ".", cwd=out, GOTOOLCHAIN="local")
     return [str(out / "driver")]
+
+
+async def _python(client: Path, script: str, out: Path) -> list[str]:
+    for source in (client, DRIVERS / "python"):
+        shutil.copytree(source, out, dirs_exist_ok=True)
+    await output(sys.executable, "-m", "compileall", "-q", out)
+    return [sys.executable, "-E", "-S", "-X", "utf8", str(out / script)]
 
 
 async def _typescript(client: Path, out: Path) -> list[str]:

@@ -65,7 +65,9 @@ final class Driver {
     private void acquire(String handle, String name, Duration ttl, String wait) {
         try {
             if (locks == null) {
-                locks = nodes == null ? Locks.fromEnvironment() : Locks.builder().nodes(nodes).build();
+                locks = nodes == null
+                        ? Locks.fromEnvironment()
+                        : Locks.builder().nodes(nodes).build();
             }
             var request = locks.exclusive(name).ttl(ttl);
             if (wait.equals("forever")) {
