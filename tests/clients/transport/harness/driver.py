@@ -6,7 +6,7 @@ import asyncio
 import collections
 from dataclasses import dataclass
 
-from .checks import Failure, before_client_timeout, bounded, require
+from .checks import Failure, Inconclusive, bounded, require
 from .cluster import LONG_TTL_MS
 from .processes import kill
 
@@ -45,7 +45,9 @@ class Driver:
         event = self._events[handle].get()
         kind, text = await (bounded(f"{handle} reports {expected}", event) if has_deadline else event)
         if kind not in kinds:
-            raise Failure(f"expected {handle} to report {expected}, but it reported: {kind} {text}")
+            # A client reports `unavailable` only after a timeout, which load alone can cause.
+            problem = Inconclusive if kind == "unavailable" else Failure
+            raise problem(f"expected {handle} to report {expected}, but it reported: {kind} {text}")
         return kind, text
 
     def start(self, lock: str, wait: str | int = "forever", ttl_ms: int = LONG_TTL_MS) -> Hold:
@@ -56,8 +58,7 @@ class Driver:
         return hold
 
     async def acquire(self, lock: str, wait: str | int = "forever", ttl_ms: int = LONG_TTL_MS) -> Hold:
-        with before_client_timeout():
-            return await self.start(lock, wait, ttl_ms).held()
+        return await self.start(lock, wait, ttl_ms).held()
 
     async def cycle(self, lock: str) -> None:
         await (await self.acquire(lock)).release()

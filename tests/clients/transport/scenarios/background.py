@@ -69,7 +69,7 @@ async def flushed(trial: Trial, at_exit: bool) -> None:
         else:
             driver.send("close")
         if trial.uses_http:
-            # A client that does not flush is gone before its third attempt.
+            # A client that does not flush has no time for another attempt.
             releases = len(proxy.releases())
             proxy.cut()
             await until("the release is repeated", lambda: len(proxy.releases()) > releases or driver.process.returncode is not None)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 
 from harness.trial import ALL_APIS, HTTP, Scenario, Trial
 
-from .steps import basic_operations, require_held, until_free
+from .steps import basic_operations, require_renewed, until_free
 
 TTL_MS = 6000
 
@@ -20,8 +19,8 @@ async def across_versions(trial: Trial, released_server: bool) -> None:
             trial.set_ca(cluster.ca)
         driver = await trial.driver(",".join(map(trial.address, cluster.nodes)), released=not released_server)
         hold = await driver.acquire(trial.unique("renewed"), ttl_ms=TTL_MS)
-        await asyncio.gather(basic_operations(trial, cluster, driver), asyncio.sleep(TTL_MS / 1000))
-        await require_held(cluster, hold)
+        await basic_operations(trial, cluster, driver)
+        await require_renewed(trial, cluster, hold, TTL_MS)
         await (hold.release_in_background() if released_server else hold.release())
         await until_free(cluster, hold.lock)
 

@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-from harness.checks import before_client_timeout, until
+from harness.checks import until
 from harness.cluster import Cluster
 from harness.driver import Driver
 from harness.trial import ALL, Scenario, Trial
@@ -79,8 +79,7 @@ async def token_revocation(trial: Trial) -> None:
     await cluster.cli("access", "revoke", principal)
     # The node also cancels the wait, and either result may arrive first.
     await waiter.expect("rejected", "error")
-    with before_client_timeout():
-        await driver.start(trial.unique("free")).expect("rejected")
+    await driver.start(trial.unique("free")).expect("rejected")
 
 
 async def token_file_invalid(trial: Trial) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 
 from harness import wire
 from harness.checks import until
 from harness.trial import ALL, Scenario, Trial
 
-from .steps import require_held, several_addresses
+from .steps import require_renewed, several_addresses
 
 ERRORS = {"502": wire.response(502, b"<html>bad gateway</html>", b"text/html"), "garbage": b"SSH-2.0-server\r\n\r\n"}
 
@@ -30,9 +29,7 @@ async def address_fails(trial: Trial, one_name: bool, fault: str = "hang", plain
     else:
         failed.error = ERRORS[fault]
         failed.cut()
-    # The lock outlives its TTL only if it is renewed at another address.
-    await asyncio.sleep(ttl_ms / 1000)
-    await require_held(cluster, hold)
+    await require_renewed(trial, cluster, hold, ttl_ms)
 
     async def avoids_the_address() -> bool:
         locks = [trial.unique("new") for _ in range(5)]

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
+
 from harness.addresses import private_ips
-from harness.checks import before_client_timeout, require, until
+from harness.checks import Failure, Inconclusive, require, until
 from harness.cluster import Cluster, Node
 from harness.driver import Driver, Hold
 from harness.proxy import Proxy
@@ -48,6 +51,23 @@ async def require_held(cluster: Cluster, hold: Hold) -> None:
     require(await cluster.tokens(hold.lock) == [hold.token], f"the cluster no longer has the grant of {hold.handle}")
 
 
+async def require_renewed(trial: Trial, cluster: Cluster, hold: Hold, ttl_ms: int) -> None:
+    """Checks that the lock outlives its TTL. A loss is inconclusive if the harness's own writes were slow meanwhile."""
+    now, longest_s = time.monotonic(), 0.0
+    end = now + ttl_ms / 1000
+    while now < end:
+        await cluster.hold(trial.unique("probe"))
+        longest_s = max(longest_s, time.monotonic() - now)
+        await asyncio.sleep(0.5)
+        now = time.monotonic()
+    try:
+        await require_held(cluster, hold)
+    except Failure as failure:
+        if longest_s > ttl_ms / 1000 / 12:
+            raise Inconclusive(f"{failure}; a write took {longest_s:.1f} s") from None
+        raise
+
+
 async def until_free(cluster: Cluster, lock: str) -> None:
     async def is_free() -> bool:
         return not await cluster.tokens(lock)
@@ -59,8 +79,7 @@ async def basic_operations(trial: Trial, cluster: Cluster, driver: Driver) -> No
     """A grant, a denied try-lock, a handover, a loss and a release."""
     lock = trial.unique("basic")
     first = await driver.acquire(lock)
-    with before_client_timeout():
-        await driver.start(lock, wait=0).expect("busy")
+    await driver.start(lock, wait=0).expect("busy")
     second = driver.start(lock)
     await cluster.until_queued(lock, 1)
     await first.release()

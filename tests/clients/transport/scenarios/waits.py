@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from harness.checks import before_client_timeout
 from harness.trial import ALL_APIS, Scenario, Trial
 
 from .steps import one_node
@@ -18,8 +17,7 @@ async def short_wait(trial: Trial) -> None:
         driver = await trial.new_client(driver, proxy.address)
         for step in ("without a connection", "with a connection"):
             trial.step(step)
-            with before_client_timeout():
-                await driver.start(trial.unique("free") if is_free else taken, wait=1).expect("held" if is_free else "busy")
+            await driver.start(trial.unique("free") if is_free else taken, wait=1).expect("held" if is_free else "busy")
         await cluster.until_queued(taken, 0)
 
 
