@@ -76,4 +76,5 @@ async def crowd(trial: Trial) -> None:
     )
 
 
-SCENARIOS = [Scenario("ten-thousand-waiters", crowd, ALL_APIS, optional=True)]
+# Python waits in asyncio tasks: 10,000 threads would measure the scheduler.
+SCENARIOS = [Scenario("ten-thousand-waiters", crowd, [name for name in ALL_APIS if name != "python"], optional=True)]
