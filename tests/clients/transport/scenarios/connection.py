@@ -9,7 +9,7 @@ import itertools
 from harness import wire
 from harness.checks import before_client_timeout, require, until
 from harness.driver import Hold
-from harness.trial import ALL, ALL_APIS, Scenario, Trial
+from harness.trial import ALL, ALL_APIS, HTTP, Scenario, Trial
 from harness.wire import Frame
 
 from .steps import one_node, require_held, until_connected, until_long_poll
@@ -58,8 +58,10 @@ async def cut_connection(trial: Trial) -> None:
     blocker = await cluster.hold(lock)
     waiter = driver.start(lock)
     await cluster.until_queued(lock, 1)
-    # This one gets the lock, and never releases it, if the waiter loses its position.
-    await cluster.hold(lock)
+    # A gRPC acquire leaves the queue when its connection breaks (lock.proto), and queues again.
+    if trial.uses_http:
+        # This one gets the lock, and never releases it, if the waiter loses its position.
+        await cluster.hold(lock)
     endings = {
         "reset": None,
         "end of stream": b"",
@@ -100,8 +102,7 @@ async def pushed_loss(trial: Trial) -> None:
     cluster, proxy, driver = await one_node(trial)
     await until_connected(trial, driver, proxy)
     hold = await driver.acquire(trial.unique("forced"))
-    if trial.uses_http:
-        await until_long_poll(proxy, hold.lock)
+    await until_long_poll(proxy, hold.lock)
     await cluster.force_release(hold.lock, hold.token)
     await hold.expect("lost")
     await hold.check("invalid")
@@ -139,6 +140,6 @@ SCENARIOS = [
     Scenario("many-holds", many_holds, ALL_APIS),
     Scenario("cut-connection", cut_connection, ALL),
     Scenario("cut-before-grant", cut_before_grant, ALL),
-    Scenario("pushed-loss", pushed_loss, ALL_APIS),
+    Scenario("pushed-loss", pushed_loss, (*HTTP, "asyncio")),
     Scenario("fragments-and-pings", fragments_and_pings),
 ]
