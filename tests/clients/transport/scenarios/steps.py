@@ -7,7 +7,7 @@ import time
 
 from harness.addresses import private_ips
 from harness.checks import Failure, Inconclusive, require, until
-from harness.cluster import Cluster, Node
+from harness.cluster import LONG_TTL_MS, Cluster, Node
 from harness.driver import Driver, Hold
 from harness.proxy import Proxy
 from harness.trial import Trial
@@ -80,7 +80,8 @@ async def basic_operations(trial: Trial, cluster: Cluster, driver: Driver) -> No
     lock = trial.unique("basic")
     first = await driver.acquire(lock)
     await driver.start(lock, wait=0).expect("busy")
-    second = driver.start(lock)
+    # The Rust client learns of the loss at its next renewal.
+    second = driver.start(lock, ttl_ms=LONG_TTL_MS if trial.uses_http else 9000)
     await cluster.until_queued(lock, 1)
     await first.release()
     await second.held()
