@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import time
 from pathlib import Path
 
-from harness.checks import bounded
+from harness.checks import Failure, bounded
 from harness.cluster import Cluster
 from harness.driver import Hold
 from harness.trial import ALL_APIS, Scenario, Trial
@@ -16,7 +17,7 @@ from harness.trial import ALL_APIS, Scenario, Trial
 LOCKS, WAITERS_PER_LOCK = 100, 100
 # The default of the clients. Each waiter repeats its long poll every 5 s.
 TTL_MS = 30_000
-MEASURE_S = 10
+WARM_UP_S, MEASURE_S = 2, 10
 
 
 def _connections(pid: int) -> int:
@@ -34,6 +35,10 @@ async def crowd(trial: Trial) -> None:
     cluster = Cluster(trial.suite.options.binary, trial.directory / "cluster", secure=False)
     await cluster.start(3, trial.cleanup)
     driver = await trial.driver(",".join(map(trial.address, cluster.nodes)))
+    # The client finds the leader meanwhile.
+    end = time.monotonic() + WARM_UP_S
+    while time.monotonic() < end:
+        await driver.cycle(trial.unique("warm-up"))
     holders = [await driver.acquire(trial.unique("crowd"), ttl_ms=TTL_MS) for _ in range(LOCKS)]
     grants: asyncio.Queue[Hold | Exception] = asyncio.Queue()
 
@@ -54,8 +59,13 @@ async def crowd(trial: Trial) -> None:
     trial.cleanup.callback(lambda: [waiter.cancel() for waiter in waiters])
     for holder in holders:
         await cluster.until_queued(holder.lock, WAITERS_PER_LOCK)
+        if not grants.empty():
+            raise Failure(f"{(await next_grant()).handle} got a lock that is held")
     queued_s, connections = time.monotonic() - start, _connections(driver.process.pid)
 
+    # A collection in the harness would count as a slow handover.
+    gc.disable()
+    trial.cleanup.callback(gc.enable)
     times_ms: list[float] = []
     end = time.monotonic() + MEASURE_S
     while time.monotonic() < end:
@@ -67,11 +77,11 @@ async def crowd(trial: Trial) -> None:
         # Keeps the number of waiters constant.
         waiters.append(asyncio.create_task(wait(holder.lock)))
         await asyncio.sleep(0.005)
-    connections = max(connections, _connections(driver.process.pid))
     times_ms.sort()
     p50, p99 = (times_ms[len(times_ms) * percent // 100] for percent in (50, 99))
     trial.report = (
-        f"{LOCKS * WAITERS_PER_LOCK} waiters queued in {queued_s:.1f} s; connections: {connections}; "
+        f"{LOCKS * WAITERS_PER_LOCK} waiters queued in {queued_s:.1f} s; "
+        f"connections: {connections} then, {_connections(driver.process.pid)} at the end; "
         f"release to next grant: p50 {p50:.1f} ms, p99 {p99:.1f} ms, max {times_ms[-1]:.1f} ms of {len(times_ms)}"
     )
 
