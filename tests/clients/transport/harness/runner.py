@@ -80,7 +80,8 @@ async def _run(options: Options, scenarios: list[Scenario], languages: list[str]
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="leasehold-transport-")))
         runner = Runner(Suite(options, directory, cleanup))
         built = dict(zip(languages, await asyncio.gather(*map(runner.build, languages))))
-        trials = [(scenario, language) for scenario in scenarios for language in scenario.languages if built.get(language)]
+        # One language after another: that mixes scenarios that wait with those that compute, and spreads TLS handshakes over time.
+        trials = [(scenario, name) for name in languages for scenario in scenarios if built[name] and name in scenario.languages]
         await runner.run_all([trial for trial in trials if not trial[0].optional], jobs)
         await runner.run_all([trial for trial in trials if trial[0].optional], 1)
     print(f"{runner.passed} passed, {len(runner.failed)} failed, {runner.skipped} skipped in {time.monotonic() - start:.0f} s")

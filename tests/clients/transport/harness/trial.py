@@ -19,7 +19,7 @@ from .suite import Suite
 HTTP = ("go", "python", "typescript", "java")
 ALL = (*HTTP, "rust")
 # Python's two APIs share a transport, so `asyncio` runs only where the API matters.
-ALL_APIS = (*ALL, "asyncio")
+ALL_APIS = ("asyncio", *ALL)
 
 
 @dataclass
