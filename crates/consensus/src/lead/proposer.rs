@@ -1,12 +1,13 @@
 //! The leader's proposer: it puts commands into log entries, and stamps these with log time.
 //!
-//! Commands that arrive while entries are in flight go into the next entry. No timer lies between a command and its
-//! entry. Commands of other nodes come in through [`crate::peers::forward`], those of this node through
+//! Commands that arrive while entries are in flight go into the next entry, and [`pacing`] decides when that is
+//! proposed. Commands of other nodes come in through [`crate::peers::forward`], those of this node through
 //! [`crate::Node::submit`].
 
 pub(crate) mod batch;
 mod counters;
 mod in_flight;
+mod pacing;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use batch::{Taken, Waiting};
 use counters::Counters;
 use in_flight::{EntryInFlight, InFlight};
+use pacing::Pacing;
 
 use crate::apply::applier::Raft;
 use crate::apply::shared::Shared;
@@ -66,6 +68,7 @@ pub(crate) struct Proposer {
     proposals: mpsc::Receiver<Proposal>,
     /// Commands that are taken from the queue and not yet in an entry.
     waiting: Waiting,
+    pacing: Pacing,
     in_flight: Arc<InFlight>,
     /// The leader id that `in_flight` counts for.
     leading: Option<LeaderStamp>,
@@ -99,6 +102,7 @@ impl Proposer {
             founding,
             proposals,
             waiting: Waiting::default(),
+            pacing: Pacing::default(),
             in_flight: Arc::default(),
             leading: None,
             last_entry: Duration::ZERO,
@@ -121,7 +125,8 @@ impl Proposer {
             if leader.is_none() {
                 self.refuse_waiting();
             }
-            let may_propose = leader.is_some() && self.has_room();
+            let delay = self.delay();
+            let may_propose = leader.is_some() && delay.is_none() && self.has_room();
             if may_propose && (!self.waiting.is_empty() || self.tick_is_due()) {
                 match self.propose_entry().await {
                     Ok(true) => continue,
@@ -131,7 +136,7 @@ impl Proposer {
             }
             let in_flight = Arc::clone(&self.in_flight);
             // At least a moment: what could not be proposed just now cannot be proposed at once either.
-            let tick_in = if may_propose { self.next_tick().map(|wait| wait.max(MOMENT)) } else { None };
+            let tick_in = if may_propose { self.next_tick().map(|wait| wait.max(MOMENT)) } else { delay };
             let free = self.waiting.free();
             tokio::select! {
                 biased;
@@ -202,6 +207,14 @@ impl Proposer {
         }
         let started = self.shared.leader_clock.lock().leader() == self.leading;
         started && self.in_flight.entries.load(Ordering::Acquire) < ENTRIES_IN_FLIGHT_MAX
+    }
+
+    fn delay(&mut self) -> Option<Duration> {
+        if self.shared.timing.round_trip() >= pacing::DISTANT {
+            return None;
+        }
+        let now = self.shared.clock.monotonic();
+        self.pacing.delay(&self.waiting.ready, &self.in_flight, &self.shared.state.read(), now)
     }
 
     fn refuse_waiting(&mut self) {
@@ -343,10 +356,12 @@ impl Proposer {
         let bytes = codec::encode_batch(at, leader, commands);
         let in_flight = Arc::clone(&self.in_flight);
         in_flight.entries.fetch_add(1, Ordering::AcqRel);
+        in_flight.commands.fetch_add(commands.len(), Ordering::AcqRel);
         in_flight.ending.fetch_add(ends_much.into(), Ordering::AcqRel);
         // If openraft stops, it drops this without calling it. Then the entry is no longer in flight either.
         let (began, shared) = (times::now(), Arc::clone(&self.shared));
-        let entry = EntryInFlight { in_flight, ends_much, replies: Mutex::new(replies), began, shared };
+        let (commands, replies) = (commands.len(), Mutex::new(replies));
+        let entry = EntryInFlight { in_flight, commands, ends_much, replies, began, shared };
         let callback = Callback(Box::new(move |result| entry.complete(result)));
         self.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader)).responder(callback).await.map_err(|error| {
             if !self.stop.is_cancelled() {

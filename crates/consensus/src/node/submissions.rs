@@ -141,7 +141,7 @@ impl<T: Send + 'static> Submissions<T> {
             tokio::select! {
                 biased;
                 _ = self.fates.recv_many(&mut self.heard, HEARD_MAX) => self.hear(settled),
-                Some(other) = self.others.next() => settled.push(other),
+                Some(other) = self.others.next(), if !self.others.is_empty() => settled.push(other),
                 // This channel closes when this node stops. Before that, it tells that there is no leader.
                 Ok(()) = self.leader.changed() => self.follow_leader(),
                 () = &mut self.overdue, if self.sent.open > 0 => self.give_up_overdue(settled),

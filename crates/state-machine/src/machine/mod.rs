@@ -35,6 +35,7 @@ mod renew;
 mod set_value;
 mod settings;
 mod state;
+mod urgency;
 mod usage;
 mod views;
 mod waiting;

@@ -290,3 +290,17 @@ fn an_entry_says_whether_it_ends_waits() {
     assert!(ends_waits(5_001, vec![]).0, "one waited in vain");
     assert!(!ends_waits(5_002, vec![]).0);
 }
+
+#[test]
+fn only_a_wait_behind_another_waiter_may_be_delayed() {
+    let mut log = Log::founded();
+    let [holder, first, second] = [1, 2, 3].map(|client| wait_lock(id(client, 1), "a", 60_000, 10_000));
+    assert!(!log.machine.only_queues(&holder), "the lock is free");
+    log.entry(0, vec![holder.clone()]);
+    assert!(!log.machine.only_queues(&first), "the release may already be in flight");
+    log.entry(0, vec![first.clone()]);
+    assert!(log.machine.only_queues(&second));
+    assert!(!log.machine.only_queues(&try_lock(id(4, 1), "a", 60_000)));
+    log.entry(0, vec![second.clone()]);
+    assert_eq!([holder, first, second].map(|repeated| log.machine.only_queues(&repeated)), [false, false, true]);
+}

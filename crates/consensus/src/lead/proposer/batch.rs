@@ -4,9 +4,6 @@
 //! Rejected optimizations, with their throughput relative to this code on two cores:
 //!
 //! - At most 32 to 192 commands per entry: 0.82 to 0.99.
-//! - At most two entries in flight: 1.0.
-//! - Another entry only once 32 commands are pending: 1.04 to 1.13, but small entries would wait for each other on a
-//!   slow network.
 
 use bytes::Bytes;
 use leasehold_state_machine::{LogTime, STEP_MS_MAX, codec};

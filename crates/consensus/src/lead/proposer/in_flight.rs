@@ -17,6 +17,8 @@ use crate::types::TypeConfig;
 #[derive(Default)]
 pub(super) struct InFlight {
     pub(super) entries: AtomicUsize,
+    /// The commands in these entries.
+    pub(super) commands: AtomicUsize,
     /// Those entries that end grants or waits together with their leases.
     pub(super) ending: AtomicUsize,
     pub(super) ended: Notify,
@@ -25,6 +27,7 @@ pub(super) struct InFlight {
 /// One entry in flight. It counts until this is dropped, whatever happens to the entry.
 pub(super) struct EntryInFlight {
     pub(super) in_flight: Arc<InFlight>,
+    pub(super) commands: usize,
     pub(super) ends_much: bool,
     pub(super) replies: Mutex<Vec<Reply>>,
     /// When it was proposed.
@@ -58,6 +61,7 @@ impl EntryInFlight {
 impl Drop for EntryInFlight {
     fn drop(&mut self) {
         self.in_flight.ending.fetch_sub(self.ends_much.into(), Ordering::AcqRel);
+        self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
         self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);
         self.in_flight.ended.notify_one();
         for reply in self.replies.get_mut().drain(..) {

@@ -85,7 +85,7 @@ fn upgrade(calls: &Arc<Calls>, caller: Caller, request: &mut Request) -> Result<
         let _share = share;
         // The upgrade fails if the client has already disconnected.
         if let Ok(upgraded) = upgrading.await {
-            task::serve(TokioIo::new(upgraded), calls, caller, &shutdown.stop).await;
+            task::serve(TokioIo::new(upgraded), calls, caller, &shutdown.stop.child_token()).await;
         }
         drop(shutdown);
     });

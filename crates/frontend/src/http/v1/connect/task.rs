@@ -37,7 +37,7 @@ use crate::metrics::Call;
 use crate::shares::Share;
 
 /// tungstenite clears this buffer before every read, so a large one is slow.
-const READ_BUFFER_BYTES: usize = 16 * 1024;
+const READ_BUFFER_BYTES: usize = 2 * 1024;
 /// A client that blocks a write for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client has to confirm a close. Closing the socket sooner could reset it, and discard unread responses.
@@ -136,7 +136,7 @@ impl Task {
                 () = self.commands.settle(&mut settled), if !self.commands.is_empty() => {
                     settled.drain(..).for_each(|settled| self.finish_command(settled));
                 }
-                Some(finished) = self.running.next() => self.finish(finished),
+                Some(finished) = self.running.next(), if !self.running.is_empty() => self.finish(finished),
                 () = &mut stopped, if !is_stopping => is_stopping = true,
                 message = socket.next(), if !is_stopping && self.has_room() => {
                     if let Err(frame) = self.receive(message?) {
@@ -145,7 +145,9 @@ impl Task {
                 }
             }
             // The entry that completed a release may also have ended a long poll.
-            while let Some(finished) = self.running.next().now_or_never().flatten() {
+            while !self.running.is_empty()
+                && let Some(finished) = self.running.next().now_or_never().flatten()
+            {
                 self.finish(finished);
             }
         }
