@@ -24,8 +24,8 @@ from ._threads import original, start_thread
 from ._timers import Timers
 from .errors import LeaseholdError
 
-# How long the program may go on after its end, because locks are given back.
-END_S_MAX = 2.0
+# How long an exit waits for releases. It allows for one unresponsive node, which costs up to 2.5 s.
+END_S_MAX = 3.0
 ID_BATCH = 32
 
 

@@ -25,7 +25,7 @@ final class Report {
             case FORCED -> "an operator force-released it" + inBrackets(note);
             case CANCELLED -> "its request was cancelled";
             case SESSION_CLOSED -> "its session was closed";
-            case RELEASED -> "this client was closed, or the JVM is shutting down";
+            case RELEASED -> "it was released: the lock or its client was closed, or the JVM is shutting down";
             case UNKNOWN -> "the cluster has no record of it";
         };
         var what = status.tokens().isEmpty() ? "lost the queue position for " : "lost the lock ";

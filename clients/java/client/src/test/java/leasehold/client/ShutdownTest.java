@@ -105,7 +105,7 @@ class ShutdownTest {
         assertEquals(143, program.waitFor());
         assertEquals(0, cluster.holder("orders"));
         var last = output.readLine(); // If the JVM has lasted that long.
-        assertTrue(last == null || last.startsWith("lost the lock orders: this client was closed"), last);
+        assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
     }
 
     @Test
