@@ -195,7 +195,21 @@ impl Cluster {
         self.launch(id, listener).await.unwrap();
     }
 
+    /// A real node unlocks its data directory when its process exits. Here that happens when its last task is dropped,
+    /// which can be a moment after its shutdown.
+    async fn wait_until_unlocked(&self, id: u64) {
+        let unlocked = async {
+            while std::fs::File::open(self.data_dir(id).join("lock")).is_ok_and(|file| file.try_lock().is_err()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(SOON, unlocked).await.expect("a stopped node unlocks its data directory");
+    }
+
     pub(crate) async fn launch(&mut self, id: u64, listener: TcpListener) -> Result<(), StartError> {
+        if !self.running.contains_key(&id) {
+            self.wait_until_unlocked(id).await;
+        }
         let clock = SkewedClock { base: Clock::system(), skew_s: Arc::clone(self.skews_s.entry(id).or_default()) };
         let options = NodeOptions {
             node_id: id,
