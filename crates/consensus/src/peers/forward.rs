@@ -111,6 +111,8 @@ async fn run_stream(
         Ok(response) => response.into_inner(),
         Err(status) => {
             tracing::debug!(leader = slot_of(leader), %status, "cannot open a forwarding stream to the leader");
+            // After a stale name lookup, this connection may lead to another node.
+            transport.forget(&transport.book.address(leader, &member), Purpose::Forward);
             transport.book.doubt(leader);
             // Nothing was sent yet.
             commands.close();

@@ -165,7 +165,13 @@ impl PeerLink {
     }
 
     fn refused(&self, status: &Status) -> RPCError<TypeConfig> {
-        self.transport.book.doubt(self.target);
+        if self.purpose == Purpose::Append {
+            // After a stale name lookup, this connection may lead to another node. The search for the peer would not
+            // notice, because it uses the control connection.
+            self.forget();
+        } else {
+            self.transport.book.doubt(self.target);
+        }
         unreachable(status)
     }
 
