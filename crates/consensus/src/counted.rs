@@ -10,9 +10,9 @@ use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime, Outcome, codec};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::lead::proposer::batch::{COMMANDS_PER_ENTRY_MAX, Waiting};
-use crate::lead::queue::{Fate, Proposal, ProposerHandle, Reply};
-use crate::peers::forward::{self, Forwarded, Owed};
+use crate::leader::forward::{self, Forwarded, Owed};
+use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, Waiting};
+use crate::leader::queue::{Fate, Proposal, ProposerHandle, Reply};
 
 /// The leader's part: a proposer's queue, and the answers to one other node.
 pub struct Leader {

@@ -11,12 +11,12 @@ use prost::Message;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::apply::applier;
-use crate::lead::term::Term;
-use crate::log_store::fuzzing as log_store;
-use crate::node::identity::Identity;
-use crate::peers::transport::{CLUSTER_HEADER, FROM_HEADER, PeerName, TO_HEADER, cluster_of, peer_of};
-use crate::peers::{convert, divergence, forward};
-use crate::types::{BatchBytes, Entry, LeaderId, LogId, Member, Membership, Vote};
+use crate::integrity::divergence;
+use crate::leader::forward;
+use crate::storage::identity::Identity;
+use crate::storage::log::fuzzing as log_store;
+use crate::transport::{CLUSTER_HEADER, FROM_HEADER, PeerName, TO_HEADER, cluster_of, convert, peer_of};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, Member, Membership, Term, Vote};
 
 /// Name, what is done with an input (whether it was understood), and seeds.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
@@ -203,8 +203,8 @@ fn seeds_of_peer_messages() -> Vec<Vec<u8>> {
         operation: leasehold_state_machine::Operation::Tick,
     };
     let command = pb::ForwardedCommand { id: 1, command: codec::encode_command(&command) };
-    let outcome = forward::fate_to_pb(1, crate::lead::queue::Fate::Outcome(Outcome::Done));
-    let busy = forward::fate_to_pb(2, crate::lead::queue::Fate::Busy);
+    let outcome = forward::fate_to_pb(1, crate::leader::queue::Fate::Outcome(Outcome::Done));
+    let busy = forward::fate_to_pb(2, crate::leader::queue::Fate::Busy);
     let head = pb::snapshot_chunk::Part::Head(pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote())) });
     let data = pb::snapshot_chunk::Part::Data(Bytes::from_static(b"LHSNAPSH"));
     let from = Some(convert::vote_to_pb(vote()));

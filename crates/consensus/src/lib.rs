@@ -1,55 +1,41 @@
-//! One node of a Raft group that replicates the tables of locks and leases.
+//! One node of the Raft group that replicates the lock state. [`Node`] is the handle that a frontend holds.
 //!
-//! [`Node`] is the handle that a frontend holds. A command passes the folders in this order:
-//!
-//! - `node`: the handle, and what it takes to start, describe and stop a node.
-//! - `lead`: the leader's proposer puts commands into log entries and stamps these with log time.
-//! - `peers`: the leader sends the entries to the other nodes.
-//! - `log_store`: every node writes the entries to its disk.
-//! - `apply`: every node applies committed entries to its [`leasehold_state_machine::StateMachine`].
-//!
-//! `membership` decides who belongs to the group. The modules beside the folders are what all of them use, and what
-//! tools and tests outside the crate use.
+//! The directories are layers: `types`, `storage`, `options`, `transport`, `apply`, `raft`, `leader`, `integrity`,
+//! `cluster`, `node`. Each imports only from those before it. ARCHITECTURE.md describes them.
 
 mod apply;
-mod audit;
-mod backup;
-pub mod build_id;
-pub mod clock;
+mod cluster;
 #[cfg(feature = "counted")]
 #[doc(hidden)]
 pub mod counted;
-pub mod debug;
-mod descriptors;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod lead;
-mod log_store;
-mod membership;
+mod integrity;
+mod leader;
 mod node;
-mod peers;
-mod remedy;
-pub mod runtime;
+mod options;
+mod raft;
 pub mod storage;
-mod times;
-mod timing;
+#[cfg(test)]
+mod testing;
+mod transport;
 mod types;
 
 pub use apply::observer::ApplyObserver;
-pub use audit::AUDIT;
-pub use backup::{Backup, BackupError};
-pub use lead::leadership::Role;
+pub use cluster::restore_check::check_restore;
+pub use integrity::divergence::{Agreement, Comparisons};
 pub use leasehold_state_machine::{LEVEL_MAX, Limits};
-pub use node::errors::{ReadError, StartError, StopReason, SubmitError};
-pub use node::identity::{belongs_to_cluster, is_data_folder};
-pub use node::options::{Anew, NodeOptions, OptionsError, Tuning};
 pub use node::raise_level::{RaiseLevelError, RaisedLevel};
 pub use node::readings::{DiskUse, Readings};
-pub use node::restore_check::check_restore;
 pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{TransferLeaderError, TransferredLeader};
 pub use node::{Node, RedisNode, RemoveError, Settled, Submissions, Submitted};
-pub use peers::divergence::{Agreement, Comparisons};
-pub use peers::links::Measurements;
-pub use times::Distribution;
+pub use options::{Anew, NodeOptions, Tuning};
+pub use storage::backup::{Backup, BackupError};
+pub use storage::debug;
+pub use storage::identity::{belongs_to_cluster, is_data_folder};
+pub use transport::links::Measurements;
+pub use types::audit::AUDIT;
+pub use types::histogram::Distribution;
+pub use types::{OptionsError, ReadError, Role, StartError, StopReason, SubmitError, build_id, clock, runtime};

@@ -10,7 +10,6 @@
 //! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more per handover.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,36 +20,28 @@ use leasehold_state_machine::{EntryId, StateMachine, codec};
 use openraft::entry::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
-use parking_lot::{Mutex, RwLockWriteGuard};
-use rustix::fs::statvfs;
+use parking_lot::RwLockWriteGuard;
 
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::head_start::HeadStart;
-use crate::apply::level::AboveLevel;
 use crate::apply::pace::Pace;
 use crate::apply::positions::Positions;
-use crate::apply::shared::Shared;
-use crate::descriptors;
-use crate::runtime::spawn_blocking;
+use crate::apply::published::PublishedState;
+use crate::apply::snapshots::{FULL_PAUSE, Snapshots};
+use crate::storage::descriptors;
+use crate::storage::format_level::AboveLevel;
+use crate::types::runtime::spawn_blocking;
 use crate::types::{
-    BatchBytes, LogId, Member, Outcomes, StoredMembership, TypeConfig, decode_membership, entry_id, log_id,
+    BatchBytes, LogId, Member, Outcomes, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
 /// How long one entry waits for a snapshot that holds the checkpoint for too long.
 const HOLD_WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// The pause before a full disk is checked again for room for a snapshot.
-const FULL_PAUSE: Duration = Duration::from_secs(5);
-/// How often the disk is checked before the snapshot is tried all the same.
-const ROOM_LOOKS_MAX: usize = 12;
-
-/// openraft, with the applier as its state machine.
-pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
-
 /// The only writer of the tables.
 #[derive(Clone)]
 pub(crate) struct Applier {
-    shared: Arc<Shared>,
+    published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
     snapshots: Arc<Snapshots>,
     head_start: Arc<HeadStart>,
@@ -58,71 +49,14 @@ pub(crate) struct Applier {
     pace: Pace,
 }
 
-/// The snapshots of this node: their folder, and the newest file in it.
-pub(crate) struct Snapshots {
-    pub(crate) dir: PathBuf,
-    pub(crate) newest: Mutex<Option<SnapshotFile>>,
-}
-
-impl Snapshots {
-    /// Waits until the disk has room for a snapshot that is a little larger than the newest. It does not wait for ever,
-    /// because the tables may have become smaller.
-    ///
-    /// A disk without that room may still hold the log for a long time, and openraft ends a node whose snapshot fails.
-    async fn wait_for_room(&self) {
-        let Some(newest) = self.newest.lock().clone() else { return };
-        // A snapshot that a crash left, or that came too late, takes the room of the next one.
-        self.remove_older(&newest).await;
-        let bytes = newest.bytes;
-        for look in 0..ROOM_LOOKS_MAX {
-            // Some file systems do not say how much room they have.
-            let Some(disk) = statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0) else { return };
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            if free >= bytes + bytes / 8 {
-                return;
-            }
-            if look == 0 {
-                tracing::warn!(
-                    free,
-                    bytes,
-                    "not enough disk space for a snapshot: the log will grow until space is available"
-                );
-            }
-            tokio::time::sleep(FULL_PAUSE).await;
-        }
-    }
-
-    async fn remove_older(&self, file: &SnapshotFile) {
-        let (dir, file) = (self.dir.clone(), file.clone());
-        let removed = spawn_blocking(move || file.remove_older(&dir)).await;
-        if let Err(error) = removed.map_err(io::Error::other).and_then(|removed| removed.map_err(io::Error::other)) {
-            tracing::warn!(%error, "failed to remove an old snapshot");
-        }
-    }
-
-    /// Makes `file`, which is safely on disk, the newest snapshot, and removes the older ones.
-    async fn keep(&self, file: SnapshotFile) {
-        {
-            let mut newest = self.newest.lock();
-            // A snapshot that came from the leader meanwhile is newer than one that was written here. The next snapshot
-            // removes this one.
-            if newest.as_ref().is_some_and(|newest| newest.head.last > file.head.last) {
-                return;
-            }
-            *newest = Some(file.clone());
-        }
-        self.remove_older(&file).await;
-    }
-}
-
 impl Applier {
     pub(crate) fn new(
         node_id: u64,
-        shared: Arc<Shared>,
+        published: Arc<PublishedState>,
         checkpointer: Arc<Checkpointer>,
         snapshots: Arc<Snapshots>,
     ) -> Self {
-        Self { shared, checkpointer, snapshots, head_start: Arc::default(), node_id, pace: Pace::default() }
+        Self { published, checkpointer, snapshots, head_start: Arc::default(), node_id, pace: Pace::default() }
     }
 
     /// The same, for tables that may have more than the log.
@@ -135,12 +69,12 @@ impl Applier {
         if entry.leader.node != self.node_id {
             return;
         }
-        let mut clock = self.shared.leader_clock.lock();
+        let mut clock = self.published.log_clock.leader.lock();
         if clock.leader() != Some(entry.leader) {
-            let now = self.shared.state.read().now();
-            let unwritten = self.shared.unwritten_time.get();
-            clock.start(entry.leader, now, unwritten, self.shared.clock.monotonic());
-            self.shared.proposer_wake.notify_one();
+            let now = self.published.state.read().now();
+            let unwritten = self.published.log_clock.unwritten.get();
+            clock.start(entry.leader, now, unwritten, self.published.clock.monotonic());
+            self.published.log_clock.proposer_wake.notify_one();
         }
     }
 
@@ -150,28 +84,28 @@ impl Applier {
         })?;
         if batch.stamped_by == entry.leader {
             // This comes before `now` moves on: time beyond the bound of the clock is dropped for ever.
-            let (now, pending) = (self.shared.now(), self.shared.earliest_deadline().is_some());
-            let mut clock = self.shared.leader_clock.lock();
+            let (now, pending) = (self.published.now(), self.published.earliest_deadline().is_some());
+            let mut clock = self.published.log_clock.leader.lock();
             // The clock of a former leadership may still run. It counts for nothing.
             if clock.leader() == Some(entry.leader) {
-                clock.hear(now, self.shared.clock.monotonic(), pending);
+                clock.hear(now, self.published.clock.monotonic(), pending);
             }
         }
-        let mut state = self.shared.state.write();
+        let mut state = self.published.state.write();
         // This comes before any part of the entry is applied. Half an entry would be a state that no other node has.
-        self.shared.level.check_batch(entry.index, &batch, &state).map_err(unsupported)?;
+        self.published.level.check_batch(entry.index, &batch, &state).map_err(unsupported)?;
         // Each entry counts once in the cluster, and not again when a node replays its log.
-        state.set_counting(entry.leader.node == self.node_id && self.shared.leads(entry.leader.term));
+        state.set_counting(entry.leader.node == self.node_id && self.published.log_clock.leads(entry.leader.term));
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
         // Followers are notified at once only if they may have to respond to a waiter.
         let ended_waits = effects.ended_waits();
-        if ended_waits > 0 && ended_waits > self.shared.observer.local_waits(&effects.events) {
-            self.shared.awaited.raise(entry.index);
+        if ended_waits > 0 && ended_waits > self.published.observer.local_waits(&effects.events) {
+            self.published.awaited.raise(entry.index);
         }
         let state = RwLockWriteGuard::downgrade(state);
-        self.shared.observer.applied(effects.events, &state);
-        self.shared.publish(&state);
+        self.published.observer.applied(effects.events, &state);
+        self.published.publish(&state);
         Ok(Outcomes(effects.outcomes))
     }
 
@@ -179,7 +113,7 @@ impl Applier {
     async fn yield_to_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
         // Mostly no snapshot holds it. Then there is no need to look at the tables for every entry.
-        if !checkpoint.is_held() || !checkpoint.is_hold_exceeded(self.shared.state.read().changed_rows()) {
+        if !checkpoint.is_held() || !checkpoint.is_hold_exceeded(self.published.state.read().changed_rows()) {
             return Ok(());
         }
         let checkpoint = checkpoint.clone();
@@ -190,12 +124,12 @@ impl Applier {
         let entry = entry_id(id);
         let outcomes = match payload {
             EntryPayload::Blank => {
-                self.shared.state.write().apply_blank(entry);
+                self.published.state.write().apply_blank(entry);
                 Outcomes::default()
             }
             EntryPayload::Normal(bytes) => self.apply_batch(entry, bytes)?,
             EntryPayload::Membership(membership) => {
-                self.shared.state.write().apply_membership(entry, codec::encode(membership));
+                self.published.state.write().apply_membership(entry, codec::encode(membership));
                 if membership.get_joint_config().len() > 1 {
                     failpoint!("membership::joint::after", pass);
                 }
@@ -203,8 +137,8 @@ impl Applier {
             }
         };
         if Positions::is_position(entry.index) {
-            let hash = self.shared.state.write().state_hash();
-            self.shared.positions.lock().record(entry, hash);
+            let hash = self.published.state.write().state_hash();
+            self.published.positions.lock().record(entry, hash);
         }
         self.start_clock_if_leading(entry);
         Ok(outcomes)
@@ -213,14 +147,6 @@ impl Applier {
 
 fn unsupported(error: AboveLevel) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, error)
-}
-
-/// The membership that the tables recorded, as openraft needs it.
-pub(crate) fn stored_membership(recorded: Option<(EntryId, &[u8])>) -> io::Result<StoredMembership> {
-    let Some((entry, encoded)) = recorded else { return Ok(StoredMembership::default()) };
-    let membership = decode_membership(encoded)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("recorded membership: {error}")))?;
-    Ok(StoredMembership::new(Some(log_id(entry)), membership))
 }
 
 fn snapshot_meta(file: &SnapshotFile) -> io::Result<SnapshotMetaOf<TypeConfig>> {
@@ -241,7 +167,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         if let Some(told) = self.head_start.told() {
             return Ok(told);
         }
-        let state = self.shared.state.read();
+        let state = self.published.state.read();
         Ok((state.applied().map(log_id), stored_membership(state.membership())?))
     }
 
@@ -258,12 +184,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
             failpoint!("apply::entry::before")?;
             let outcomes = self.apply_entry(entry.log_id, &entry.payload)?;
             failpoint!("apply::entry::after")?;
-            self.shared.applied.send_replace(entry.log_id.index);
+            self.published.applied.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(outcomes);
                 failpoint!("apply::answer::after", pass);
             }
-            let changed = self.shared.state.read().changed_rows();
+            let changed = self.published.state.read().changed_rows();
             if let Some(wait) = self.pace.applied(changed, &self.checkpointer.rate) {
                 tokio::time::sleep(wait).await;
             }
@@ -289,11 +215,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let name = move || descriptors::wait_for_one(|| snapshot.clone().name().map_err(descriptors::of_snapshot));
         let snapshot = spawn_blocking(name).await.map_err(io::Error::other)??;
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let shared = Arc::clone(&self.shared);
+        let published = Arc::clone(&self.published);
         let file = snapshot.clone();
         let look = move || descriptors::wait_for_one(|| file.state_head().map_err(descriptors::of_snapshot));
         let head = spawn_blocking(look).await.map_err(io::Error::other)??;
-        self.shared.level.check_tables("snapshot", &snapshot.path, head.level).map_err(unsupported)?;
+        self.published.level.check_tables("snapshot", &snapshot.path, head.level).map_err(unsupported)?;
         // The file is durable now. A crash from here on finds it, whatever happens to the checkpoint. The checkpoint
         // may need the room that older snapshots take.
         self.snapshots.keep(snapshot.clone()).await;
@@ -304,19 +230,19 @@ impl RaftStateMachine<TypeConfig> for Applier {
         }
         let swap = move |state| {
             failpoint!("install::tables::before", pass);
-            let mut tables = shared.state.write();
+            let mut tables = published.state.write();
             let before = std::mem::replace(&mut *tables, state);
-            shared.positions.lock().clear();
+            published.positions.lock().clear();
             let tables = RwLockWriteGuard::downgrade(tables);
-            shared.observer.reset(&tables);
-            shared.publish(&tables);
+            published.observer.reset(&tables);
+            published.publish(&tables);
             drop(tables);
             // To free the tables of a million locks takes a while. Nothing should wait for that.
             drop(spawn_blocking(move || drop(before)));
             failpoint!("install::tables::after", pass);
         };
         self.checkpointer.install(snapshot, swap).await?;
-        self.shared.applied.send_replace(index);
+        self.published.applied.send_replace(index);
         failpoint!("install::snapshot::after")?;
         tracing::info!(log_index = index, "installed a snapshot");
         Ok(())
@@ -367,7 +293,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
         self.snapshots.keep(file.clone()).await;
         let index = file.head.last.map_or(0, |id| id.index);
         tracing::info!(log_index = index, bytes = file.bytes, "wrote a snapshot");
-        self.shared.transfers.make_way(index).await;
+        self.snapshots.transfers.make_way(index).await;
         failpoint!("snapshot::build::after")?;
         as_snapshot(file)
     }

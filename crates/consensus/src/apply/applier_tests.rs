@@ -6,10 +6,11 @@ use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime};
 use tempfile::TempDir;
 
 use super::*;
-use crate::clock::{Clock, TimeSource};
-use crate::node::lone_node::Deaf;
-use crate::node::recovery::{DataDir, recover};
+use crate::apply::recovery::recover;
 use crate::storage::Storage;
+use crate::storage::data_dir::DataDir;
+use crate::testing::Deaf;
+use crate::types::clock::{Clock, TimeSource};
 use crate::types::leader_id;
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
@@ -42,10 +43,10 @@ impl Leading {
         let dir = DataDir::lock(folder.path()).unwrap();
         let found = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
         let hands = Arc::new(Hands(AtomicU64::new(START_MS)));
-        let shared = Shared::new(Clock::new(hands.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
-        let checkpointer = Checkpointer::new(Arc::clone(&shared), found.checkpoint);
-        let snapshots = Arc::new(Snapshots { dir: dir.snapshots(), newest: Mutex::new(None) });
-        let applier = Applier::new(LEADER.node, shared, checkpointer, snapshots);
+        let published = PublishedState::new(Clock::new(hands.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
+        let snapshots = Snapshots::new(dir.snapshots(), found.snapshot, &published);
+        let checkpointer = Checkpointer::new(Arc::clone(&published), found.checkpoint, Arc::clone(&snapshots));
+        let applier = Applier::new(LEADER.node, published, checkpointer, snapshots);
         let mut leading = Self { applier, hands, next: 1, _folder: folder };
         leading.apply(&EntryPayload::Blank);
         leading
@@ -57,8 +58,8 @@ impl Leading {
 
     /// What the leader would write into an entry now.
     fn stamp(&self) -> LogTime {
-        let shared = &self.applier.shared;
-        shared.leader_clock.lock().stamp(shared.now(), shared.clock.monotonic(), true).unwrap().0
+        let published = &self.applier.published;
+        published.log_clock.leader.lock().stamp(published.now(), published.clock.monotonic(), true).unwrap().0
     }
 
     fn apply(&mut self, payload: &EntryPayload<BatchBytes, u64, Member>) {
@@ -86,7 +87,7 @@ async fn the_time_of_an_entry_is_its_stamp_and_no_nodes_clock() {
     // that.
     leading.passes(700);
     leading.apply_stamped(at);
-    assert_eq!(leading.applier.shared.now(), at);
+    assert_eq!(leading.applier.published.now(), at);
 }
 
 /// Both followers go away for 30 s under a leader that stays leader, with entries on their way to them.
@@ -116,7 +117,7 @@ async fn a_new_leader_goes_on_from_when_it_last_heard_of_one() {
     node.apply_of(other, &EntryPayload::Normal(BatchBytes(entry)));
     for _ in 0..7 {
         node.passes(100);
-        node.applier.shared.note_leader_contact();
+        node.applier.published.log_clock.unwritten.hear(node.applier.published.clock.monotonic());
     }
     // Then there is no leader for a while.
     node.passes(3_000);

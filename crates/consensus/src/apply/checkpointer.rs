@@ -25,9 +25,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::apply::deferral::{self, Deferral};
 use crate::apply::pace::{CheckpointRate, UNPACED_ROWS};
-use crate::apply::shared::Shared;
-use crate::descriptors::{of_snapshot, wait_for_one};
-use crate::runtime::{spawn, spawn_blocking};
+use crate::apply::published::PublishedState;
+use crate::apply::snapshots::Snapshots;
+use crate::storage::descriptors::{of_snapshot, wait_for_one};
+use crate::types::runtime::{spawn, spawn_blocking};
 
 /// The pause after a checkpoint, as a multiple of the time that it took. This gives checkpoints 5 % of a core.
 const PAUSE_TIMES: u32 = 19;
@@ -40,8 +41,8 @@ fn pause_after(spent: Duration) -> Duration {
     (PAUSE_TIMES * spent).min(PAUSE_MAX)
 }
 
-fn lock_whole_state(shared: &Shared) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
-    let state = shared.state.write();
+fn lock_whole_state(published: &PublishedState) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
+    let state = published.state.write();
     if !state.is_whole() {
         return Err(io::Error::other("an entry was only partly applied, so the state must not be saved"));
     }
@@ -50,8 +51,9 @@ fn lock_whole_state(shared: &Shared) -> io::Result<RwLockWriteGuard<'_, StateMac
 
 /// The owner of the checkpoint. Rows are taken and written under one lock, so that they reach the disk in order.
 pub(crate) struct Checkpointer {
-    shared: Arc<Shared>,
+    published: Arc<PublishedState>,
     checkpoint: Checkpoint,
+    snapshots: Arc<Snapshots>,
     /// Held while rows are taken and written, and while a snapshot replaces the tables.
     ///
     /// True once rows that were taken could not be written. After that, nothing may be built on this checkpoint.
@@ -64,10 +66,10 @@ pub(crate) struct Checkpointer {
 }
 
 impl Checkpointer {
-    pub(crate) fn new(shared: Arc<Shared>, checkpoint: Checkpoint) -> Arc<Self> {
-        let deferral = Arc::new(Deferral::new(shared.clock.monotonic()));
+    pub(crate) fn new(published: Arc<PublishedState>, checkpoint: Checkpoint, snapshots: Arc<Snapshots>) -> Arc<Self> {
+        let deferral = Arc::new(Deferral::new(published.clock.monotonic()));
         let (broken, rate, is_running) = Default::default();
-        Arc::new(Self { shared, checkpoint, broken, rate, deferral, is_running })
+        Arc::new(Self { published, checkpoint, snapshots, broken, rate, deferral, is_running })
     }
 
     /// Writes a checkpoint every `interval`, or less often as described above, until stopped. If one cannot be written,
@@ -88,9 +90,9 @@ impl Checkpointer {
                     Ok(false) => {}
                     Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
                 }
-                let applied = *this.shared.applied.borrow();
-                let begin = this.shared.clock.monotonic();
-                let many = || this.shared.state.read().changed_rows() >= PAUSE_ROWS_MAX;
+                let applied = *this.published.applied.borrow();
+                let begin = this.published.clock.monotonic();
+                let many = || this.published.state.read().changed_rows() >= PAUSE_ROWS_MAX;
                 if written == Some(applied) || begin < rested && !many() {
                     continue;
                 }
@@ -99,9 +101,9 @@ impl Checkpointer {
                     Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
                 }
                 if this.checkpoint.is_backlog_full() {
-                    this.shared.snapshot_wanted.notify_one();
+                    this.snapshots.wanted.notify_one();
                 }
-                let end = this.shared.clock.monotonic();
+                let end = this.published.clock.monotonic();
                 rested = end + pause_after(end.saturating_sub(begin));
             }
         })
@@ -125,13 +127,13 @@ impl Checkpointer {
         let mut broken = self.lock_unbroken().await?;
         // Until the rows are written, they are only here. A failure, or a caller that goes away, breaks the chain.
         *broken = true;
-        let begin = self.shared.clock.monotonic();
-        let (shared, checkpoint) = (Arc::clone(&self.shared), self.checkpoint.clone());
+        let begin = self.published.clock.monotonic();
+        let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let deferral = Arc::clone(&self.deferral);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
             // In two steps, because the tables are locked only during the first one.
-            let taken = lock_whole_state(&shared)?.take();
+            let taken = lock_whole_state(&published)?.take();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
             let rows = changes.rows.len();
@@ -143,14 +145,14 @@ impl Checkpointer {
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
-        self.rate.note(rows, self.shared.clock.monotonic().saturating_sub(begin));
+        self.rate.note(rows, self.published.clock.monotonic().saturating_sub(begin));
         *broken = false;
         Ok(())
     }
 
     /// Writes the backlog to the checkpoint once the load has ended. Returns whether it did.
     async fn catch_up_if_due(&self) -> io::Result<bool> {
-        let now = self.shared.clock.monotonic();
+        let now = self.published.clock.monotonic();
         if !self.deferral.is_over(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_held() {
             return Ok(false);
         }
@@ -162,7 +164,7 @@ impl Checkpointer {
             Err(error @ SnapshotError::Damaged { .. }) => {
                 tracing::error!(%error, "cannot update the checkpoint from a corrupt snapshot: writing a new snapshot");
                 self.deferral.extend(now);
-                self.shared.snapshot_wanted.notify_one();
+                self.snapshots.wanted.notify_one();
                 false
             }
             Err(error) => return Err(io::Error::other(error)),
@@ -176,9 +178,9 @@ impl Checkpointer {
     pub(crate) async fn snapshot_from_memory(&self, dir: PathBuf) -> io::Result<Result<SnapshotFile, SnapshotError>> {
         let mut broken = self.lock_unbroken().await?;
         *broken = true;
-        let (shared, checkpoint) = (Arc::clone(&self.shared), self.checkpoint.clone());
+        let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let write = move || -> io::Result<Result<SnapshotFile, SnapshotError>> {
-            let mut state = lock_whole_state(&shared)?;
+            let mut state = lock_whole_state(&published)?;
             let written = SnapshotFile::write_state(&dir, &mut state);
             let rebased = written.and_then(|file| checkpoint.defer_install(&file).map(|()| file));
             // The snapshot contains the changes since the last checkpoint.
@@ -204,7 +206,7 @@ impl Checkpointer {
             Ok(state)
         };
         swap(spawn_blocking(work).await.map_err(io::Error::other)??);
-        self.deferral.extend(self.shared.clock.monotonic());
+        self.deferral.extend(self.published.clock.monotonic());
         *broken = false;
         Ok(())
     }

@@ -12,14 +12,16 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::apply::applier::{Applier, Snapshots};
+use crate::apply::applier::Applier;
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::pace::UNPACED_ROWS;
-use crate::apply::shared::Shared;
-use crate::clock::{Clock, TimeSource};
-use crate::node::lone_node::{Deaf, SOON};
-use crate::node::recovery::{DataDir, recover};
+use crate::apply::published::PublishedState;
+use crate::apply::recovery::recover;
+use crate::apply::snapshots::Snapshots;
 use crate::storage::Storage;
+use crate::storage::data_dir::DataDir;
+use crate::testing::{Deaf, SOON};
+use crate::types::clock::{Clock, TimeSource};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 
@@ -38,7 +40,7 @@ impl TimeSource for ManualTime {
 
 /// The state and storage of a node, without Raft.
 struct Fixture {
-    shared: Arc<Shared>,
+    published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
     applier: Applier,
     time: Arc<ManualTime>,
@@ -49,11 +51,11 @@ impl Fixture {
         let dir = DataDir::lock(path).unwrap();
         let found = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
         let time = Arc::new(ManualTime::default());
-        let shared = Shared::new(Clock::new(time.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
-        let checkpointer = Checkpointer::new(Arc::clone(&shared), found.checkpoint);
-        let snapshots = Arc::new(Snapshots { dir: dir.snapshots(), newest: Mutex::new(found.snapshot) });
-        let applier = Applier::new(LEADER.node, Arc::clone(&shared), Arc::clone(&checkpointer), snapshots);
-        Self { shared, checkpointer, applier, time }
+        let published = PublishedState::new(Clock::new(time.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
+        let snapshots = Snapshots::new(dir.snapshots(), found.snapshot, &published);
+        let checkpointer = Checkpointer::new(Arc::clone(&published), found.checkpoint, Arc::clone(&snapshots));
+        let applier = Applier::new(LEADER.node, Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
+        Self { published, checkpointer, applier, time }
     }
 
     async fn bootstrap(path: &Path) -> Self {
@@ -68,7 +70,7 @@ impl Fixture {
         let command = |operation| Command { principal: None, not_after: None, operation };
         let batch =
             Batch { at: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
-        let mut state = self.shared.state.write();
+        let mut state = self.published.state.write();
         let index = state.applied().map_or(1, |entry| entry.index + 1);
         state.apply(EntryId { leader: LEADER, index }, &batch);
     }
@@ -81,7 +83,7 @@ impl Fixture {
     }
 
     fn hash(&self) -> u128 {
-        self.shared.state.write().state_hash()
+        self.published.state.write().state_hash()
     }
 
     fn hash_on_disk(&self) -> u128 {
@@ -174,7 +176,7 @@ async fn replay_at_startup_does_not_accumulate_changed_rows() {
     let dir = TempDir::new().unwrap();
     let node = Fixture::bootstrap(dir.path()).await;
     node.end_holds(1, UNPACED_ROWS as u64, 1 << 20);
-    let changed = || node.shared.state.read().changed_rows();
+    let changed = || node.published.state.read().changed_rows();
     node.checkpointer.checkpoint_during_replay(changed()).await.unwrap();
     assert_eq!(changed(), 0);
 }

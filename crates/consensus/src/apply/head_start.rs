@@ -12,8 +12,7 @@ use std::io;
 use leasehold_state_machine::EntryId;
 use parking_lot::Mutex;
 
-use crate::peers::contradiction::contradicts;
-use crate::types::{LogId, StoredMembership, log_id};
+use crate::types::{LogId, StoredMembership, contradicts, log_id};
 
 /// What the tables have that openraft does not know to be applied.
 #[derive(Debug, Default)]

@@ -1,15 +1,22 @@
-//! Applies committed entries to the tables of this node, and writes the tables to its disk.
+//! Applies committed entries to the state, and saves that state in checkpoints and snapshots.
 //!
-//! [`shared`] is the state that all tasks of a node share. For that state, this folder takes the leader's clock from
-//! `lead`, and the transfers, the commit notices and the `memory` of nodes from `peers`. It uses nothing else of them,
-//! and nothing of `node`.
+//! The layers above read the state through [`published`]. The clock of a leader is here because it starts when an entry is
+//! applied.
 
 pub(crate) mod applier;
 pub(crate) mod checkpointer;
+pub(crate) mod commit_notices;
 pub(crate) mod deferral;
 pub(crate) mod head_start;
-pub(crate) mod level;
+pub(crate) mod leader_clock;
+pub(crate) mod log_clock;
+pub(crate) mod log_retention;
 pub(crate) mod observer;
 mod pace;
 pub(crate) mod positions;
-pub(crate) mod shared;
+pub(crate) mod published;
+pub(crate) mod recovery;
+pub(crate) mod snapshots;
+#[cfg(test)]
+mod storage_suite;
+mod unwritten_time;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rustix::fs::statvfs;
 
 use super::Parts;
-use crate::runtime::spawn_blocking;
+use crate::types::runtime::spawn_blocking;
 
 /// How long a caller waits for the disk. After that it gets what the last look found.
 const LOOK_MAX: Duration = Duration::from_millis(500);

@@ -5,21 +5,19 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 
 use super::Node;
-use crate::lead::leader_loss::is_refused;
-use crate::membership::current;
-use crate::membership::slot::slot_of;
+use crate::raft::membership;
+use crate::types::slot_of;
 
 impl Node {
     /// The other members whose hosts refuse connections, because no process listens there any more. A member that is
     /// only silent is not among them, nor is a node that joins again with another data folder.
     pub async fn gone_members(&self) -> Vec<u64> {
-        let members: Vec<u64> = current::membership(&self.parts().raft).nodes().map(|(id, _)| *id).collect();
-        let dialer = &self.parts.options.dialer;
+        let members: Vec<u64> = membership::latest(&self.parts().raft).nodes().map(|(id, _)| *id).collect();
         let book = &self.parts.transport.book;
         let looked = members.into_iter().filter(|id| slot_of(*id) != self.id()).map(|id| async move {
             // Where it never answered, a refusal says nothing.
             let refused = match book.worked(id) {
-                Some(address) => is_refused(dialer, &address, 1, self.parts.shared.timing.round_trip()).await,
+                Some(address) => self.parts.transport.is_refused(&address, 1).await,
                 None => false,
             };
             (slot_of(id), refused)

@@ -11,8 +11,8 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver as _;
 
 use super::Parts;
-use crate::Tuning;
-use crate::lead::hand_over::Held;
+use crate::leader::transfer::Held;
+use crate::options::Tuning;
 use crate::types::TypeConfig;
 
 /// How often the size of the log is checked.
@@ -33,7 +33,7 @@ impl Parts {
         let disk_max = self.options.tuning.log_bytes_max;
         loop {
             self.slow_down(self.log.excess(disk_max.saturating_mul(3) / 2).is_some()).await;
-            let tables = self.shared.state.read().stored_bytes();
+            let tables = self.published.state.read().stored_bytes();
             let bytes_max = bytes_max(&self.options.tuning, tables);
             let Some(excess) = self.log.excess(bytes_max.min(disk_max)) else {
                 self.renew_snapshot(bytes_max).await;
@@ -41,7 +41,7 @@ impl Parts {
             };
             // For the sake of a peer that lags, the log may take twice as much of the disk.
             if let Some(excess) = self.log.excess(disk_max.saturating_mul(2)) {
-                self.shared.transfers.keep_from(excess);
+                self.snapshots.transfers.keep_from(excess);
             }
             let covered = |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= excess);
             // The triggers fail only once openraft has stopped. The wait fails if the snapshot takes too long; then the
@@ -67,12 +67,12 @@ impl Parts {
     /// Waits until the log is looked at again. If it has become long for a peer that does not catch up, new entries are
     /// slowed meanwhile. Otherwise that peer would need one snapshot after the other.
     async fn slow_down(&self, is_long: bool) {
-        if !is_long || !self.shared.transfers.are_hard() {
+        if !is_long || !self.snapshots.transfers.are_hard() {
             return tokio::time::sleep(LOG_LOOK_EVERY).await;
         }
         tracing::warn!("a follower is falling behind: throttling writes");
         for _ in 0..LOG_LOOK_EVERY.as_millis() / (2 * SLOW_TURN).as_millis() {
-            let held = Held::new(&self.shared);
+            let held = Held::new(&self.leadership);
             tokio::time::sleep(SLOW_TURN).await;
             drop(held);
             tokio::time::sleep(SLOW_TURN).await;
@@ -94,14 +94,15 @@ mod tests {
     use tempfile::TempDir;
 
     use super::super::RETRY;
-    use crate::clock::deadline_after;
-    use crate::log_store::SmallFiles;
-    use crate::node::lone_node::{self, SOON};
+    use crate::node::Node;
+    use crate::options::Tuning;
     use crate::storage::Storage;
-    use crate::{Node, Tuning};
+    use crate::storage::log::SmallFiles;
+    use crate::testing::{self, SOON};
+    use crate::types::clock::deadline_after;
 
     async fn start(folder: &Path, tuning: Tuning) -> Node {
-        lone_node::start_with(folder, tuning, Storage::new(Arc::new(SmallFiles))).await.0
+        testing::start_with(folder, tuning, Storage::new(Arc::new(SmallFiles))).await.0
     }
 
     fn session(number: u128) -> LeaseId {

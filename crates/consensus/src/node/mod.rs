@@ -1,46 +1,26 @@
-//! The handle that a frontend holds, and what it takes to start, describe and stop a node.
-//!
-//! This folder puts the parts of a node together, so it uses all others. They use nothing of it but `identity`.
+//! The handle that a frontend holds. This layer assembles the others, runs their tasks, and serves the peers.
 
 mod disk;
-pub(crate) mod errors;
-mod formation;
-mod founding_anew;
 mod gone;
-pub(crate) mod identity;
-mod joining;
 mod log_length;
-#[cfg(test)]
-pub(crate) mod lone_node;
-mod marker;
 mod memory;
 mod no_leader;
-pub(crate) mod options;
 mod own_writes;
-mod raft_config;
+mod peer_port;
+mod peer_service;
 pub(crate) mod raise_level;
 pub(crate) mod readings;
-pub(crate) mod recovery;
 mod redis_nodes;
 mod removing;
-pub(crate) mod restore_check;
-mod set_aside;
 mod shorter_quiet;
 mod start;
 pub(crate) mod status;
 mod stop;
-#[cfg(test)]
-mod storage_suite;
 mod submissions;
 mod submit;
 mod submitted;
 mod tasks;
 pub(crate) mod transfer_leader;
-
-pub use self::redis_nodes::RedisNode;
-pub use self::removing::RemoveError;
-pub use self::submissions::{Settled, Submissions};
-pub use self::submitted::Submitted;
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,33 +34,40 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::applier::{Raft, Snapshots};
+pub use self::redis_nodes::RedisNode;
+pub use self::removing::RemoveError;
+pub use self::submissions::{Settled, Submissions};
+pub use self::submitted::Submitted;
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::head_start::HeadStart;
-use crate::apply::shared::Shared;
-use crate::clock::deadline_after;
-use crate::lead::debt::Debt;
-use crate::lead::founding::Founding;
-use crate::lead::leadership::{KnownLeader, Leadership};
-use crate::lead::queue::ProposerHandle;
-use crate::lead::quorum::Quorum;
-use crate::lead::read_index::{self, ReadIndex};
-use crate::log_store::LogStore;
-use crate::membership::changes::Changes;
-use crate::membership::slot::slot_of;
-use crate::membership::strangers::Strangers;
-use crate::membership::{current, opening};
+use crate::apply::published::PublishedState;
+use crate::apply::snapshots::Snapshots;
+use crate::cluster::bootstrap::Standing;
+use crate::cluster::changes::Changes;
+use crate::cluster::opening;
+use crate::integrity::divergence::Comparisons;
+use crate::integrity::foreign_cluster::Strangers;
+use crate::integrity::rollback::Debt;
+use crate::leader::bootstrap_command::Founding;
+use crate::leader::forward::Forwarder;
+use crate::leader::leadership::{KnownLeader, Leadership};
+use crate::leader::queue::ProposerHandle;
+use crate::leader::read_index::{self, ReadIndex};
 use crate::node::disk::DiskLooks;
-use crate::node::errors::{ReadError, StopReason};
-use crate::node::formation::Standing;
-use crate::node::identity::IdentityFile;
-use crate::node::recovery::DataDir;
-use crate::peers::divergence::Comparisons;
-use crate::peers::forward::Forwarder;
-use crate::peers::peer_port::PeerPort;
-use crate::peers::transport::Transport;
-use crate::types::Member;
-use crate::{Backup, ClusterStatus, NodeOptions, RaiseLevelError, RaisedLevel, Readiness};
+use crate::node::peer_port::PeerPort;
+use crate::node::raise_level::{RaiseLevelError, RaisedLevel};
+use crate::node::status::{ClusterStatus, Readiness};
+use crate::options::NodeOptions;
+use crate::raft::compat::stale_quorum::Quorum;
+use crate::raft::network::Network;
+use crate::raft::{Raft, membership};
+use crate::storage::backup::Backup;
+use crate::storage::data_dir::DataDir;
+use crate::storage::identity::IdentityFile;
+use crate::storage::log::LogStore;
+use crate::transport::Transport;
+use crate::types::clock::deadline_after;
+use crate::types::{Member, ReadError, StopReason, slot_of};
 
 /// The pause between two attempts to reach a leader.
 const RETRY: Duration = Duration::from_millis(20);
@@ -122,9 +109,12 @@ impl Deref for Parts {
 #[derive(Clone)]
 struct Common {
     options: NodeOptions,
-    shared: Arc<Shared>,
+    published: Arc<PublishedState>,
     identity: Arc<IdentityFile>,
     transport: Arc<Transport>,
+    network: Arc<Network>,
+    /// The latest log time that a leader has reported. It is ahead of the applied time while this node lags.
+    reported_time: Arc<AtomicU64>,
     checkpointer: Arc<Checkpointer>,
     snapshots: Arc<Snapshots>,
     head_start: Arc<HeadStart>,
@@ -169,7 +159,7 @@ impl Node {
     /// The log index of the last entry that this node has applied.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
-        self.parts.shared.applied.subscribe()
+        self.parts.published.applied.subscribe()
     }
 
     /// Returns once this node has applied everything that was acknowledged before the call. A read of [`Node::state`]
@@ -197,7 +187,7 @@ impl Node {
                 last => ReadError::NotReady { why: parts.catching_up(last) },
             }
         };
-        let (leader, applied) = (parts.leadership.known(), parts.shared.applied.subscribe());
+        let (leader, applied) = (parts.leadership.known(), parts.published.applied.subscribe());
         tokio::select! {
             biased;
             clock = read_index::barrier(ask, leader, applied) => Ok(clock),
@@ -208,7 +198,7 @@ impl Node {
 
     /// The applied state. Hold the guard only for a moment, and never across an await: the applier waits for it.
     pub fn state(&self) -> RwLockReadGuard<'_, StateMachine> {
-        self.parts.shared.state.read()
+        self.parts.published.state.read()
     }
 
     /// The leader that this node is in contact with. Waits end when there has been none for too long.
@@ -220,13 +210,13 @@ impl Node {
     /// Log time of the applied state.
     #[must_use]
     pub fn now(&self) -> LogTime {
-        self.parts.shared.now()
+        self.parts.published.now()
     }
 
     /// The time that this node, as the leader, left out of log time because entries were held up.
     #[must_use]
     pub fn log_time_dropped(&self) -> Duration {
-        self.parts.shared.leader_clock.lock().dropped()
+        self.parts.published.log_clock.leader.lock().dropped()
     }
 
     /// How this node's state hashes compare with those of the other members.
@@ -242,7 +232,7 @@ impl Node {
         if parts.life.is_cancelled() {
             return Readiness::NotReady("stopping".into());
         }
-        let founded = parts.shared.state.read().cluster().is_some();
+        let founded = parts.published.state.read().cluster().is_some();
         if !founded
             && parts.options.bootstrap
             && let Err(behind) = parts.founding.counter_start(parts.options.clock.unix())
@@ -264,7 +254,7 @@ impl Node {
         }
         match parts.leadership.needed() {
             None => Readiness::NotReady("this node is still synchronizing with the leader".into()),
-            Some(needed) if *parts.shared.applied.borrow() < needed => {
+            Some(needed) if *parts.published.applied.borrow() < needed => {
                 Readiness::NotReady(parts.catching_up(parts.leadership.committed()))
             }
             Some(_) => parts.doubt().map_or(Readiness::Ready, Readiness::Restricted),
@@ -289,7 +279,7 @@ impl Node {
     #[must_use]
     pub fn client_addresses(&self) -> Vec<String> {
         let parts = self.parts();
-        let membership = current::membership(&parts.raft);
+        let membership = membership::latest(&parts.raft);
         let others = membership.nodes().filter(|(id, _)| *id != parts.raft.node_id());
         others.map(|(id, member)| parts.transport.book.client_address(*id, member)).collect()
     }
@@ -304,7 +294,7 @@ impl Node {
     pub async fn status(&self) -> ClusterStatus {
         let parts = self.parts();
         let (cluster, log_time, level, access_required) = {
-            let state = parts.shared.state.read();
+            let state = parts.published.state.read();
             (state.cluster(), state.now(), state.level(), state.access_required())
         };
         let leader = *parts.known_leader.slot().borrow();
@@ -335,14 +325,12 @@ impl Node {
     /// What is to be saved of the cluster, with everything that was acknowledged before the call. None before the
     /// cluster is founded.
     pub async fn backup(&self, deadline: Instant) -> Result<Option<Backup>, ReadError> {
-        // Before the tables are read: tokens that are given out meanwhile count to the time after the backup.
-        let Shared { peer_clocks, clock, .. } = &*self.parts.shared;
-        peer_clocks.settle(clock).await;
-        let time = peer_clocks.median_or_own(clock);
+        self.parts.transport.clocks.settle().await;
+        let time = self.parts.transport.clocks.median_or_own();
         self.read_barrier(deadline).await?;
         let parts = self.parts();
         let members = {
-            let membership = current::membership(&parts.raft);
+            let membership = membership::latest(&parts.raft);
             let book = &parts.transport.book;
             let own = *parts.raft.node_id();
             let address = |id, member: &Member| if id == own { book.own.clone() } else { book.address(id, member) };
@@ -364,7 +352,7 @@ impl Node {
     pub async fn raise_level(&self, level: Option<u32>, deadline: Instant) -> Result<RaisedLevel, RaiseLevelError> {
         // This node may not have applied the last change of the level yet.
         self.read_barrier(deadline).await?;
-        let before = self.parts.shared.level_in_force();
+        let before = self.parts.published.level_in_force();
         let target = raise_level::target(level, before, &self.parts().ask_members().await)?;
         if target == before {
             return Ok(RaisedLevel { level: target, before });
@@ -379,7 +367,7 @@ impl Node {
 impl Parts {
     /// Why the cluster grants nothing yet, if it took the place of a lost one.
     fn quiet(&self) -> Option<String> {
-        let left_ms = self.shared.state.read().quiet_left_ms()?;
+        let left_ms = self.published.state.read().quiet_left_ms()?;
         let awaited = opening::awaited(&self.raft, &self.transport.book);
         let earlier = if left_ms > 0 {
             ". If no client still holds locks from the lost cluster, restart one node with --holders-stopped, or with \
@@ -401,13 +389,13 @@ impl Parts {
 
     /// Why this node grants no new locks, if it may not be the one whose locks count.
     fn doubt(&self) -> Option<String> {
-        self.strangers.doubt(&current::voter_slots(&self.raft), &self.transport.book.listed())
+        self.strangers.doubt(&membership::voter_slots(&self.raft), &self.transport.book.listed())
     }
 
     /// What all members say about themselves. Waits only briefly for their answers.
     async fn ask_members(&self) -> Vec<status::NodeState> {
         let own_id = *self.raft.node_id();
-        let membership = current::membership(&self.raft);
+        let membership = membership::latest(&self.raft);
         let members: Vec<(u64, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         let own = status::NodeState {
             id: self.options.node_id,
@@ -416,16 +404,16 @@ impl Parts {
             address: self.options.client_address.clone(),
             peer_address: self.options.peer_address.clone(),
             role: self.leadership.role(),
-            applied: *self.shared.applied.borrow(),
+            applied: *self.published.applied.borrow(),
             level_max: self.options.level_max,
             agreement: None,
             up: true,
-            version: crate::build_id::full_version(),
+            version: crate::types::build_id::full_version(),
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
-            measurements: self.shared.links.measurements(),
+            measurements: self.transport.links.measurements(),
             leader_priority: self.options.leader_priority,
-            suspends_priorities: self.shared.manual_transfers.suspend_priorities(&self.leadership),
+            suspends_priorities: self.leadership.suspends_priorities(),
         };
         let mut states = status::ask_members(&self.transport, own, members).await;
         let comparisons = self.comparisons.lock();
@@ -442,14 +430,14 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::Tuning;
-    use crate::node::lone_node::{self, SOON};
+    use crate::options::Tuning;
     use crate::storage::Storage;
+    use crate::testing::{self, SOON};
 
     /// Takes back what a node says that it has applied. In an idle cluster nothing else changes that.
     async fn lag(node: &Node) -> u64 {
         node.read_barrier(deadline_after(SOON)).await.unwrap();
-        node.parts.shared.applied.send_replace(0)
+        node.parts.published.applied.send_replace(0)
     }
 
     async fn is(node: &Node, expected: impl Fn(&Readiness) -> bool) {
@@ -465,12 +453,12 @@ mod tests {
     #[tokio::test]
     async fn a_node_is_not_ready_while_it_lags_however_few_entries_it_lacks() {
         let folder = TempDir::new().unwrap();
-        let (node, _) = lone_node::start(folder.path()).await;
+        let (node, _) = testing::start(folder.path()).await;
         is(&node, |readiness| *readiness == Readiness::Ready).await;
         let applied = lag(&node).await;
         let words = format!("catching up: applied log entry 0 of {applied}");
         is(&node, |readiness| *readiness == Readiness::NotReady(words.clone())).await;
-        node.parts.shared.applied.send_replace(applied);
+        node.parts.published.applied.send_replace(applied);
         is(&node, |readiness| *readiness == Readiness::Ready).await;
         node.shutdown().await;
     }
@@ -480,14 +468,14 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let leader_wait_max = Duration::from_millis(100);
         let tuning = Tuning { leader_wait_max, ..Tuning::default() };
-        let (node, _) = lone_node::start_with(folder.path(), tuning, Storage::files()).await;
+        let (node, _) = testing::start_with(folder.path(), tuning, Storage::files()).await;
         let applied = lag(&node).await;
         let late = node.read_barrier(deadline_after(2 * leader_wait_max)).await.unwrap_err();
         assert!(matches!(&late, ReadError::NotReady { why } if why.contains("catching up")), "{late}");
         let mut read = std::pin::pin!(node.read_barrier(deadline_after(SOON)));
         let waits = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
         assert!(waits.is_err(), "it has more time: {waits:?}");
-        node.parts.shared.applied.send_replace(applied);
+        node.parts.published.applied.send_replace(applied);
         read.await.unwrap();
         node.shutdown().await;
     }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Parts, status};
-use crate::membership::slot::is_joined;
-use crate::node::errors::{ReadError, SubmitError};
-use crate::node::formation::Standing;
+use crate::cluster::bootstrap::Standing;
+use crate::types::{ReadError, SubmitError, is_joined};
 
 /// How often a node without a leader asks which members are silent. Most elections are shorter.
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -44,7 +43,7 @@ impl Parts {
 
     /// How far this node is with the log up to this entry.
     pub(super) fn catching_up(&self, last: u64) -> String {
-        format!("catching up: applied log entry {} of {last}", *self.shared.applied.borrow())
+        format!("catching up: applied log entry {} of {last}", *self.published.applied.borrow())
     }
 
     /// The error of a command for which there was no leader.

@@ -9,14 +9,14 @@
 use tokio::time::Instant;
 
 use super::Node;
-use crate::clock::time_until;
+use crate::types::clock::time_until;
 
 impl Node {
     /// Whether this node has acknowledged a forwarded command that it has not applied yet.
     #[must_use]
     pub fn lags_own_writes(&self) -> bool {
         let parts = self.parts();
-        parts.forwarder.acknowledged() > *parts.shared.applied.borrow()
+        parts.forwarder.acknowledged() > *parts.published.applied.borrow()
     }
 
     /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if it loses its
@@ -24,7 +24,7 @@ impl Node {
     pub async fn await_own_writes(&self, deadline: Instant) {
         let parts = self.parts();
         let index = parts.forwarder.acknowledged();
-        if *parts.shared.applied.borrow() >= index {
+        if *parts.published.applied.borrow() >= index {
             return;
         }
         parts.forwarder.request_commit_notice(index);

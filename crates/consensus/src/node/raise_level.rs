@@ -2,8 +2,8 @@
 
 use leasehold_state_machine::Refusal;
 
-use crate::membership::slot::named;
-use crate::{NodeState, ReadError, SubmitError};
+use crate::node::status::NodeState;
+use crate::types::{ReadError, SubmitError, named};
 
 /// The level was raised, or was in force already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

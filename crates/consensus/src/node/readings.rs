@@ -9,11 +9,11 @@ use openraft::async_runtime::WatchReceiver as _;
 
 pub use super::disk::DiskUse;
 use super::{Node, Parts};
-use crate::lead::leadership::Role;
-use crate::membership::current;
-use crate::membership::slot::slot_of;
-use crate::types::NodeId;
-use crate::{Comparisons, Distribution, Measurements};
+use crate::integrity::divergence::Comparisons;
+use crate::raft::membership;
+use crate::transport::links::Measurements;
+use crate::types::histogram::Distribution;
+use crate::types::{NodeId, Role, slot_of};
 
 /// One look at a node.
 #[derive(Debug, Clone)]
@@ -63,17 +63,16 @@ impl Node {
         let disk = parts.disk_use().await;
         let leader = *parts.leadership.known().borrow();
         let (sizes, tally, level) = {
-            let state = parts.shared.state.read();
+            let state = parts.published.state.read();
             (state.sizes(), state.tally().clone(), state.level())
         };
-        let times = &parts.shared.times;
         Readings {
             has_leader: leader.is_some(),
             leads: leader == Some(*parts.raft.node_id()),
             term: parts.leadership.term(),
             voters: parts.voters().iter().flatten().map(|id| slot_of(*id)).collect::<BTreeSet<_>>().len(),
             failures_tolerated: parts.failures_tolerated(),
-            applied: *parts.shared.applied.borrow(),
+            applied: *parts.published.applied.borrow(),
             apply_lag: parts.leadership.apply_lag(),
             level,
             level_max: parts.options.level_max,
@@ -82,9 +81,9 @@ impl Node {
             log_time_dropped: self.log_time_dropped(),
             comparisons: self.comparisons(),
             log_syncs: parts.log.sync_times(),
-            commits: times.commits.read(),
-            peers: times.by_node(),
-            measurements: parts.shared.links.measurements(),
+            commits: parts.leadership.commit_times.read(),
+            peers: parts.network.times.by_node(),
+            measurements: parts.transport.links.measurements(),
             disk,
         }
     }
@@ -94,7 +93,7 @@ impl Parts {
     /// The Raft ids of the voters. While the membership changes there are two sets, and each entry needs a majority of
     /// both.
     pub(super) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
-        current::membership(&self.raft).get_joint_config().clone()
+        membership::latest(&self.raft).get_joint_config().clone()
     }
 
     /// None if this node does not lead.
@@ -103,8 +102,8 @@ impl Parts {
             return None;
         }
         let matching = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-        let answers = self.shared.times.peers();
-        let silence_max = self.shared.timing.scaled(self.options.tuning.election_max * 2);
+        let answers = self.network.times.peers();
+        let silence_max = self.transport.timing.scaled(self.options.tuning.election_max * 2);
         let needed = self.leadership.needed();
         let serves = |id: &NodeId| {
             let keeps_up = || matching.get(id).copied().flatten().map(|last| last.index) >= needed;

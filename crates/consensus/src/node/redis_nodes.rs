@@ -7,11 +7,9 @@ use leasehold_proto::peer as pb;
 use tonic::Code;
 
 use super::{Node, Parts};
-use crate::lead::leadership::Role;
-use crate::membership::current;
-use crate::membership::slot::slot_of;
-use crate::peers::convert::role_from_pb;
-use crate::types::Member;
+use crate::raft::membership;
+use crate::transport::convert::role_from_pb;
+use crate::types::{Member, Role, slot_of};
 
 /// Whether a node takes Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,8 +33,7 @@ impl Node {
     /// Asks all nodes whether they take Redis clients. Waits only briefly for their answers.
     pub async fn redis_nodes(&self) -> BTreeMap<u64, RedisNode> {
         let parts = self.parts();
-        let own = *parts.raft.node_id();
-        let others = current::members(&parts.raft).into_iter().filter(|(id, _)| *id != own);
+        let others = membership::peers(&parts.raft).into_iter();
         let asked = others.map(|(id, member)| async move { (slot_of(id), parts.ask_for_redis(id, &member).await) });
         let has_leader = self.leader().borrow().is_some();
         let mut nodes = BTreeMap::from([(self.id(), judge(parts.transport.book.redis(), has_leader))]);

@@ -7,10 +7,10 @@ use leasehold_proto::peer as pb;
 use tokio::time::Instant;
 
 use super::{Node, Parts};
-use crate::clock::time_until;
-use crate::membership::departure::Outcome;
-use crate::membership::slot::slot_of;
-use crate::peers::transport::Purpose;
+use crate::cluster::remove::Outcome;
+use crate::transport::Purpose;
+use crate::types::clock::time_until;
+use crate::types::slot_of;
 
 /// The pause before the leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);

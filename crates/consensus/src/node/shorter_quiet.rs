@@ -8,8 +8,8 @@ use std::time::Duration;
 use leasehold_state_machine::{LogTime, Operation, Outcome, ShortenQuiet};
 
 use super::Node;
-use crate::clock::deadline_after;
-use crate::runtime::spawn;
+use crate::types::clock::deadline_after;
+use crate::types::runtime::spawn;
 
 /// Between two looks, and the longest that the cluster may take for an answer.
 const PAUSE: Duration = Duration::from_secs(1);

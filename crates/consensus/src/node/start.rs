@@ -5,37 +5,41 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use leasehold_platform::net::Listener;
 use leasehold_platform::{random, simulation};
-use leasehold_state_machine::seed_tables;
+use leasehold_state_machine::{LEVEL_COUNTERS, seed_tables};
 use parking_lot::Mutex;
 use rand::RngCore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Common, Node, Parts, founding_anew, marker, raft_config, set_aside};
-use crate::apply::applier::{Applier, Raft, Snapshots};
+use super::{Common, Node, Parts};
+use crate::apply::applier::Applier;
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::observer::ApplyObserver;
-use crate::apply::shared::Shared;
-use crate::lead::founding::Founding;
-use crate::lead::leadership::{KnownLeader, Leadership};
-use crate::lead::proposer::Proposer;
-use crate::lead::quorum::Quorum;
-use crate::lead::read_index::ReadIndex;
-use crate::lead::term;
-use crate::membership::changes::Changes;
-use crate::membership::slot::is_joined;
+use crate::apply::published::PublishedState;
+use crate::apply::recovery::recover;
+use crate::apply::snapshots::Snapshots;
+use crate::cluster::bootstrap::Standing;
+use crate::cluster::changes::Changes;
+use crate::cluster::restore;
+use crate::leader::bootstrap_command::Founding;
+use crate::leader::forward::Forwarder;
+use crate::leader::leadership::{KnownLeader, Leadership};
+use crate::leader::proposer::Proposer;
+use crate::leader::read_index::ReadIndex;
 use crate::node::disk::DiskLooks;
-use crate::node::errors::StartError;
-use crate::node::formation::Standing;
-use crate::node::identity::IdentityFile;
-use crate::node::options::NodeOptions;
-use crate::node::recovery::{DataDir, recover};
-use crate::peers::address_book::AddressBook;
-use crate::peers::forward::Forwarder;
-use crate::peers::network::Network;
-use crate::peers::past_addresses;
-use crate::peers::peer_port::PeerPort;
-use crate::peers::transport::Transport;
+use crate::node::peer_port::PeerPort;
+use crate::options::NodeOptions;
+use crate::raft::compat::stale_quorum::Quorum;
+use crate::raft::network::Network;
+use crate::raft::{Raft, config};
+use crate::storage::data_dir::DataDir;
+use crate::storage::identity::IdentityFile;
+use crate::storage::{marker, past_addresses, set_aside};
+use crate::transport::Transport;
+use crate::transport::address_book::AddressBook;
+use crate::types::clock::BUILT_AFTER;
+use crate::types::timing::Timing;
+use crate::types::{StartError, is_joined, term};
 
 impl Node {
     /// Starts a node that answers its peers on `peer_listener`. Returns once the node takes part in the group. There
@@ -76,21 +80,33 @@ impl Node {
         let identity = Arc::new(IdentityFile::open(&options.data_dir, options.node_id)?);
         let found = recover(&data_dir, options.storage.clone(), options.level_max).await?;
         if let Some(anew) = &options.anew {
-            founding_anew::check_folder(anew, &options.data_dir, &identity, &found.state)?;
+            restore::check_folder(anew, &options.data_dir, &identity, &found.state)?;
             if !is_joined(identity.get().node_id) {
                 identity.intend();
             }
         }
         let clock = options.clock.clone();
-        let shared = Shared::new(clock, found.state, options.tuning.drift_max_ppm, options.level_max, observer);
+        let published =
+            PublishedState::new(clock, found.state, options.tuning.drift_max_ppm, options.level_max, observer);
         let past = past_addresses::read(&options.data_dir);
         let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), past.addresses);
         options.dialer.hosts().remember(past.hosts);
+        let transport = Transport::new(
+            Arc::clone(&identity),
+            options.dialer.clone(),
+            book,
+            Timing::default(),
+            options.clock.clone(),
+        );
+        let snapshots = Snapshots::new(data_dir.snapshots(), found.snapshot, &published);
+        let awaited = published.awaited.clone();
         let parts = Parts::assemble(Common {
-            checkpointer: Checkpointer::new(Arc::clone(&shared), found.checkpoint),
-            snapshots: Arc::new(Snapshots { dir: data_dir.snapshots(), newest: Mutex::new(found.snapshot) }),
-            transport: Transport::new(Arc::clone(&identity), options.dialer.clone(), book, Arc::clone(&shared.timing)),
-            shared,
+            checkpointer: Checkpointer::new(Arc::clone(&published), found.checkpoint, Arc::clone(&snapshots)),
+            network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), awaited, options.tuning.heartbeat),
+            reported_time: Arc::default(),
+            snapshots,
+            transport,
+            published,
             identity,
             head_start: Arc::new(found.head_start),
             log: found.log,
@@ -122,36 +138,38 @@ impl Node {
 impl Parts {
     /// Starts openraft under the Raft id that the data folder has now, and everything that uses it.
     async fn assemble(common: Common) -> Result<Arc<Self>, StartError> {
-        let Common { shared, identity, transport, .. } = &common;
+        let Common { published, identity, transport, network, .. } = &common;
         let tuning = &common.options.tuning;
         let id = identity.get().node_id;
         let (checkpointer, snapshots) = (Arc::clone(&common.checkpointer), Arc::clone(&common.snapshots));
-        let applier = Applier::new(id, Arc::clone(shared), checkpointer, snapshots);
+        let applier = Applier::new(id, Arc::clone(published), checkpointer, snapshots);
         let applier = applier.with_head_start(Arc::clone(&common.head_start));
-        let network = Network::new(Arc::clone(transport), Arc::clone(shared), tuning.heartbeat);
-        let config = raft_config::config(tuning)?;
-        let starting = Raft::new(id, config, network.clone(), common.log.clone(), applier);
-        let starting = Arc::clone(&shared.timing).scope(starting);
-        let raft = term::with_clock(term::clock_of(Arc::clone(shared)), starting).await.map_err(|error| {
-            // openraft applies the entries after the checkpoint here. One of them may need a higher level than this
-            // node supports.
-            let above = shared.level.refused().map(|refused| StartError::Level(refused.to_string()));
-            above.unwrap_or_else(|| StartError::Raft(error.to_string()))
-        })?;
+        let config = config::config(tuning)?;
+        let starting = Raft::new(id, config, Arc::clone(network), common.log.clone(), applier);
+        let starting = Arc::clone(&transport.timing).scope(starting);
+        let raft = term::with_clock(election_clock(Arc::clone(published), Arc::clone(transport)), starting)
+            .await
+            .map_err(|error| {
+                // openraft applies the entries after the checkpoint here. One of them may need a higher level than this
+                // node supports.
+                let above = published.level.refused().map(|refused| StartError::Level(refused.to_string()));
+                above.unwrap_or_else(|| StartError::Raft(error.to_string()))
+            })?;
         let stop = common.life.child_token();
         let leadership = Leadership::start(
             raft.clone(),
-            Arc::clone(shared),
+            Arc::clone(published),
+            Arc::clone(network),
             tuning.election_max,
             common.known_leader.clone(),
             stop.clone(),
         );
         let founding = common.founding.clone();
-        let proposer = Proposer::start(raft.clone(), Arc::clone(shared), Arc::clone(identity), founding, stop.clone());
-        let quorum = Arc::new(Quorum::new(raft.clone(), network));
+        let proposer = Proposer::start(Arc::clone(&leadership), Arc::clone(identity), founding, stop.clone());
+        let quorum = Arc::new(Quorum::new(raft.clone(), Arc::clone(network)));
         let read_index = ReadIndex::start(
             raft.clone(),
-            Arc::clone(shared),
+            Arc::clone(published),
             Arc::clone(&leadership),
             Arc::clone(transport),
             Arc::clone(&quorum),
@@ -159,7 +177,7 @@ impl Parts {
         );
         let parts = Arc::new(Self {
             forwarder: Forwarder::new(Arc::clone(transport)),
-            changes: Changes::new(raft.clone(), Arc::clone(shared)),
+            changes: Changes::new(raft.clone(), published.clock.clone(), Arc::clone(&leadership)),
             raft,
             leadership,
             quorum,
@@ -188,4 +206,13 @@ impl Parts {
         let _first = self.successor.set(successor);
         Ok(())
     }
+}
+
+/// The clock from which terms are derived. It applies from format level 4 on, because older builds show the whole term to
+/// users.
+fn election_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::Present {
+    Arc::new(move |last| {
+        let applies = published.level_in_force() >= LEVEL_COUNTERS;
+        applies.then(|| transport.clocks.present(last.max(BUILT_AFTER))).flatten()
+    })
 }

@@ -6,16 +6,14 @@ use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_FIRST, LogTime};
 
-use crate::lead::leadership::Role;
-use crate::membership::slot::{self, slot_of};
-use crate::node::formation::Standing;
-use crate::node::joining::percent;
-use crate::peers::convert::role_from_pb;
-use crate::peers::divergence::Agreement;
-use crate::peers::links::Measurements;
-use crate::peers::transport::Transport;
-use crate::remedy::ASK_OTHERS;
-use crate::types::Member;
+use crate::cluster::bootstrap::Standing;
+use crate::cluster::join::percent;
+use crate::integrity::divergence::Agreement;
+use crate::storage::remedy::ASK_OTHERS;
+use crate::transport::Transport;
+use crate::transport::convert::role_from_pb;
+use crate::transport::links::Measurements;
+use crate::types::{Member, Role, list, slot_of};
 
 /// The cluster as one node sees it.
 #[derive(Debug, Clone)]
@@ -176,7 +174,7 @@ pub(crate) fn no_majority(members: &[NodeState]) -> Option<String> {
     (!silent.is_empty() && 2 * silent.len() >= nodes.len()).then(|| {
         let up = nodes.len() - silent.len();
         let answer = if up == 1 { "is reachable" } else { "are reachable" };
-        format!("no majority: {up} of {} nodes {answer} (unreachable: {})", nodes.len(), slot::list(&silent))
+        format!("no majority: {up} of {} nodes {answer} (unreachable: {})", nodes.len(), list(&silent))
     })
 }
 

@@ -6,8 +6,8 @@ use futures_util::future::{BoxFuture, join_all};
 use leasehold_failpoints::failpoint;
 
 use super::{Node, Parts};
-use crate::lead::hand_over::hand_over;
-use crate::node::errors::StopReason;
+use crate::leader::transfer::hand_over;
+use crate::types::StopReason;
 
 /// The longest time that one step of a shutdown may take.
 const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ impl Node {
     /// serves. It returns after a short time even if no other node leads.
     pub async fn hand_over(&self) {
         let parts = self.parts();
-        hand_over(&parts.raft, &parts.shared).await;
+        hand_over(&parts.leadership).await;
     }
 
     /// Stops taking calls, writes a last checkpoint and closes the log. Each step takes a bounded time.
@@ -49,7 +49,7 @@ impl Node {
             tracing::warn!("timed out waiting for Raft to stop");
         }
         // A snapshot that waits for a peer keeps the checkpoint open.
-        parts.shared.transfers.forget();
+        parts.snapshots.transfers.forget();
         failpoint!("stop::checkpoint::before", pass);
         match tokio::time::timeout(SHUTDOWN_STEP_MAX, parts.checkpointer.finish()).await {
             Ok(Ok(())) => {}

@@ -17,9 +17,9 @@ use tokio::time::{Instant, Sleep};
 
 use super::submit::NextStep;
 use super::{Node, Submitted};
-use crate::clock::{deadline_after, time_until};
-use crate::lead::queue::{Fate, Fates, Reply, Sender};
-use crate::node::errors::SubmitError;
+use crate::leader::queue::{Fate, Fates, Reply, Sender};
+use crate::types::SubmitError;
+use crate::types::clock::{deadline_after, time_until};
 
 /// The most fates that are taken in at once.
 const HEARD_MAX: usize = 1_024;
@@ -87,7 +87,7 @@ impl<T: Send + 'static> Submissions<T> {
     pub fn submit(&mut self, name: T, caller: Option<Principal>, operation: Operation, deadline: Instant) {
         let parts = self.node.parts();
         let leader = *self.leader.borrow();
-        let is_allowed = operation.level() <= parts.shared.level_in_force()
+        let is_allowed = operation.level() <= parts.published.level_in_force()
             && self.node.state().check_submission(caller.as_ref(), &operation).is_ok();
         let (Some(leader), true) = (leader, is_allowed) else {
             return self.submit_alone(name, caller, operation, deadline);

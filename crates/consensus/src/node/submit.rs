@@ -1,18 +1,19 @@
 //! How an operation gets from this node to the leader's proposer.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 use leasehold_state_machine::{
-    CALL_MS_MAX, Command, Denied, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec,
+    CALL_MS_MAX, Command, Denied, LogTime, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::{Node, Parts, RETRY, Submitted};
-use crate::clock::{deadline_after, time_until};
-use crate::lead::queue::{COMMAND_BYTES_MAX, Fate, PENDING_MAX, Proposal, Reply};
-use crate::node::errors::{ReadError, SubmitError};
-use crate::types::Member;
+use crate::leader::queue::{COMMAND_BYTES_MAX, Fate, PENDING_MAX, Proposal, Reply};
+use crate::types::clock::{deadline_after, time_until};
+use crate::types::{Member, ReadError, SubmitError};
 
 /// What follows for a caller from the fate of its command.
 pub(super) enum NextStep {
@@ -54,7 +55,7 @@ impl Node {
         // without the operation.
         let command = self.parts.encode(caller, operation, deadline);
         async move {
-            if needed > self.parts.shared.level_in_force()
+            if needed > self.parts.published.level_in_force()
                 && let Some(refused) = Box::pin(self.check_level(needed, deadline)).await?
             {
                 return Ok(Submitted::Certain(Outcome::Refused(refused)));
@@ -70,9 +71,9 @@ impl Node {
     /// Refuses an operation that needs a higher format level than the cluster has. This node may not know yet that the
     /// level was raised, so it catches up before it refuses.
     async fn check_level(&self, needed: u32, deadline: Instant) -> Result<Option<Refusal>, SubmitError> {
-        let shared = &self.parts.shared;
+        let published = &self.parts.published;
         self.catch_up(deadline).await?;
-        let level = shared.level_in_force();
+        let level = published.level_in_force();
         if needed <= level {
             Ok(None)
         } else if self.state().cluster().is_none() {
@@ -109,7 +110,7 @@ fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
 
 impl Parts {
     fn denied(&self, principal: Option<Principal>, operation: &Operation, why: Denied) -> SubmitError {
-        SubmitError::Denied(Box::new(self.shared.state.read().operation_denial(principal.as_ref(), why, operation)))
+        SubmitError::Denied(Box::new(self.published.state.read().operation_denial(principal.as_ref(), why, operation)))
     }
 
     /// Decides what follows from `fate`, for a caller that waits until `deadline`. `maybe_sent` says whether an earlier
@@ -136,7 +137,7 @@ impl Parts {
         if let Submitted::Certain(outcome) | Submitted::Ambiguous(outcome) = &submitted
             && let Outcome::Refused(Refusal::TooLate { now, .. }) = outcome
         {
-            self.shared.hear_of_time(*now);
+            self.reported_time.fetch_max(now.0, Ordering::AcqRel);
         }
         match submitted {
             Submitted::Ambiguous(Outcome::Refused(_)) => Err(SubmitError::FateUnknown),
@@ -158,9 +159,10 @@ impl Parts {
         deadline: Instant,
     ) -> Result<Bytes, SubmitError> {
         let remaining_ms = u64::try_from(time_until(deadline).as_millis()).unwrap_or(u64::MAX).min(CALL_MS_MAX);
+        let now = self.published.now().max(LogTime(self.reported_time.load(Ordering::Acquire)));
         let not_after = match operation {
             Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
-            _ => Some(self.shared.known_now().plus_ms(STEP_MS_MAX + remaining_ms)),
+            _ => Some(now.plus_ms(STEP_MS_MAX + remaining_ms)),
         };
         let principal = caller.map(|caller| caller.to_text());
         let command = codec::encode_command(&Command { principal, not_after, operation });
@@ -280,7 +282,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::node::lone_node::{self, SOON};
+    use crate::testing::{self, SOON};
 
     fn open(session: u128) -> Operation {
         let (namespace, owner, metadata) = ("default".to_owned(), "o".to_owned(), String::new());
@@ -297,7 +299,7 @@ mod tests {
     #[tokio::test]
     async fn a_command_that_was_late_from_the_start_is_its_callers_to_send_again() {
         let folder = TempDir::new().unwrap();
-        let (node, _) = lone_node::start(folder.path()).await;
+        let (node, _) = testing::start(folder.path()).await;
         // With a lease time goes on.
         node.submit(open(1), deadline_after(SOON)).await.unwrap();
         let mut applied = node.applied();
@@ -315,7 +317,7 @@ mod tests {
     #[tokio::test]
     async fn a_denial_of_a_second_send_says_nothing_of_the_first() {
         let folder = TempDir::new().unwrap();
-        let (node, _) = lone_node::start(folder.path()).await;
+        let (node, _) = testing::start(folder.path()).await;
         let denied = Outcome::Refused(Refusal::Denied(Denied::Unknown));
         let now = deadline_after(SOON);
         let command = node.parts.encode(None, open(1), now).unwrap();
@@ -328,13 +330,11 @@ mod tests {
     #[tokio::test]
     async fn calls_count_from_the_latest_time_that_is_known() {
         let folder = TempDir::new().unwrap();
-        let (node, _) = lone_node::start(folder.path()).await;
-        let shared = &node.parts.shared;
+        let (node, _) = testing::start(folder.path()).await;
         let refused = Outcome::Refused(Refusal::TooLate { not_after: LogTime(0), now: LogTime(70_000) });
         let now = deadline_after(std::time::Duration::ZERO);
         let refused = Submitted::Certain(refused);
         assert_eq!(node.parts.judge(&Bytes::new(), refused.clone(), now), Ok(refused), "its call is over");
-        assert_eq!(shared.known_now(), LogTime(70_000));
         let command = codec::decode_command(&node.parts.encode(None, open(1), now).unwrap()).unwrap();
         assert_eq!(command.not_after, Some(LogTime(70_000 + STEP_MS_MAX)));
         node.shutdown().await;

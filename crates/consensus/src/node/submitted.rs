@@ -5,7 +5,7 @@
 
 use leasehold_state_machine::{Outcome, Refusal, Renewed, ValueSet};
 
-use super::errors::SubmitError;
+use crate::types::SubmitError;
 
 /// The outcome of a submitted operation.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,23 +8,24 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::Parts;
-use crate::lead::debt::Recall;
-use crate::lead::leader_loss::{LeaderLoss, Watch};
-use crate::lead::priority;
-use crate::membership::admission::Admission;
-use crate::membership::departure::Departure;
-use crate::membership::opening::Opening;
-use crate::membership::removal::Removal;
-use crate::membership::retirement;
-use crate::membership::strangers::Lookout;
-use crate::node::errors::StopReason;
-use crate::node::formation::{End, Formation};
-use crate::node::marker::{self, Mark};
-use crate::peers::contradiction::Contradictions;
-use crate::peers::divergence::Detector;
-use crate::peers::peer_server::PeerService;
-use crate::peers::probe::Prober;
-use crate::runtime::{spawn, spawn_blocking};
+use crate::cluster::admission::Admission;
+use crate::cluster::bootstrap::{End, Formation};
+use crate::cluster::opening::Opening;
+use crate::cluster::removal_watch::Removal;
+use crate::cluster::remove::Departure;
+use crate::integrity::divergence::Detector;
+use crate::integrity::foreign_cluster::Lookout;
+use crate::integrity::log_conflict::Contradictions;
+use crate::integrity::retirement;
+use crate::integrity::rollback::Recall;
+use crate::leader::failover::{LeaderLoss, Watch};
+use crate::leader::priority;
+use crate::leader::probe::Prober;
+use crate::node::peer_service::PeerService;
+use crate::raft::membership;
+use crate::storage::marker::{self, Mark};
+use crate::types::StopReason;
+use crate::types::runtime::{spawn, spawn_blocking};
 
 impl Parts {
     /// Answers peers for as long as the node runs.
@@ -49,21 +50,19 @@ impl Parts {
         let watch = Watch {
             raft: self.raft.clone(),
             leadership: Arc::clone(&self.leadership),
-            shared: Arc::clone(&self.shared),
             transport: Arc::clone(&self.transport),
-            dialer: self.options.dialer.clone(),
             heartbeat: self.options.tuning.heartbeat,
         };
         let admission = Admission {
             changes: Arc::clone(&self.changes),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
         };
         let departure = self.departure();
         PeerService {
             raft: self.raft.clone(),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             leadership: Arc::clone(&self.leadership),
             quorum: Arc::clone(&self.quorum),
@@ -72,6 +71,7 @@ impl Parts {
             admission,
             departure,
             transport: Arc::clone(&self.transport),
+            network: Arc::clone(&self.network),
             snapshots: Arc::clone(&self.snapshots),
             receiving: Arc::default(),
             retired: self.retired.clone(),
@@ -79,7 +79,7 @@ impl Parts {
             debt: Arc::clone(&self.debt),
             contradictions: Contradictions::new(
                 self.raft.clone(),
-                Arc::clone(&self.shared),
+                Arc::clone(&self.published),
                 self.log.clone(),
                 Arc::clone(&self.transport),
                 self.outrun.clone(),
@@ -104,7 +104,7 @@ impl Parts {
             transport: Arc::clone(&self.transport),
             options: self.options.clone(),
             founding: self.founding.clone(),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             since: self.options.clock.monotonic(),
             standing: Arc::clone(&self.standing),
         };
@@ -135,8 +135,9 @@ impl Parts {
             }
         });
         let parts = Arc::clone(self);
-        let searching =
-            self.spawn_until_stopped(async move { parts.transport.book.search(&parts.raft, &parts.transport).await });
+        let searching = self.spawn_until_stopped(async move {
+            parts.transport.book.search(|| membership::peers(&parts.raft), &parts.transport).await
+        });
         let parts = Arc::clone(self);
         let tending = self.spawn_until_stopped(async move { parts.changes.tend().await });
 
@@ -158,13 +159,13 @@ impl Parts {
             let failed = parts.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
             let fatal =
                 || StopReason::Fatal(format!("raft has stopped: {}", failed.as_deref().unwrap_or("it panicked")));
-            let above = parts.shared.level.refused().map(|refused| StopReason::Level(refused.to_string()));
+            let above = parts.published.level.refused().map(|refused| StopReason::Level(refused.to_string()));
             parts.stop_with(above.unwrap_or_else(fatal));
         });
 
         let parts = Arc::clone(self);
         let renewing = spawn(async move {
-            let wanted = || parts.stop.run_until_cancelled(parts.shared.snapshot_wanted.notified());
+            let wanted = || parts.stop.run_until_cancelled(parts.snapshots.wanted.notified());
             while wanted().await.is_some() {
                 // This fails only once openraft has stopped.
                 let _ = parts.raft.trigger().snapshot().await;
@@ -174,18 +175,18 @@ impl Parts {
         let shortening = self.spawn_until_stopped(async move { parts.bound_log().await });
         let opening = Opening {
             raft: self.raft.clone(),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             changes: Arc::clone(&self.changes),
             proposer: self.proposer.clone(),
             transport: Arc::clone(&self.transport),
         };
         let opening = self.spawn_until_stopped(opening.run());
-        let telling = retirement::tell(Arc::clone(&self.shared), Arc::clone(&self.transport));
+        let telling = retirement::tell(Arc::clone(&self.published), Arc::clone(&self.transport));
         let telling = self.spawn_until_stopped(telling);
-        let membership = [forming, noticing, searching, tending, explaining, opening, telling];
+        let cluster = [forming, noticing, searching, tending, explaining, opening, telling];
         let others = [self.look_for_strangers(), self.heed_successor(), self.heed_majority(), self.recall()];
         let data = [checkpoints, watching, renewing, shortening, self.compare_states()];
-        self.tasks.lock().extend(links.into_iter().chain(membership).chain(others).chain(data));
+        self.tasks.lock().extend(links.into_iter().chain(cluster).chain(others).chain(data));
     }
 
     /// Spawns a task that is cancelled when these parts stop.
@@ -199,7 +200,7 @@ impl Parts {
     fn probe_peers(&self) -> JoinHandle<()> {
         let prober = Prober {
             raft: self.raft.clone(),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             leadership: Arc::clone(&self.leadership),
             transport: Arc::clone(&self.transport),
             tuning: self.options.tuning.clone(),
@@ -208,15 +209,14 @@ impl Parts {
     }
 
     fn follow_leader_priorities(&self) -> JoinHandle<()> {
-        let (shared, leadership) = (Arc::clone(&self.shared), Arc::clone(&self.leadership));
-        self.spawn_until_stopped(priority::run(self.raft.clone(), shared, leadership, self.options.leader_priority))
+        self.spawn_until_stopped(priority::run(Arc::clone(&self.leadership), self.options.leader_priority))
     }
 
     /// Finds nodes of other clusters where this one is expected, or the cluster that took its place.
     fn look_for_strangers(&self) -> JoinHandle<()> {
         let lookout = Lookout {
             raft: self.raft.clone(),
-            shared: Arc::clone(&self.shared),
+            published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
             data_dir: self.options.data_dir.clone(),
@@ -228,8 +228,8 @@ impl Parts {
 
     /// Compares the tables of this node with those of its peers, and stops this node if its own are wrong.
     fn compare_states(self: &Arc<Self>) -> JoinHandle<()> {
-        let (raft, shared) = (self.raft.clone(), Arc::clone(&self.shared));
-        let detector = Detector::new(raft, shared, Arc::clone(&self.transport), Arc::clone(&self.comparisons));
+        let (raft, published) = (self.raft.clone(), Arc::clone(&self.published));
+        let detector = Detector::new(raft, published, Arc::clone(&self.transport), Arc::clone(&self.comparisons));
         let parts = Arc::clone(self);
         spawn(async move {
             let Some(why) = detector.run(parts.stop.clone()).await else { return };
@@ -275,7 +275,6 @@ impl Parts {
             leadership: Arc::clone(&self.leadership),
             transport: Arc::clone(&self.transport),
             debt: Arc::clone(&self.debt),
-            shared: Arc::clone(&self.shared),
         };
         self.spawn_until_stopped(recall.run())
     }

@@ -5,12 +5,10 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{Node, Parts};
-use crate::lead::hand_over::{Initiator, hand_over_to};
-use crate::membership::slot::{named, slot_of};
-use crate::node::errors::ReadError;
+use crate::leader::transfer::{Initiator, hand_over_to};
 use crate::node::status::{NodeState, by_node};
-use crate::peers::transport::Purpose;
-use crate::types::{Member, NodeId};
+use crate::transport::Purpose;
+use crate::types::{Member, NodeId, ReadError, named, slot_of};
 
 /// The most entries that the next leader may lack. While it takes them, nothing new is written.
 const LAG_MAX: u64 = 1_000;
@@ -153,7 +151,7 @@ impl Parts {
         to: NodeId,
     ) -> Result<Option<NodeId>, TransferLeaderError> {
         if leader == *self.raft.node_id() {
-            return Ok(hand_over_to(&self.raft, &self.shared, Some(to), Initiator::Operator).await);
+            return Ok(hand_over_to(&self.leadership, Some(to), Initiator::Operator).await);
         }
         let Ok(mut client) = self.transport.client_of(leader, member, Purpose::Control) else { return Ok(None) };
         let request = self.transport.request(leader, member, pb::HandOverRequest { to });
@@ -174,9 +172,9 @@ mod tests {
     use leasehold_state_machine::{CancelAcquire, Cancelled, Operation, Outcome, RequestId};
 
     use super::*;
-    use crate::clock::deadline_after;
-    use crate::node::lone_node::{self, SOON};
     use crate::node::status::node;
+    use crate::testing::{self, SOON};
+    use crate::types::clock::deadline_after;
 
     fn member(id: u64, applied: u64) -> NodeState {
         NodeState { applied, ..node(id, applied > 0) }
@@ -195,8 +193,8 @@ mod tests {
     #[tokio::test]
     async fn a_leader_whose_successor_does_not_take_the_last_entry_goes_on() {
         let folder = tempfile::tempdir().unwrap();
-        let (node, _) = lone_node::start(folder.path()).await;
-        assert_eq!(hand_over_to(&node.parts.raft, &node.parts.shared, Some(2), Initiator::Operator).await, Some(1));
+        let (node, _) = testing::start(folder.path()).await;
+        assert_eq!(hand_over_to(&node.parts.leadership, Some(2), Initiator::Operator).await, Some(1));
         let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
         let outcome = node.submit(Operation::CancelAcquire(cancel), deadline_after(SOON)).await;
         assert_eq!(outcome, Ok(Outcome::Cancelled(Cancelled::NotFound)));

@@ -1,0 +1,35 @@
+//! Log time on a leader. The applier starts the clock, and the proposer reads and stops it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::leader_clock::LeaderClock;
+use super::unwritten_time::UnwrittenTime;
+
+pub(crate) struct LogClock {
+    pub(crate) leader: Mutex<LeaderClock>,
+    /// Added to the applied log time when this node becomes the leader.
+    pub(crate) unwritten: UnwrittenTime,
+    /// Wakes the proposer when the clock has started, a deadline has moved closer, or a pause has ended.
+    pub(crate) proposer_wake: Notify,
+    /// The term in which this node is the leader, or 0.
+    led_term: AtomicU64,
+}
+
+impl LogClock {
+    pub(super) fn new(drift_max_ppm: u32) -> Self {
+        let (unwritten, proposer_wake, led_term) = Default::default();
+        Self { leader: Mutex::new(LeaderClock::new(drift_max_ppm)), unwritten, proposer_wake, led_term }
+    }
+
+    /// Whether this node leads the term now.
+    pub(crate) fn leads(&self, term: u64) -> bool {
+        self.led_term.load(Ordering::Relaxed) == term
+    }
+
+    pub(crate) fn note_led_term(&self, term: Option<u64>) {
+        self.led_term.store(term.unwrap_or(0), Ordering::Relaxed);
+    }
+}

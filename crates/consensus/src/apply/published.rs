@@ -1,0 +1,105 @@
+//! What the applier publishes to the layers above it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use leasehold_state_machine::{LogTime, StateMachine};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use crate::apply::commit_notices::Awaited;
+use crate::apply::log_clock::LogClock;
+use crate::apply::observer::ApplyObserver;
+use crate::apply::positions::{Positions, StateHash};
+use crate::storage::format_level::LevelGuard;
+use crate::types::clock::Clock;
+
+/// State that the applier writes and other tasks read.
+pub(crate) struct PublishedState {
+    pub(crate) clock: Clock,
+    /// Only the applier writes. Readers hold the lock only for a moment.
+    pub(crate) state: RwLock<StateMachine>,
+    pub(crate) log_clock: LogClock,
+    /// The index of the last applied entry. Linearizable reads wait for it.
+    pub(crate) applied: watch::Sender<u64>,
+    pub(super) observer: Arc<dyn ApplyObserver>,
+    /// State hashes that nodes compare. The applier records them.
+    pub(crate) positions: Mutex<Positions>,
+    /// The highest format level that this node may apply.
+    pub(crate) level: LevelGuard,
+    /// What followers must hear of at once, while this node leads.
+    pub(crate) awaited: Awaited,
+    /// The earliest pending deadline after the last applied entry. `u64::MAX` if there is none.
+    earliest_deadline: AtomicU64,
+    /// Applied log time, for readers that need nothing else of the tables.
+    now: AtomicU64,
+    /// The format level after the last applied entry.
+    level_in_force: AtomicU32,
+}
+
+impl PublishedState {
+    pub(crate) fn new(
+        clock: Clock,
+        state: StateMachine,
+        drift_max_ppm: u32,
+        level_max: u32,
+        observer: Arc<dyn ApplyObserver>,
+    ) -> Arc<Self> {
+        let applied = watch::Sender::new(state.applied().map_or(0, |entry| entry.index));
+        let published = Self {
+            clock,
+            log_clock: LogClock::new(drift_max_ppm),
+            applied,
+            observer,
+            positions: Mutex::default(),
+            level: LevelGuard::new(level_max),
+            awaited: Awaited::default(),
+            earliest_deadline: AtomicU64::new(u64::MAX),
+            now: AtomicU64::new(0),
+            level_in_force: AtomicU32::new(0),
+            state: RwLock::new(state),
+        };
+        {
+            let state = published.state.read();
+            published.publish(&state);
+            published.observer.reset(&state);
+        }
+        Arc::new(published)
+    }
+
+    /// Publishes what the proposer and callers need to know of tables that have just changed.
+    pub(crate) fn publish(&self, state: &StateMachine) {
+        self.log_clock.unwritten.begin(self.clock.monotonic());
+        let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
+        self.now.store(state.now().0, Ordering::Release);
+        self.level_in_force.store(state.level(), Ordering::Release);
+        if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
+            self.log_clock.proposer_wake.notify_one();
+        }
+    }
+
+    /// The index of the last applied entry, and the state after it. None before the first entry.
+    pub(crate) fn current_hash(&self) -> Option<(u64, StateHash)> {
+        let mut state = self.state.write();
+        let entry = state.applied()?;
+        Some((entry.index, StateHash { leader: entry.leader, hash: state.state_hash() }))
+    }
+
+    /// The format level after the last entry that this node has applied. Before the cluster is founded it is the lowest
+    /// one.
+    pub(crate) fn level_in_force(&self) -> u32 {
+        self.level_in_force.load(Ordering::Acquire)
+    }
+
+    /// Applied log time.
+    pub(crate) fn now(&self) -> LogTime {
+        LogTime(self.now.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {
+        match self.earliest_deadline.load(Ordering::Acquire) {
+            u64::MAX => None,
+            deadline => Some(LogTime(deadline)),
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Probes every peer once a second. This measures round trips and clocks, and keeps connections open, so that an
+//! election does not wait for a handshake.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use leasehold_proto::peer as pb;
+
+use crate::apply::published::PublishedState;
+use crate::leader::leadership::Leadership;
+use crate::options::Tuning;
+use crate::raft::{Raft, membership};
+use crate::transport::links::Report;
+use crate::transport::{Client, Purpose, Transport};
+use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
+use crate::types::{NodeId, histogram, slot_of};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Independent of the measured round trip: a probe must also succeed when that has just grown.
+const TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
+/// The most requests in one probe: one that may connect, and three that can move the median.
+const REQUESTS_MAX: usize = 4;
+/// From this round trip on, the connections for entries and commands are kept open, too. Below it, their keep-alive
+/// pings would cost an idle cluster more than a handshake costs a failover.
+const KEEP_OPEN_FROM: Duration = Duration::from_millis(10);
+
+pub(crate) struct Prober {
+    pub(crate) raft: Raft,
+    pub(crate) published: Arc<PublishedState>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) transport: Arc<Transport>,
+    pub(crate) tuning: Tuning,
+}
+
+impl Prober {
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(&self) {
+        let (mut running, mut probed) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut reported_skew = false;
+        loop {
+            let peers = targets(&self.raft, &self.published, &self.transport);
+            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| slot_of(*id) != node));
+            self.transport.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+            self.update_timing();
+            self.log_clock_skew(&mut reported_skew);
+            for (id, address) in peers.into_iter().filter(|(id, _)| probed.insert(*id)) {
+                running.push(async move {
+                    self.probe(id, &address).await;
+                    tokio::time::sleep(INTERVAL).await;
+                    id
+                });
+            }
+            tokio::select! {
+                biased;
+                () = self.transport.clocks.invalidated() => (running, probed) = Default::default(),
+                Some(id) = running.next() => drop(probed.remove(&id)),
+                () = tokio::time::sleep(INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn probe(&self, id: NodeId, address: &str) {
+        let report = self.measure(id, address).await;
+        self.transport.links.set_report(id, report, self.published.clock.monotonic());
+        self.update_timing();
+        if report.is_some() && self.transport.timing.round_trip() >= KEEP_OPEN_FROM {
+            let keep_open = |purpose| async move { self.request(self.transport.client(address, purpose).ok()?).await };
+            join_all([Purpose::Append, Purpose::Forward].map(keep_open)).await;
+        }
+    }
+
+    /// A slow first response may include a handshake, so it is not a sample. The request is then repeated until the
+    /// round trip agrees with the responses.
+    async fn measure(&self, id: NodeId, address: &str) -> Option<Report> {
+        let links = &self.transport.links;
+        // One connection for all requests, even if a call with a shorter timeout makes the transport replace it.
+        let client = self.transport.client(address, Purpose::Control).ok()?;
+        let mut report = None;
+        for number in 0..REQUESTS_MAX {
+            let (needed, sent) = (self.leadership.needed(), histogram::now());
+            let response = self.request(client.clone()).await;
+            record_clock(&self.transport, id, response.as_ref());
+            let response = response?;
+            let sample = sent.elapsed();
+            report = self.report(id, &response, sample, needed);
+            if number > 0 || !links.is_outlier(id, sample) {
+                links.add_sample(id, sample);
+                self.update_timing();
+                if !links.is_outlier(id, sample) {
+                    break;
+                }
+            }
+        }
+        report
+    }
+
+    async fn request(&self, mut client: Client) -> Option<pb::IdentifyResponse> {
+        let request = self.transport.with_sender(pb::IdentifyRequest {});
+        Some(tokio::time::timeout(TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
+    }
+
+    /// None if the response is not from this member. `needed` is the entry that it had to have applied.
+    fn report(
+        &self,
+        id: NodeId,
+        response: &pb::IdentifyResponse,
+        round_trip: Duration,
+        needed: Option<u64>,
+    ) -> Option<Report> {
+        let membership = membership::latest(&self.raft);
+        membership
+            .get_node(&id)
+            .filter(|member| (id, member.incarnation) == (response.node_id, response.incarnation))?;
+        let is_voter = membership.voter_ids().any(|voter| voter == id);
+        let own_ms = i64::try_from(self.published.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
+        let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
+        let voters = membership::voter_slots(&self.raft);
+        let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
+        let has_same_leader = response.leader.is_some() && response.leader == *self.leadership.known().borrow();
+        let has_caught_up = needed.is_some_and(|needed| response.applied >= needed);
+        Some(Report {
+            clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
+            leader_priority: response.leader_priority,
+            can_lead: is_voter && has_caught_up && has_same_leader && 2 * reached > voters.len(),
+        })
+    }
+
+    fn update_timing(&self) {
+        let (links, tuning) = (&self.transport.links, &self.tuning);
+        let round_trip = links.longest_round_trip();
+        self.transport.timing.set(round_trip, links.is_measuring(), tuning.election_min, tuning.election_max);
+    }
+
+    /// Logs when the skew exceeds the limit, and when it no longer does.
+    fn log_clock_skew(&self, reported: &mut bool) {
+        let measurements = self.transport.links.measurements();
+        let Some(skew_ms) = measurements.clock_skew_ms else { return };
+        let wrong = measurements.wrong_clock();
+        match (&wrong, *reported) {
+            (Some(wrong), false) => {
+                tracing::warn!(skew_ms, "this node's wall clock {wrong}: check time synchronization on all nodes");
+            }
+            (None, true) => tracing::info!(skew_ms, "this node's wall clock agrees with the other nodes again"),
+            _ => {}
+        }
+        *reported = wrong.is_some();
+    }
+}
+
+/// Reads the wall clocks of the peers now. Returns once every peer has responded or failed.
+pub(crate) async fn read_clocks(raft: &Raft, published: &PublishedState, transport: &Transport) {
+    let peers = targets(raft, published, transport);
+    let reads = peers.iter().map(|(id, address)| async move {
+        record_clock(transport, *id, transport.identify(address).await.ok().as_ref());
+    });
+    join_all(reads).await;
+}
+
+/// The other members and their addresses. During a bootstrap, a join or a restore, also the configured peers that are not
+/// members yet.
+fn targets(raft: &Raft, published: &PublishedState, transport: &Transport) -> Vec<(NodeId, String)> {
+    let (book, own) = (&transport.book, *raft.node_id());
+    let members = membership::members(raft);
+    let others = members.iter().filter(|(id, _)| slot_of(*id) != slot_of(own));
+    let mut targets: Vec<_> = others.map(|(id, member)| (*id, book.address(*id, member))).collect();
+    let is_open = {
+        let state = published.state.read();
+        state.cluster().is_some() && state.quiet_left_ms().is_none()
+    };
+    if !is_open {
+        let is_new = |node: u64| node != slot_of(own) && members.iter().all(|(id, _)| slot_of(*id) != node);
+        targets.extend(book.listed_addresses().clone().into_iter().filter(|(node, _)| is_new(*node)));
+    }
+    targets
+}
+
+/// Records the wall clock in a response, for tokens and terms. `response` is None if the request failed.
+fn record_clock(transport: &Transport, id: NodeId, response: Option<&pb::IdentifyResponse>) {
+    match response.filter(|response| slot_of(response.node_id) == slot_of(id) && response.unix_ms > 0) {
+        Some(response) => transport.clocks.record(id, response.unix_ms),
+        None => transport.clocks.mark_unreachable(|node| node == slot_of(id)),
+    }
+}

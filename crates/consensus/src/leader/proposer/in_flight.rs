@@ -1,0 +1,71 @@
+//! Entries that were proposed and have not ended yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use openraft::errors::ClientWriteError;
+use openraft::raft::ClientWriteResult;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::leader::leadership::Leadership;
+use crate::leader::queue::{Fate, Reply};
+use crate::types::TypeConfig;
+
+/// Counts the entries in flight of one leadership.
+#[derive(Default)]
+pub(super) struct InFlight {
+    pub(super) entries: AtomicUsize,
+    /// The commands in these entries.
+    pub(super) commands: AtomicUsize,
+    /// Those entries that end grants or waits together with their leases.
+    pub(super) ending: AtomicUsize,
+    pub(super) ended: Notify,
+}
+
+/// One entry in flight. It counts until this is dropped, whatever happens to the entry.
+pub(super) struct EntryInFlight {
+    pub(super) in_flight: Arc<InFlight>,
+    pub(super) commands: usize,
+    pub(super) ends_much: bool,
+    pub(super) replies: Mutex<Vec<Reply>>,
+    /// When it was proposed.
+    pub(super) began: Instant,
+    pub(super) leadership: Arc<Leadership>,
+}
+
+impl EntryInFlight {
+    pub(super) fn complete(&self, result: ClientWriteResult<TypeConfig>) {
+        let replies = std::mem::take(&mut *self.replies.lock());
+        match result {
+            Ok(response) => {
+                self.leadership.commit_times.note(self.began);
+                for (reply, outcome) in replies.into_iter().zip(response.data.0) {
+                    reply.send(Fate::Outcome(outcome));
+                }
+            }
+            Err(error) => {
+                let fate = match error {
+                    ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_) => Fate::NotLeader,
+                    ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::ChangeMembershipError(_) => {
+                        Fate::Unknown
+                    }
+                };
+                replies.into_iter().for_each(|reply| reply.send(fate.clone()));
+            }
+        }
+    }
+}
+
+impl Drop for EntryInFlight {
+    fn drop(&mut self) {
+        self.in_flight.ending.fetch_sub(self.ends_much.into(), Ordering::AcqRel);
+        self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
+        self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);
+        self.in_flight.ended.notify_one();
+        for reply in self.replies.get_mut().drain(..) {
+            reply.send(Fate::Unknown);
+        }
+    }
+}

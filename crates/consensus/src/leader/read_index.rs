@@ -1,0 +1,176 @@
+//! Linearizable reads: which log index must be applied before a read that begins now.
+//!
+//! Reads that arrive while a round is under way share the next round. No read joins a round that began before it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use leasehold_proto::peer as pb;
+use leasehold_state_machine::LogTime;
+use openraft::LinearizerOption;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::apply::published::PublishedState;
+use crate::leader::leadership::Leadership;
+use crate::leader::queue::PENDING_MAX;
+use crate::raft::Raft;
+use crate::raft::compat::stale_quorum::Quorum;
+use crate::transport::{Purpose, Transport};
+use crate::types::runtime::spawn;
+
+/// On a fast network, a round that takes longer than this has failed.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The pause after a round that has failed.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// What a leader confirmed for a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReadPoint {
+    /// The log index that must be applied before the read.
+    pub(crate) index: u64,
+    /// The time that the leader's clock would stamp into an entry now. None if the clock does not run, or the leader
+    /// did not tell it.
+    pub(crate) clock: Option<LogTime>,
+}
+
+/// Asks for read indexes. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ReadIndex {
+    waiting: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
+    requests: Arc<AtomicU64>,
+}
+
+impl ReadIndex {
+    pub(crate) fn start(
+        raft: Raft,
+        published: Arc<PublishedState>,
+        leadership: Arc<Leadership>,
+        transport: Arc<Transport>,
+        quorum: Arc<Quorum>,
+        stop: CancellationToken,
+    ) -> Self {
+        let (send, mut receive) = mpsc::channel(PENDING_MAX);
+        spawn(async move {
+            let mut round: Vec<oneshot::Sender<Option<ReadPoint>>> = Vec::new();
+            while let Some(count) = stop.run_until_cancelled(receive.recv_many(&mut round, PENDING_MAX)).await {
+                if count == 0 {
+                    break;
+                }
+                let ask = ask(&raft, &published, &leadership, &transport, &quorum);
+                let asked = tokio::time::timeout(transport.timing.call_timeout(ROUND_TIMEOUT), ask).await;
+                let point = asked.ok().flatten();
+                for waiting in round.drain(..) {
+                    // A reader may have gone away.
+                    let _ = waiting.send(point);
+                }
+            }
+        });
+        Self { waiting: send, requests: Arc::default() }
+    }
+
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    /// What must be applied before a read that begins now. None if no leader confirmed it.
+    pub(crate) async fn get(&self) -> Option<ReadPoint> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        let (send, receive) = oneshot::channel();
+        self.waiting.try_send(send).ok()?;
+        receive.await.ok().flatten()
+    }
+}
+
+/// Returns once this node has applied what a read that begins now must see. `ask` asks for its point.
+pub(crate) async fn barrier<A>(
+    ask: impl Fn() -> A,
+    mut leader: watch::Receiver<Option<u64>>,
+    mut applied: watch::Receiver<u64>,
+) -> Option<LogTime>
+where
+    A: Future<Output = Option<ReadPoint>>,
+{
+    loop {
+        leader.borrow_and_update();
+        let Some(point) = ask().await else {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        };
+        tokio::select! {
+            biased;
+            // The senders live as long as the node.
+            _ = applied.wait_for(|applied| *applied >= point.index) => return point.clock,
+            // The entry need not be committed. The next leader may replace it, and its log may end before that index.
+            _ = leader.changed() => {}
+        }
+    }
+}
+
+async fn ask(
+    raft: &Raft,
+    published: &PublishedState,
+    leadership: &Leadership,
+    transport: &Transport,
+    quorum: &Quorum,
+) -> Option<ReadPoint> {
+    let (leader, member) = leadership.target()?;
+    if leader == *raft.node_id() {
+        return confirm(raft, published, quorum).await;
+    }
+    let mut client = transport.client_of(leader, &member, Purpose::Control).ok()?;
+    let request = transport.request(leader, &member, pb::ReadIndexRequest {});
+    let answer = client.read_index(request).await.inspect_err(|_| transport.book.doubt(leader));
+    let response = answer.ok()?.into_inner();
+    Some(ReadPoint { index: response.index?, clock: response.clock_ms.map(LogTime) })
+}
+
+/// The read index of this node as the leader. A quorum confirms the leadership after this call began.
+pub(crate) async fn confirm(raft: &Raft, published: &PublishedState, quorum: &Quorum) -> Option<ReadPoint> {
+    // If this node begins to lead after this line, the index is right, but the quorum does not confirm this vote.
+    let vote = quorum.own_vote().await?;
+    // openraft gives only the index here, so any answer within the lease will do. This comes first: it fails on a
+    // leader that has lost its quorum. Such a leader must not send the heartbeats below, or its followers would elect
+    // no other.
+    let linearizer = raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
+    if !quorum.follows(vote).await {
+        return None;
+    }
+    let pending = published.earliest_deadline().is_some();
+    let clock = published
+        .log_clock
+        .leader
+        .lock()
+        .stamp(published.now(), published.clock.monotonic(), pending)
+        .map(|(at, _)| at);
+    Some(ReadPoint { index: linearizer.read_log_id().index(), clock })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_asks_again_when_another_leader_may_have_replaced_its_entry() {
+        let (leader, applied) = (watch::Sender::new(Some(1)), watch::Sender::new(5));
+        let points = Cell::new(0);
+        let ask = || {
+            points.set(points.get() + 1);
+            let index = if *leader.borrow() == Some(1) { 9 } else { 6 };
+            std::future::ready(Some(ReadPoint { index, clock: None }))
+        };
+        let read = barrier(ask, leader.subscribe(), applied.subscribe());
+        let elected = async {
+            tokio::time::sleep(RETRY).await;
+            leader.send_replace(Some(2));
+            applied.send_replace(6);
+        };
+        let read = tokio::time::timeout(ROUND_TIMEOUT, read);
+        let (read, ()) = tokio::join!(read, elected);
+        assert_eq!((read, points.get()), (Ok(None), 2));
+    }
+}

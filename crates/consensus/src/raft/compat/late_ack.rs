@@ -1,0 +1,79 @@
+//! Keeps an acknowledgement from before a follower's rollback from reaching openraft after the conflict that reveals
+//! the rollback.
+//!
+//! With `allow_log_reversion`, a heartbeat's conflict resets the follower's `matching`. Heartbeats and appends use
+//! different connections and tasks, so an earlier acknowledgement can arrive later. openraft 0.10.0-alpha.37 drops it
+//! only if it belongs to a pipelined stream. It accepts the response to a probe, which survives the reset, and the
+//! response to a commit-only request, which has no inflight id. Either raises `matching` to entries that the follower
+//! has lost, and these then count towards a quorum.
+//!
+//! Two other late responses are harmless. A conflict on the append stream ends that stream, so no acknowledgement
+//! follows it. A snapshot contains only committed entries, so its response commits nothing.
+//!
+//! Tested by `an_acknowledgement_that_a_heartbeat_conflict_overtakes_is_rejected`. Remove this file with openraft
+//! 0.10.2, which drops these responses itself (`Updater::update_conflicting`, `update_matching`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt as _, stream};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::raft::network::{Rpc, broken};
+use crate::types::{NodeId, TypeConfig};
+
+type Response = Rpc<StreamAppendResult<TypeConfig>>;
+
+/// The fences of all peers.
+#[derive(Default)]
+pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<NodeId, AckFence>>);
+
+/// Counts one peer's heartbeat conflicts. It is locked while openraft handles an acknowledgement of that peer.
+#[derive(Clone, Default)]
+pub(crate) struct AckFence(Arc<Mutex<u64>>);
+
+/// The fence as it was before an append stream sent anything.
+pub(crate) struct AckFilter {
+    fence: AckFence,
+    conflicts: u64,
+}
+
+impl AckFences {
+    pub(crate) fn of(&self, peer: NodeId) -> AckFence {
+        self.0.lock().entry(peer).or_default().clone()
+    }
+}
+
+impl AckFence {
+    /// Must be awaited before openraft receives these responses to heartbeats.
+    pub(crate) async fn observe(&self, heartbeats: &[Response]) {
+        if heartbeats.iter().any(|response| matches!(response, Ok(Err(StreamAppendError::Conflict(_))))) {
+            *self.0.lock().await += 1;
+        }
+    }
+
+    /// Must be called before an append stream opens.
+    pub(crate) async fn filter(self) -> AckFilter {
+        let conflicts = *self.0.lock().await;
+        AckFilter { fence: self, conflicts }
+    }
+}
+
+impl AckFilter {
+    /// Replaces acknowledgements with an error once a heartbeat has conflicted. openraft then opens a new stream.
+    pub(crate) fn apply(self, responses: impl Stream<Item = Response> + Send) -> impl Stream<Item = Response> + Send {
+        let handling: Option<OwnedMutexGuard<u64>> = None;
+        stream::unfold((self, Box::pin(responses), handling), |(filter, mut responses, handling)| async move {
+            // openraft queues a response for its core before it polls again or drops the stream. Holding the lock
+            // until then puts an acknowledgement that passed into that queue ahead of any later conflict.
+            drop(handling);
+            let mut response = responses.next().await?;
+            let conflicts = Arc::clone(&filter.fence.0).lock_owned().await;
+            if *conflicts != filter.conflicts && matches!(response, Ok(Ok(_))) {
+                response = Err(broken("the peer's log was rolled back after this append stream opened"));
+            }
+            Some((response, (filter, responses, Some(conflicts))))
+        })
+    }
+}

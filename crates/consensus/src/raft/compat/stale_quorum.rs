@@ -1,0 +1,127 @@
+//! Whether a quorum still follows this node, asked anew for every read.
+//!
+//! openraft says when a quorum last answered the leader. But it takes the answer to an append for an answer to every
+//! request that ends at the same entry, even to one that the follower has not seen yet. So a leader that was paused
+//! could take answers from before its pause for new ones, and read from tables that are out of date.
+//!
+//! Reads therefore need answers of their own: one heartbeat each, which a follower takes only while it has voted for no
+//! other node.
+//!
+//! Tested by `quorum_is_confirmed_only_for_the_vote_that_the_peer_follows`. Remove this file when openraft matches each
+//! response to the request that it acknowledges.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::raft::Raft;
+use crate::raft::network::{Network, PeerLink};
+use crate::transport::Purpose;
+use crate::types::runtime::spawn;
+use crate::types::{Member, TypeConfig, Vote};
+
+/// How long a peer is left alone after it could not be reached.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The most reads that wait for the response of one peer.
+const QUESTIONS_MAX: usize = 65_536;
+
+/// Asks one peer. Questions that come while a heartbeat is under way share the next one.
+struct Peer {
+    member: Member,
+    questions: mpsc::Sender<Question>,
+}
+
+pub(super) struct Question {
+    pub(super) vote: Vote,
+    pub(super) follows: oneshot::Sender<bool>,
+}
+
+/// Asks the other voters whether they still follow this node.
+pub(crate) struct Quorum {
+    raft: Raft,
+    network: Arc<Network>,
+    peers: Mutex<BTreeMap<u64, Peer>>,
+}
+
+impl Quorum {
+    pub(crate) fn new(raft: Raft, network: Arc<Network>) -> Self {
+        Self { raft, network, peers: Mutex::default() }
+    }
+
+    /// The vote by which this node leads now. None if it does not lead.
+    pub(crate) async fn own_vote(&self) -> Option<Vote> {
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        (vote.committed && vote.leader_id.node_id == *self.raft.node_id()).then_some(vote)
+    }
+
+    /// Whether a quorum followed the leader with this vote at some time since the call began. If so, no node with a
+    /// later vote had been elected before the call.
+    pub(crate) async fn follows(&self, vote: Vote) -> bool {
+        let own = *self.raft.node_id();
+        let (configs, members) = {
+            let metrics = self.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let membership = metrics.membership_config.membership();
+            let others = membership.voter_ids().filter(|id| *id != own);
+            let members: Vec<_> = others.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
+            (membership.get_joint_config().clone(), members)
+        };
+        let is_quorum = |following: &BTreeSet<u64>| {
+            configs.iter().all(|config| 2 * config.intersection(following).count() > config.len())
+        };
+        let mut following = BTreeSet::from([own]);
+        let ask = |(id, member): &(u64, Member)| {
+            let id = *id;
+            self.ask(id, member, vote).map(move |follows| (id, follows))
+        };
+        let mut answers: FuturesUnordered<_> = members.iter().map(ask).collect();
+        while !is_quorum(&following) {
+            match answers.next().await {
+                Some((id, true)) => drop(following.insert(id)),
+                Some((_, false)) => {}
+                None => return false,
+            }
+        }
+        true
+    }
+
+    fn ask(&self, id: u64, member: &Member, vote: Vote) -> impl Future<Output = bool> + Send + use<> {
+        let (follows, answer) = oneshot::channel();
+        let mut peers = self.peers.lock();
+        if peers.get(&id).is_none_or(|peer| peer.member != *member) {
+            let (questions, receive) = mpsc::channel(QUESTIONS_MAX);
+            spawn(answer_questions(self.network.link(id, member, Purpose::Control), receive));
+            peers.insert(id, Peer { member: member.clone(), questions });
+        }
+        // A full queue means that the peer has not answered for long.
+        let _asked = peers[&id].questions.try_send(Question { vote, follows });
+        async move { answer.await.unwrap_or(false) }
+    }
+}
+
+pub(super) async fn answer_questions(mut link: PeerLink, mut questions: mpsc::Receiver<Question>) {
+    let mut asked = Vec::new();
+    while questions.recv_many(&mut asked, QUESTIONS_MAX).await > 0 {
+        let Some(vote) = asked.last().map(|last| last.vote) else { return };
+        let heartbeat: AppendEntriesRequest<TypeConfig> =
+            AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+        let answers = link.send_heartbeats(stream::iter([heartbeat])).await;
+        let answer = answers.ok().and_then(|mut answers| answers.pop()?.ok());
+        for question in asked.drain(..) {
+            // A read that has a quorum without this answer does not wait for it.
+            let _ = question.follows.send(matches!(answer, Some(Ok(_))) && question.vote == vote);
+        }
+        if answer.is_none() {
+            // A peer that is gone is not dialled again for every read.
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

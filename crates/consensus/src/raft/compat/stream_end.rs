@@ -1,0 +1,128 @@
+//! Tracks the requests and responses of one append stream, so that a stream that ends early is reported as an error.
+//!
+//! openraft treats a stream that ends without an error as fully acknowledged, and shares one request source among all
+//! streams to a peer. [`AppendExchange::next`] describes the consequences.
+//!
+//! Tested by `a_peer_that_stops_in_the_middle_of_a_stream_is_an_error`. Remove the early-end check when openraft restarts
+//! replication after a stream that ends with unacknowledged requests.
+
+use std::future::ready;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use leasehold_failpoints::failpoint;
+use leasehold_proto::peer as pb;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::Status;
+
+use crate::raft::network::{APPEND_TIMEOUT, Network, Rpc, broken, unreachable};
+use crate::raft::peer_times::PeerTimes;
+use crate::transport::convert;
+use crate::types::{LeaderId, TypeConfig};
+
+/// The longest time until a peer that answers heartbeats has stored entries. Its disk may pause.
+pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What one end of an append stream knows of it. When this is dropped, the requests end.
+pub(crate) struct AppendExchange {
+    progress: Arc<Progress>,
+    peer: Arc<PeerTimes>,
+    /// How long an answer may take while the peer answers heartbeats.
+    patience: Duration,
+    /// Ends the requests. The HTTP/2 connection keeps the requests of a stream even when its answers are no longer
+    /// read. openraft makes the requests of all streams to a peer from one state, so those of the old stream would take
+    /// what is meant for the next one.
+    abandoned: CancellationToken,
+    _abandon: DropGuard,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Requests that were sent and not answered yet.
+    due: AtomicUsize,
+    /// All requests were sent.
+    all_sent: AtomicBool,
+    /// Who sends them.
+    leader: OnceLock<LeaderId>,
+}
+
+impl AppendExchange {
+    pub(crate) fn new(peer: Arc<PeerTimes>, patience: Duration) -> Self {
+        let abandoned = CancellationToken::new();
+        Self { progress: Arc::default(), peer, patience, _abandon: abandoned.clone().drop_guard(), abandoned }
+    }
+
+    /// The requests as they are sent. `leader` is the state of the node that sends them.
+    pub(crate) fn requests<S>(
+        &self,
+        input: S,
+        leader: Arc<Network>,
+    ) -> impl Stream<Item = pb::AppendRequest> + Send + use<S>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    {
+        let (sent, end) = (Arc::clone(&self.progress), Arc::clone(&self.progress));
+        let requests = input.map(move |request| {
+            failpoint!("peer_append::send::before", pass);
+            sent.due.fetch_add(1, Ordering::AcqRel);
+            sent.leader.get_or_init(|| request.vote.leader_id);
+            let (alone, voter_without_memory) =
+                (leader.is_alone.load(Ordering::Relaxed), leader.memory.voter_without());
+            Some(pb::AppendRequest { alone, voter_without_memory, ..convert::append_to_pb(request) })
+        });
+        let end = stream::once(async move {
+            end.all_sent.store(true, Ordering::Release);
+            None
+        });
+        requests.chain(end).filter_map(ready).take_until(self.abandoned.clone().cancelled_owned())
+    }
+
+    /// This node, in the term of the requests. None before the first one.
+    pub(crate) fn leader(&self) -> Option<LeaderId> {
+        self.progress.leader.get().copied()
+    }
+
+    /// The next answer, or None at the end of the stream.
+    ///
+    /// Too long a silence while answers are due is an error. So is an end before all requests were made and answered,
+    /// as when the peer stops. openraft takes an end without an error for the end of what it sent. It then goes on with
+    /// what it last wanted to send, however long ago that was. Entries among that may be purged meanwhile. openraft
+    /// would wait for them for ever, and never send what comes after the snapshot that it sent instead.
+    pub(crate) async fn next(
+        &self,
+        answers: &mut tonic::Streaming<pb::AppendResponse>,
+    ) -> Option<Rpc<StreamAppendResult<TypeConfig>>> {
+        let mut next = pin!(answers.message());
+        let mut silence = Duration::ZERO;
+        let answer = loop {
+            let was_due = self.progress.due.load(Ordering::Acquire) > 0;
+            match tokio::time::timeout(APPEND_TIMEOUT, &mut next).await {
+                Ok(answer) => break answer,
+                Err(_) if was_due => silence += APPEND_TIMEOUT,
+                Err(_) => {}
+            }
+            if silence >= self.patience || !silence.is_zero() && !self.peer.has_answered_within(APPEND_TIMEOUT) {
+                return Some(Err(broken("append request timed out")));
+            }
+        };
+        match answer {
+            Ok(Some(response)) => {
+                self.progress.due.fetch_sub(1, Ordering::AcqRel);
+                self.peer.note_memory(response.without_memory);
+                failpoint!("peer_append::answer::after", pass);
+                Some(convert::append_result_from_pb(response).map_err(broken))
+            }
+            Ok(None) if self.is_complete() => None,
+            Ok(None) => Some(Err(unreachable(&Status::unavailable("the peer closed an append stream")))),
+            Err(status) => Some(Err(unreachable(&status))),
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.progress.all_sent.load(Ordering::Acquire) && self.progress.due.load(Ordering::Acquire) == 0
+    }
+}

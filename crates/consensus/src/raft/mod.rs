@@ -1,0 +1,15 @@
+//! Configures openraft and connects it to the transport. Its log store is in `storage`, and its state machine in `apply`.
+
+pub(crate) mod acknowledgements;
+pub(crate) mod compat;
+pub(crate) mod config;
+pub(crate) mod heartbeats;
+pub(crate) mod membership;
+pub(crate) mod memory;
+pub(crate) mod network;
+pub(crate) mod peer_times;
+
+use crate::apply::applier::Applier;
+use crate::types::TypeConfig;
+
+pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;

@@ -1,0 +1,445 @@
+//! How openraft reaches a peer: pipelined appends, votes, chunked snapshots.
+//!
+//! Rejected optimizations, with their throughput relative to this code on two cores:
+//!
+//! - Plain frames instead of gRPC: 0.98 to 1.16, at the cost of a second protocol.
+//! - Notifying followers immediately that a large entry is committed: 0.87. It may help with one machine per node.
+
+use std::future::Future;
+use std::io::Read;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use leasehold_failpoints::failpoint;
+use leasehold_proto::peer as pb;
+use leasehold_state_machine::storage::{SnapshotError, SnapshotFile};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
+};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::SnapshotOf;
+use rustix::io::Errno;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+
+use crate::apply::commit_notices::Awaited;
+use crate::apply::snapshots::Snapshots;
+use crate::raft::acknowledgements::{Promise, Promises};
+use crate::raft::compat::late_ack::AckFences;
+use crate::raft::compat::open_backoff;
+use crate::raft::compat::open_backoff::OpenBackoff;
+use crate::raft::compat::stream_end::{AppendExchange, STORE_TIMEOUT};
+use crate::raft::heartbeats::Heartbeats;
+use crate::raft::memory::Memory;
+use crate::raft::peer_times::{LeaderTimes, PeerTimes};
+use crate::transport::{Client, HEARTBEATS_HEADER, Purpose, Transport, convert};
+use crate::types::runtime::spawn_blocking;
+use crate::types::{Member, TypeConfig, Vote, slot_of};
+
+/// The longest silence of a peer that owes answers, unless it still answers heartbeats. The disk of a busy follower is
+/// slower than a heartbeat.
+pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest time that a peer is given to answer a request for its vote.
+const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+/// The longest time for one chunk of a snapshot.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+const CHUNK_BYTES: usize = 1 << 20;
+const CHUNKS_IN_FLIGHT: usize = 4;
+/// How many answers a stream gives before it may be cut off because its peer lags. So the peer makes some progress,
+/// even if the log is then no longer kept for it.
+const ANSWERS_BEFORE_CUT: u64 = 1_000;
+
+pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+
+/// Creates the links that openraft requests, and holds the state that they share.
+pub(crate) struct Network {
+    pub(crate) transport: Arc<Transport>,
+    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) times: LeaderTimes,
+    pub(crate) memory: Memory,
+    pub(crate) promises: Promises,
+    /// Sent with appends: this node is the leader, but has lost contact with a quorum.
+    pub(crate) is_alone: AtomicBool,
+    /// Sent with a leadership transfer: an operator requested it.
+    pub(crate) is_manual_transfer: AtomicBool,
+    ack_fences: AckFences,
+    awaited: Awaited,
+    heartbeat: Duration,
+}
+
+impl Network {
+    pub(crate) fn new(
+        transport: Arc<Transport>,
+        snapshots: Arc<Snapshots>,
+        awaited: Awaited,
+        heartbeat: Duration,
+    ) -> Arc<Self> {
+        let (times, memory, promises, is_alone, is_manual_transfer, ack_fences) = Default::default();
+        Arc::new(Self {
+            transport,
+            snapshots,
+            times,
+            memory,
+            promises,
+            is_alone,
+            is_manual_transfer,
+            ack_fences,
+            awaited,
+            heartbeat,
+        })
+    }
+
+    pub(crate) fn link(self: &Arc<Self>, target: u64, member: &Member, purpose: Purpose) -> PeerLink {
+        let (network, transport) = (Arc::clone(self), Arc::clone(&self.transport));
+        PeerLink {
+            network,
+            transport,
+            target,
+            member: member.clone(),
+            purpose,
+            backoff: OpenBackoff::default(),
+            heartbeats: None,
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
+    type Network = PeerLink;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink {
+        self.link(target, node, Purpose::Append)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerLink {
+        self.link(target, node, Purpose::Control)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> PeerLink {
+        self.link(target, node, Purpose::Snapshot)
+    }
+}
+
+/// The way to one peer for one purpose.
+pub(crate) struct PeerLink {
+    pub(super) network: Arc<Network>,
+    transport: Arc<Transport>,
+    target: u64,
+    member: Member,
+    purpose: Purpose,
+    backoff: OpenBackoff,
+    heartbeats: Option<Heartbeats>,
+}
+
+pub(crate) fn unreachable(status: &Status) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(status))
+}
+
+pub(crate) fn broken(text: impl ToString) -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::from_string(text))
+}
+
+impl PeerLink {
+    pub(crate) fn times(&self) -> Arc<PeerTimes> {
+        self.network.times.of_peer(self.target)
+    }
+
+    /// Checks a snapshot file in which a peer found damage. If the damage is on this disk, and did not happen on the
+    /// way, every peer would find it until the next snapshot.
+    async fn look_for_damage(&self, path: PathBuf) {
+        let looked = spawn_blocking(move || SnapshotFile::open(&path)).await;
+        let Ok(Err(error)) = looked else { return };
+        let is_damaged = match &error {
+            SnapshotError::Damaged { .. } => true,
+            SnapshotError::Io { source, .. } => Errno::from_io_error(source) == Some(Errno::IO),
+            _ => false,
+        };
+        if is_damaged {
+            tracing::error!(%error, "cannot send the local snapshot because it is corrupt: writing a new one");
+            self.network.snapshots.wanted.notify_one();
+        }
+    }
+
+    fn client(&self) -> Result<Client, Status> {
+        self.transport.client_of(self.target, &self.member, self.purpose)
+    }
+
+    /// Drops a connection that stopped answering.
+    fn forget(&self) {
+        self.transport.forget(&self.transport.book.address(self.target, &self.member), self.purpose);
+        self.transport.book.doubt(self.target);
+    }
+
+    fn refused(&self, status: &Status) -> RPCError<TypeConfig> {
+        if self.purpose == Purpose::Append {
+            // After a stale name lookup, this connection may lead to another node. The search for the peer would not
+            // notice, because it uses the control connection.
+            self.forget();
+        } else {
+            self.transport.book.doubt(self.target);
+        }
+        unreachable(status)
+    }
+
+    pub(crate) async fn open_append<S>(&self, requests: S) -> Rpc<tonic::Streaming<pb::AppendResponse>>
+    where
+        S: Stream<Item = pb::AppendRequest> + Send + 'static,
+    {
+        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let mut request = self.transport.request(self.target, &self.member, requests);
+        if self.purpose == Purpose::Control {
+            request.metadata_mut().insert(HEARTBEATS_HEADER, MetadataValue::from_static("1"));
+        }
+        match tokio::time::timeout(self.transport.timing.call_timeout(APPEND_TIMEOUT), client.append(request)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(self.refused(&status)),
+            Err(_) => {
+                self.forget();
+                Err(broken(format!("node {} did not open an append stream in time", slot_of(self.target))))
+            }
+        }
+    }
+
+    /// Sends the heartbeats that `input` brings. Keeps the stream of heartbeats open unless something is wrong.
+    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> Rpc<Vec<Rpc<StreamAppendResult<TypeConfig>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+    {
+        let mut results = Vec::with_capacity(1);
+        while let Some(heartbeat) = input.next().await {
+            let (mut heartbeats, sent) = match self.heartbeats.take() {
+                Some(mut open) => {
+                    let sent = open.send(heartbeat).await;
+                    (open, sent)
+                }
+                None => (Heartbeats::open(self, heartbeat).await?, Ok(())),
+            };
+            let result = match sent {
+                Ok(()) => heartbeats.answer().await,
+                Err(error) => Err(error),
+            };
+            if matches!(result, Err(RPCError::Network(_))) {
+                self.forget();
+            }
+            let go_on = matches!(result, Ok(Ok(_)));
+            results.push(result);
+            if !go_on {
+                break;
+            }
+            self.heartbeats = Some(heartbeats);
+        }
+        Ok(results)
+    }
+
+    fn vote_timeout(&self, option: &RPCOption) -> Duration {
+        self.transport.timing.call_timeout(option.soft_ttl().max(VOTE_TIMEOUT_MIN))
+    }
+
+    async fn send_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        pre_vote: bool,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
+        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let message = convert::vote_request_to_pb(&request, pre_vote);
+        let message = self.transport.request(self.target, &self.member, message);
+        let within = self.vote_timeout(&option);
+        failpoint!("peer_vote::send::before", pass);
+        match tokio::time::timeout(within, client.vote(message)).await {
+            Ok(Ok(response)) => {
+                failpoint!("peer_vote::answer::after", pass);
+                let response = response.into_inner();
+                self.transport.clocks.record(self.target, response.unix_ms);
+                if response.granted && pre_vote {
+                    // openraft chooses the term as soon as it has this response.
+                    self.transport.clocks.settle().await;
+                }
+                if response.granted && !pre_vote {
+                    self.network.promises.note(self.target, Promise { to: request.vote.leader_id, last: None });
+                }
+                convert::vote_response_from_pb(response).map_err(broken)
+            }
+            Ok(Err(status)) => Err(self.refused(&status)),
+            Err(_) => {
+                self.forget();
+                Err(broken(format!("node {} did not respond to a vote request in time", slot_of(self.target))))
+            }
+        }
+    }
+}
+
+impl NetStreamAppend<TypeConfig> for PeerLink {
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
+    {
+        let fence = self.network.ack_fences.of(self.target);
+        if self.purpose == Purpose::Control {
+            return Box::pin(async move {
+                let results = self.send_heartbeats(input).await?;
+                fence.observe(&results).await;
+                let results: BoxStream<'s, _> = Box::pin(stream::iter(results));
+                Ok(results)
+            });
+        }
+        Box::pin(async move {
+            self.backoff.wait().await;
+            let acks = fence.filter().await;
+            let exchange = AppendExchange::new(self.times(), STORE_TIMEOUT);
+            let input = Arc::clone(&self.transport.timing).scope_stream(input);
+            let requests = self.network.awaited.gather(input, self.network.heartbeat);
+            let opened = self.open_append(exchange.requests(requests, Arc::clone(&self.network))).await;
+            self.backoff.record(opened.is_ok());
+            let answers = opened?;
+            let this: &'s Self = self;
+            let results = stream::unfold(Some((answers, exchange, 0)), move |open| async move {
+                let (mut answers, exchange, answered) = open?;
+                let mut result = exchange.next(&mut answers).await?;
+                if matches!(result, Err(RPCError::Network(_))) {
+                    this.forget();
+                }
+                if let Ok(Ok(Some(matching))) = &result {
+                    if let Some(to) = exchange.leader() {
+                        this.network.promises.note(this.target, Promise { to, last: Some(*matching) });
+                    }
+                    let transfers = &this.network.snapshots.transfers;
+                    transfers.note_matching(this.target, matching.index);
+                    if answered >= ANSWERS_BEFORE_CUT && transfers.is_left_behind(this.target, matching.index) {
+                        let text =
+                            format!("node {} cannot keep up with the log: it needs a snapshot", slot_of(this.target));
+                        result = Err(broken(text));
+                    }
+                }
+                let go_on = matches!(result, Ok(Ok(_)));
+                Some((result, go_on.then_some((answers, exchange, answered + 1))))
+            });
+            let results: BoxStream<'s, _> = Box::pin(acks.apply(results));
+            Ok(results)
+        })
+    }
+}
+
+impl NetVote<TypeConfig> for PeerLink {
+    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+        self.send_vote(rpc, false, option).await
+    }
+
+    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+        self.send_vote(rpc, true, option).await
+    }
+}
+
+impl NetBackoff<TypeConfig> for PeerLink {
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(open_backoff::delays()))
+    }
+}
+
+impl NetTransferLeader<TypeConfig> for PeerLink {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
+        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let message = pb::TransferLeaderRequest {
+            from: Some(convert::vote_to_pb(*request.from_leader())),
+            to: *request.to_node_id(),
+            last: request.last_log_id().copied().map(convert::log_id_to_pb),
+            automatic: !self.network.is_manual_transfer.load(Ordering::Acquire),
+        };
+        let message = self.transport.request(self.target, &self.member, message);
+        match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
+            Ok(Ok(_)) => Ok(Ok(())),
+            Ok(Err(status)) => Err(unreachable(&status)),
+            Err(_) => Err(broken(format!("leadership transfer request to node {} timed out", slot_of(self.target)))),
+        }
+    }
+}
+
+impl NetSnapshot<TypeConfig> for PeerLink {
+    type SnapshotData = SnapshotFile;
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
+        cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let file = snapshot.snapshot;
+        let path = file.path.clone();
+        let last = file.head.last.map_or(0, |id| id.index);
+        failpoint!("peer_snapshot::send::before", pass);
+        let head = pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote)) };
+        let (send, receive) = mpsc::channel(CHUNKS_IN_FLIGHT);
+        let request = self.transport.request(self.target, &self.member, ReceiverStream::new(receive));
+        let install = async {
+            let sending = send_chunks(file, head, send);
+            let (sent, answer) = tokio::join!(sending, client.install_snapshot(request));
+            if answer.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
+                self.look_for_damage(path).await;
+            }
+            let response = answer.map_err(|status| unreachable(&status))?.into_inner();
+            sent?;
+            failpoint!("peer_snapshot::answer::after", pass);
+            let vote = convert::vote_from_pb(response.vote).map_err(broken)?;
+            Ok(SnapshotResponse::new(vote))
+        };
+        let transfer = self.network.snapshots.transfers.begin();
+        let cancel = pin!(cancel);
+        let result = tokio::select! {
+            result = tokio::time::timeout(option.hard_ttl(), install) => match result {
+                Ok(result) => result.map_err(|error: RPCError<TypeConfig>| error.into()),
+                Err(_) => Err(broken("the snapshot was not installed in time").into()),
+            },
+            closed = cancel => Err(StreamingError::Closed(closed)),
+        };
+        if result.is_ok() {
+            transfer.arrived(self.target, last);
+        }
+        result
+    }
+}
+
+type Chunks = mpsc::Sender<pb::SnapshotChunk>;
+
+/// Reads the file in chunks, a few ahead, never the whole of it in memory.
+async fn send_chunks(file: SnapshotFile, head: pb::SnapshotHead, send: Chunks) -> Rpc<()> {
+    let part = |part| pb::SnapshotChunk { part: Some(part) };
+    let closed = |_| broken("the peer closed the snapshot stream");
+    send.send(part(pb::snapshot_chunk::Part::Head(head))).await.map_err(closed)?;
+    let mut source = spawn_blocking(move || file.reader()).await.map_err(broken)?.map_err(broken)?;
+    loop {
+        let read = spawn_blocking(move || {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let read = source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
+            read.map(|_| (source, chunk))
+        });
+        let (rest, chunk) = read.await.map_err(broken)?.map_err(broken)?;
+        source = rest;
+        if chunk.is_empty() {
+            return Ok(());
+        }
+        failpoint!("peer_snapshot::chunk::before", pass);
+        let sending = send.send(part(pb::snapshot_chunk::Part::Data(Bytes::from(chunk))));
+        tokio::time::timeout(CHUNK_TIMEOUT, sending).await.map_err(broken)?.map_err(closed)?;
+    }
+}

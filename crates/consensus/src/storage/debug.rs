@@ -1,0 +1,265 @@
+//! Reads the data folder of a stopped node, for `leasehold debug log`, the checker (invariant C1) and backups.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
+use std::time::SystemTime;
+
+use leasehold_platform::settings::shown_path;
+use leasehold_state_machine::storage::SnapshotFile;
+use leasehold_state_machine::{
+    AccessEntry, Batch, ChangeAccess, Command, EntryId, LEVEL_MAX, LeaderStamp, Operation, Outcome, StateMachine,
+    TokenHash, codec,
+};
+use openraft::entry::EntryPayload;
+use serde::Serialize;
+
+use crate::storage::backup::Backup;
+use crate::storage::data_dir::DataDir;
+use crate::storage::format_level::LevelGuard;
+use crate::storage::log::LogStore;
+use crate::storage::{Storage, past_addresses};
+use crate::types::clock::Clock;
+use crate::types::{Entry, Term, entry_id, slot_of, stored_membership};
+
+/// Why a log was not dumped, or not all of it.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    /// The folder is not that of a node, or its node is running.
+    #[error("{0}")]
+    Folder(String),
+    /// What is in it is damaged, or of another build.
+    #[error("{0}")]
+    Data(String),
+    /// The dump cannot be written.
+    #[error("cannot read the directory or write the dump: {0}")]
+    Output(#[from] std::io::Error),
+}
+
+const READ_BYTES: usize = 4 << 20;
+
+/// How many elections there were by the one with this term, as people count them.
+#[must_use]
+pub fn elections(term: u64) -> u64 {
+    Term(term).count()
+}
+
+/// One line of the dump.
+#[derive(Serialize)]
+struct Line {
+    index: u64,
+    term: u64,
+    leader: u64,
+    kind: &'static str,
+    /// The entry's stamp of log time, ms.
+    at: Option<u64>,
+    stamped: Option<LeaderStamp>,
+    /// Whether this node knew the entry to be committed when it last wrote that down.
+    committed: bool,
+    commands: Vec<Command>,
+    /// None for entries before the snapshot that the replay begins with.
+    outcomes: Option<Vec<Outcome>>,
+    /// Log time after the entry, ms.
+    now: Option<u64>,
+    /// State hash after the entry, hexadecimal.
+    hash: Option<String>,
+}
+
+/// The hashes of config-file passwords, with their names. A password could be guessed from its hash, so a dump shows the
+/// hash of the name instead.
+#[derive(Default)]
+struct Passwords(BTreeMap<TokenHash, String>);
+
+impl Passwords {
+    fn add_entry(&mut self, entry: &AccessEntry) {
+        self.0.extend(entry.password_hash().map(|hash| (hash, entry.name.clone())));
+    }
+
+    fn add_from(&mut self, operation: &Operation) {
+        match operation {
+            Operation::ChangeAccess(ChangeAccess::Configured { name, token, .. }) => {
+                self.0.insert(*token, name.clone());
+            }
+            Operation::Refound(refound) => refound.access.iter().for_each(|entry| self.add_entry(entry)),
+            _ => {}
+        }
+    }
+
+    fn redact(&self, line: String) -> String {
+        let stand_in = |name: &String| TokenHash::of(name.as_bytes()).to_string();
+        self.0.iter().fold(line, |line, (hash, name)| line.replace(&hash.to_string(), &stand_in(name)))
+    }
+}
+
+/// Writes every entry of the log as a JSON object on a line of its own, in index order. Each line has the outcomes of
+/// the entry and the state hash after it.
+///
+/// To get these, it replays the log on the newest snapshot, or on nothing if the log reaches back to the first entry.
+/// If there is a snapshot, the first line is about it: of kind `snapshot`, with the last entry that it includes.
+///
+/// The node must not be running. This blocks, and must be called within the async runtime.
+pub fn dump_log(data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
+    dump_log_on(&Storage::files(), data_dir, out)
+}
+
+/// As [`dump_log`], for a node that keeps its log on other storage.
+pub fn dump_log_on(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
+    let Stopped { _dir, log, mut state } = Stopped::open(storage, data_dir)?;
+    let mut passwords = Passwords::default();
+    state.access_entries().for_each(|entry| passwords.add_entry(entry));
+    let mut write = |line: &Line| -> Result<(), DumpError> {
+        line.commands.iter().for_each(|command| passwords.add_from(&command.operation));
+        let text = serde_json::to_string(line).map_err(std::io::Error::from)?;
+        Ok(writeln!(out, "{}", passwords.redact(text))?)
+    };
+    if let Some(last) = state.applied() {
+        write(&snapshot_line(&mut state, last))?;
+    }
+    replay(&log, &mut state, write)
+}
+
+/// What is to be saved of the cluster of a stopped node. It counts everything in the log of that node: what the node
+/// did not know to be committed may have been acknowledged.
+///
+/// This blocks, and must be called within the async runtime.
+pub fn backup_of(data_dir: &Path) -> Result<Backup, DumpError> {
+    // The cluster may have gone on without this node, and its tokens with it.
+    let last_written = std::fs::metadata(data_dir.join("log").join("mark")).and_then(|mark| mark.modified()).ok();
+    let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let Stopped { _dir, log, mut state } = Stopped::open(&Storage::files(), data_dir)?;
+    replay(&log, &mut state, |_| Ok(()))?;
+    let none = || {
+        DumpError::Folder(format!(
+            "{} does not belong to a cluster yet: there is nothing to back up",
+            shown_path(data_dir)
+        ))
+    };
+    let membership = stored_membership(state.membership())?;
+    let membership = membership.membership();
+    let voters = membership.voter_ids().filter_map(|id| Some((slot_of(id), membership.get_node(&id)?)));
+    let members = voters.map(|(node, member)| (node, member.peer_address.clone())).collect();
+    let time = last_written.unwrap_or_else(|| Clock::system().unix());
+    Backup::of(&state, state.longest_lease_ms(), time, members, past_addresses::read(data_dir).addresses)
+        .ok_or_else(none)
+}
+
+/// The log of a stopped node, and the tables that its entries are to be applied to.
+struct Stopped {
+    /// Locked.
+    _dir: DataDir,
+    log: LogStore,
+    state: StateMachine,
+}
+
+impl Stopped {
+    fn open(storage: &Storage, data_dir: &Path) -> Result<Self, DumpError> {
+        let failed = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
+        if !data_dir.join("log").exists() {
+            return Err(DumpError::Folder(format!(
+                "{} is not a node's data directory: it has no log",
+                shown_path(data_dir)
+            )));
+        }
+        let dir = DataDir::lock(data_dir).map_err(|error| DumpError::Folder(error.to_string()))?;
+        let log = LogStore::open(&dir.log(), storage).map_err(|error| failed(&error))?;
+        let purged = log.purged().map(|id| id.index);
+        let state = match purged {
+            None => StateMachine::new(),
+            Some(_) => {
+                let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(|error| failed(&error))?;
+                let snapshot =
+                    snapshot.ok_or_else(|| DumpError::Data("the log was purged and there is no snapshot".into()))?;
+                let head = snapshot.state_head().map_err(|error| failed(&error))?;
+                let level = LevelGuard::new(LEVEL_MAX);
+                level.check_tables("snapshot", &snapshot.path, head.level).map_err(|error| failed(&error))?;
+                snapshot.load().map_err(|error| failed(&error))?
+            }
+        };
+        Ok(Self { _dir: dir, log, state })
+    }
+}
+
+/// Applies all entries of a log, and tells of each.
+fn replay(
+    log: &LogStore,
+    state: &mut StateMachine,
+    mut tell: impl FnMut(&Line) -> Result<(), DumpError>,
+) -> Result<(), DumpError> {
+    let failed = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
+    let purged = log.purged().map(|id| id.index);
+    let committed = log.committed().map_or(0, |id| id.index);
+    let (mut next, end) = (purged.map_or(0, |index| index + 1), log.last().map_or(0, |id| id.index + 1));
+    while next < end {
+        let entries = log.read(next, end, READ_BYTES).map_err(|error| failed(&error))?;
+        if entries.is_empty() {
+            return Err(DumpError::Data(format!(
+                "log entry {next} is missing, although the log ends at entry {}",
+                end - 1
+            )));
+        }
+        for entry in entries {
+            next = entry.log_id.index + 1;
+            tell(&line(state, entry, committed)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// What the replay begins with.
+fn snapshot_line(state: &mut StateMachine, last: EntryId) -> Line {
+    Line {
+        index: last.index,
+        term: last.leader.term,
+        leader: last.leader.node,
+        kind: "snapshot",
+        at: None,
+        stamped: None,
+        committed: true,
+        commands: Vec::new(),
+        outcomes: None,
+        now: Some(state.now().0),
+        hash: Some(format!("{:032x}", state.state_hash())),
+    }
+}
+
+fn line(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<Line, DumpError> {
+    let id = entry_id(entry.log_id);
+    let applies = state.applied().is_none_or(|applied| applied.index < id.index);
+    let (kind, batch): (_, Option<Batch>) = match &entry.payload {
+        EntryPayload::Blank => ("blank", None),
+        EntryPayload::Membership(_) => ("membership", None),
+        EntryPayload::Normal(bytes) => {
+            let batch = codec::decode_batch(&bytes.0);
+            ("normal", Some(batch.map_err(|error| DumpError::Data(format!("log entry {}: {error}", id.index)))?))
+        }
+    };
+    if let Some(batch) = batch.as_ref().filter(|_| applies) {
+        let level = LevelGuard::new(LEVEL_MAX);
+        level.check_batch(id.index, batch, state).map_err(|error| DumpError::Data(error.to_string()))?;
+    }
+    let outcomes = applies.then(|| match (&entry.payload, &batch) {
+        (EntryPayload::Membership(membership), _) => {
+            state.apply_membership(id, codec::encode(membership));
+            Vec::new()
+        }
+        (_, Some(batch)) => state.apply(id, batch).outcomes,
+        (_, None) => {
+            state.apply_blank(id);
+            Vec::new()
+        }
+    });
+    let (at, stamped) = batch.as_ref().map(|batch| (batch.at.0, batch.stamped_by)).unzip();
+    Ok(Line {
+        index: id.index,
+        term: id.leader.term,
+        leader: id.leader.node,
+        kind,
+        at,
+        stamped,
+        committed: id.index <= committed,
+        commands: batch.map(|batch| batch.commands).unwrap_or_default(),
+        outcomes,
+        now: applies.then(|| state.now().0),
+        hash: applies.then(|| format!("{:032x}", state.state_hash())),
+    })
+}

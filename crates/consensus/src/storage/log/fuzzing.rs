@@ -1,0 +1,178 @@
+//! What the fuzz targets of the log do with an input: records, the mark, and whole files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::TypeConfigExt as _;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use super::format::{self, BLOCK_BYTES, Header, PREFIX_BYTES, Record};
+use super::mark::{self, Mark};
+use super::record::{StoredLogId, StoredVote, from_stored, to_stored};
+use super::wal::WalState;
+use super::{FORMAT_FILE, FORMAT_MAGIC, FORMAT_VERSION, LogStore, MARK_FILE, files};
+use crate::fuzzing::entries;
+use crate::storage::Storage;
+use crate::types::{LeaderId, LogId, Term, TypeConfig, Vote};
+
+/// More than a log of this has entries.
+const INDEX_MAX: u64 = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
+
+/// A record as a file has it, without length and checksum.
+fn body(record: &Record) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    record.encode(0, &mut bytes).expect("it is short enough");
+    bytes.split_off(PREFIX_BYTES)
+}
+
+/// Records of these bodies, as a file has them after what has this checksum.
+fn chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for body in bodies {
+        let length = u32::try_from(body.len()).expect("inputs are short").to_le_bytes();
+        checksum = format::checksum(checksum, length, body);
+        bytes.extend_from_slice(&length);
+        bytes.extend_from_slice(&checksum.to_le_bytes());
+        bytes.extend_from_slice(body);
+    }
+    bytes
+}
+
+/// The body of a record.
+pub(crate) fn run_records(data: &[u8]) -> bool {
+    let bytes = chained(7, std::iter::once(data));
+    let Ok(Some((record, length, checksum))) = Record::decode(&bytes, 7) else { return false };
+    assert_eq!(length, bytes.len());
+    let mut again = Vec::new();
+    assert_eq!(record.encode(7, &mut again).ok(), Some(checksum));
+    assert_eq!(Record::decode(&again, 7).ok().flatten(), Some((record.clone(), length, checksum)));
+    if let Record::Entry(id, payload) = record {
+        let Ok(entry) = from_stored((id, payload)) else { return false };
+        let again = to_stored(entry.clone());
+        assert_eq!(again.0, id);
+        assert_eq!(from_stored(again).ok(), Some(entry));
+    }
+    true
+}
+
+pub(crate) fn seeds_of_records() -> Vec<Vec<u8>> {
+    let leader_id = LeaderId { term: Term(3), node_id: 1 };
+    let id = StoredLogId::from(LogId { leader_id, index: 9 });
+    let vote = StoredVote::from(Vote { leader_id, committed: true });
+    let others =
+        [Record::CutBack(Some(id)), Record::CutBack(None), Record::Purge(id), Record::Vote(vote), Record::Commit(id)];
+    let entries = entries().into_iter().map(to_stored).map(|(id, payload)| Record::Entry(id, payload));
+    entries.chain(others).map(|record| body(&record)).collect()
+}
+
+/// One slot of the mark; with an odd first byte its CRC is put right.
+pub(crate) fn run_marks(data: &[u8]) -> bool {
+    let Some((mode, bytes)) = data.split_first() else { return false };
+    let mut slot = [0; mark::SLOT_BYTES];
+    let length = bytes.len().min(slot.len());
+    slot[..length].copy_from_slice(&bytes[..length]);
+    if mode % 2 == 1 {
+        let crc = crc32fast::hash(&slot[..mark::CONTENT_BYTES]);
+        slot[mark::CONTENT_BYTES..mark::CONTENT_BYTES + 4].copy_from_slice(&crc.to_le_bytes());
+    }
+    let Ok(Some((sequence, mark))) = mark::decode(&slot) else { return false };
+    let again = mark::encode(sequence, mark);
+    assert_eq!(mark::decode(&again).ok(), Some(Some((sequence, mark))));
+    true
+}
+
+pub(crate) fn seeds_of_marks() -> Vec<Vec<u8>> {
+    let leader_id = LeaderId { term: Term(3), node_id: 1 };
+    let last = Some(StoredLogId::from(LogId { leader_id, index: 9 }));
+    let vote = Some(StoredVote::from(Vote { leader_id, committed: true }));
+    let marks = [Mark { last, vote }, Mark { last, vote: None }, Mark::default()];
+    let seed = |mark| [vec![0], mark::encode(7, mark).to_vec()].concat();
+    marks.into_iter().map(seed).collect()
+}
+
+fn runtime() -> &'static Runtime {
+    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+    RUNTIME.get_or_init(|| {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(1).enable_all().build().expect("a runtime")
+    })
+}
+
+/// Reads the input as a file of the log, in a folder that is otherwise whole. If the first byte is odd, the input is a
+/// list of record bodies, each after its length in two bytes. The header and the checksums are then added. The log must
+/// be refused, or everything in it must be readable.
+pub(crate) fn run_files(data: &[u8]) -> bool {
+    let Some((mode, bytes)) = data.split_first() else { return false };
+    let content = if mode % 2 == 1 { with_checksums(bytes) } else { bytes.to_vec() };
+    let dir = TempDir::new().expect("a temporary folder");
+    let wal = dir.path().join("wal");
+    fs::create_dir_all(&wal).expect("a folder in it");
+    files::write_record(&dir.path().join(FORMAT_FILE), FORMAT_MAGIC, FORMAT_VERSION, &[]).expect("a file in it");
+    fs::write(wal.join(FIRST_FILE), content).expect("a file in it");
+    let _in_runtime = runtime().enter();
+    let Ok(log) = LogStore::open(dir.path(), &Storage::files()) else { return false };
+    let (purged, last) = (log.purged().map(|id| id.index), log.last().map(|id| id.index));
+    let _ = log.committed();
+    let from = purged.map_or(0, |index| index.saturating_add(1));
+    let to = last.map_or(0, |index| index.saturating_add(1));
+    log.read(from, to.min(from.saturating_add(INDEX_MAX)), READ_BYTES).is_ok()
+}
+
+const FIRST_FILE: &str = "0000000000000001.wal";
+
+fn with_checksums(mut bytes: &[u8]) -> Vec<u8> {
+    let mut bodies = Vec::new();
+    while let Some((length, rest)) = bytes.split_first_chunk::<2>() {
+        let (body, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
+        bodies.push(body);
+        bytes = rest;
+    }
+    let header = Header { number: 1, follows: 0, state: WalState::default() }.encode();
+    [header.bytes, chained(header.checksum, bodies.into_iter())].concat()
+}
+
+pub(crate) fn seeds_of_files() -> Vec<Vec<u8>> {
+    let dir = TempDir::new().expect("a temporary folder");
+    let content = runtime().block_on(async {
+        let mut log = LogStore::open(dir.path(), &Storage::files()).expect("a new log");
+        let leader_id = LeaderId { term: Term(3), node_id: 1 };
+        log.save_vote(&Vote { leader_id, committed: true }).await.expect("a vote in it");
+        let (done, flushed) = TypeConfig::oneshot();
+        log.append(entries(), IOFlushed::signal(done)).await.expect("entries in it");
+        flushed.await.expect("an answer").expect("entries on disk");
+        log.truncate_after(Some(LogId { leader_id, index: 3 })).await.expect("it is cut back");
+        log.save_committed(Some(LogId { leader_id, index: 2 })).await.expect("a commit in it");
+        log.purge_through(LogId { leader_id, index: 1 }).await.expect("it is purged");
+        fs::read(only_file(&dir.path().join("wal"))).expect("its file")
+    });
+    let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+    let content = &content[..end];
+    assert!(dir.path().join(MARK_FILE).exists());
+    vec![[&[0], content].concat(), [vec![1], as_records(content)].concat()]
+}
+
+/// Takes header and checksums out again.
+fn as_records(content: &[u8]) -> Vec<u8> {
+    let (_, mut checksum) = Header::decode(&content[..BLOCK_BYTES]).expect("a header").expect("a header");
+    let (mut records, mut rest) = (Vec::new(), &content[BLOCK_BYTES..]);
+    while let Ok(Some((_, length, next))) = Record::decode(rest, checksum) {
+        let body = &rest[PREFIX_BYTES..length];
+        records.extend_from_slice(&u16::try_from(body.len()).expect("records of seeds are short").to_le_bytes());
+        records.extend_from_slice(body);
+        (rest, checksum) = (&rest[length..], next);
+    }
+    records
+}
+
+fn only_file(wal: &Path) -> PathBuf {
+    let paths = fs::read_dir(wal).expect("the folder of the log").map(|entry| entry.expect("its entry").path());
+    let mut files: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|kind| kind == "wal")).collect();
+    assert_eq!(files.len(), 1);
+    let file = files.remove(0);
+    assert!(file.ends_with(FIRST_FILE), "{} is not the name of a first file", file.display());
+    file
+}

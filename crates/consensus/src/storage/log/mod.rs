@@ -1,0 +1,355 @@
+//! The durable Raft log and vote: openraft's log store.
+//!
+//! Appends are readable at once, and acknowledged when they are on disk. A failed fsync is never tried again as if
+//! nothing had happened: openraft stops the node.
+//!
+//! This folder uses only the modules beside the folders, and no other folder.
+
+#[cfg(test)]
+mod crash_tests;
+mod file_system;
+mod flusher;
+mod format;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
+mod mark;
+mod record;
+mod replay;
+mod segments;
+#[cfg(test)]
+mod sync_tests;
+#[cfg(test)]
+mod tests;
+mod wal;
+mod writer;
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+#[cfg(test)]
+pub(crate) use crash_tests::SmallFiles;
+pub use flusher::Synced;
+use flusher::{Flusher, Waiting};
+use leasehold_failpoints::failpoint;
+use leasehold_state_machine::storage::files;
+pub use mark::MarkBytes;
+use mark::MarkFile;
+pub(crate) use mark::open as open_mark;
+use openraft::OptionalSend;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
+pub use record::{StoredLogId, StoredPayload, StoredVote};
+use record::{from_stored, to_stored};
+use tokio::sync::oneshot;
+pub(crate) use wal::open as open_wal;
+pub use wal::{Wal, WalState};
+
+use crate::storage::{Storage, remedy};
+use crate::types::histogram::Distribution;
+use crate::types::runtime::spawn_blocking;
+use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
+
+const FORMAT_FILE: &str = "format";
+const MARK_FILE: &str = "mark";
+const FORMAT_MAGIC: [u8; 8] = *b"LHRAFTLG";
+const FORMAT_VERSION: u8 = 2;
+/// The most bytes of entries that one read returns, except that it returns at least one entry. One append message
+/// carries as much, and has to get through a slow link within [`crate::raft::network::APPEND_TIMEOUT`].
+const READ_BYTES_MAX: usize = 512 << 10;
+
+/// The log cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LogError {
+    /// The file that marks the format.
+    #[error("{}", remedy::of_record(.0))]
+    Format(#[from] files::RecordError),
+    /// An error of the file system, or a damaged record. A node never votes or serves from a damaged log, because that
+    /// may have forgotten a vote or an entry that was acknowledged.
+    #[error("the Raft log in {path} cannot be used: {source}. {}", remedy::of(source))]
+    Open {
+        /// Folder of the log.
+        path: PathBuf,
+        /// What is wrong.
+        source: io::Error,
+    },
+}
+
+/// Log and vote of one node. Cheap to clone: the clones are openraft's readers.
+#[derive(Clone)]
+pub(crate) struct LogStore {
+    log: Arc<Mutex<Box<dyn Wal>>>,
+    flusher: Arc<Flusher>,
+}
+
+impl LogStore {
+    /// Opens the log in `dir`, or makes an empty one. Blocks.
+    pub(crate) fn open(dir: &Path, storage: &Storage) -> Result<Self, LogError> {
+        let io = |source| LogError::Open { path: dir.to_path_buf(), source };
+        let log_dir = dir.join("wal");
+        let marker = dir.join(FORMAT_FILE);
+        if files::read_record(&marker, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
+            // An empty folder is what a node leaves that ends while it makes its log.
+            if !is_empty(&log_dir).map_err(io)? || dir.join(MARK_FILE).exists() {
+                return Err(io(io::Error::new(io::ErrorKind::InvalidData, format!("{} is missing", marker.display()))));
+            }
+            failpoint!("log::create::before").map_err(io)?;
+            std::fs::create_dir_all(&log_dir).map_err(io)?;
+            failpoint!("log::create::after").map_err(io)?;
+            files::sync_dir(dir).map_err(io)?;
+            files::write_record(&marker, FORMAT_MAGIC, FORMAT_VERSION, &[])?;
+        }
+        let mark_path = dir.join(MARK_FILE);
+        failpoint!("log::open::before").map_err(io)?;
+        let log = storage.backend().open_log(&log_dir).map_err(io)?;
+        failpoint!("log::open::after").map_err(io)?;
+        let mark =
+            storage.backend().open_mark(&mark_path).and_then(|bytes| MarkFile::open(bytes, &mark_path)).map_err(io)?;
+        check_against_mark(&log.state(), &mark).map_err(io)?;
+        let log = Arc::new(Mutex::new(log));
+        Ok(Self { flusher: Flusher::start(&log, mark), log })
+    }
+
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.log.lock().state().last.map(LogId::from)
+    }
+
+    /// The leader that this node has voted for, and the last entry.
+    pub(crate) fn vote_and_last(&self) -> (Option<LeaderId>, Option<LogId>) {
+        let state = self.log.lock().state();
+        (state.vote.map(|vote| Vote::from(vote).leader_id), state.last.map(LogId::from))
+    }
+
+    pub(crate) fn purged(&self) -> Option<LogId> {
+        self.log.lock().state().purged.map(LogId::from)
+    }
+
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.log.lock().state().committed.map(LogId::from)
+    }
+
+    /// The entries from `from` up to and without `to`, as far as the log has them. Returns at most `bytes_max`, but at
+    /// least one entry. Blocks if they are not in memory.
+    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        let stored = self.log.lock().read(from, to, bytes_max)?;
+        stored.into_iter().map(from_stored).collect()
+    }
+
+    /// As [`Self::read`], but without holding up other callers while the disk is slow.
+    async fn read_or_fetch(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        loop {
+            let (fetch, purged) = {
+                let log = self.log.lock();
+                let Some(fetch) = log.fetch(from, to, bytes_max) else {
+                    // The entries are in memory, for as long as the log is locked.
+                    let stored = log.read(from, to, bytes_max)?;
+                    drop(log);
+                    return stored.into_iter().map(from_stored).collect();
+                };
+                (fetch, log.state().purged)
+            };
+            let stored = spawn_blocking(fetch).await.map_err(io::Error::other)?;
+            if stored.is_err() && self.log.lock().state().purged != purged {
+                // The log was purged meanwhile, so its file may already be used for other entries.
+                continue;
+            }
+            return stored?.into_iter().map(from_stored).collect();
+        }
+    }
+
+    /// How long it took to write the log to the disk.
+    pub(crate) fn sync_times(&self) -> Distribution {
+        self.flusher.times.read()
+    }
+
+    /// None while the log takes no more than `bytes_max`. After that, the last entry that has to go for the log to take
+    /// about half of it.
+    pub(crate) fn excess(&self, bytes_max: u64) -> Option<u64> {
+        let log = self.log.lock();
+        log.last_beyond(bytes_max).and_then(|_| log.last_beyond(bytes_max / 2))
+    }
+
+    /// Whether the log has another entry at this one's index.
+    pub(crate) fn contradicts(&self, id: LogId) -> io::Result<bool> {
+        let found = self.log.lock().read(id.index, id.index.saturating_add(1), 1)?;
+        Ok(found.first().is_some_and(|(found, _)| LogId::from(*found) != id))
+    }
+
+    /// Everything written so far is on disk when this returns.
+    async fn sync(&self) -> io::Result<()> {
+        let (done, synced) = oneshot::channel();
+        self.flusher.sync(&mut **self.log.lock(), Waiting::Task(done));
+        synced.await.map_err(|_| io::Error::other("the log worker has stopped"))?
+    }
+
+    fn forget_through(&self, id: StoredLogId) -> io::Result<()> {
+        let mut log = self.log.lock();
+        // The last entry may be of a later term than this one and have a lower index. A former leader left it, and a
+        // snapshot corrects it. To remove it is a cut, and a cut is marked first.
+        if log.state().last.is_some_and(|last| last > id && last.index() < id.index()) {
+            self.flusher.cut_back(Some(id))?;
+        }
+        log.purge(id)
+    }
+
+    /// Forgets everything through `id`, which may lie beyond the last entry (the checkpoint is ahead of the log).
+    pub(crate) async fn purge_through(&self, id: LogId) -> io::Result<()> {
+        failpoint!("recovery::purge::before")?;
+        self.forget_through(id.into())?;
+        self.sync().await?;
+        failpoint!("recovery::purge::after")
+    }
+
+    /// Makes everything durable at the end, the last committed id too.
+    pub(crate) async fn close(&self) -> io::Result<()> {
+        self.sync().await
+    }
+}
+
+/// Whether there is no such folder, or nothing in it.
+fn is_empty(dir: &Path) -> io::Result<bool> {
+    match std::fs::read_dir(dir) {
+        Ok(mut entries) => Ok(entries.next().is_none()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// An entry, for people.
+fn entry(id: Option<StoredLogId>) -> String {
+    id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()))
+}
+
+/// Where a log ends, for people.
+fn end(last: Option<StoredLogId>) -> String {
+    last.map_or_else(|| "it is empty".to_owned(), |_| format!("it ends at {}", entry(last)))
+}
+
+/// Refuses a log that contradicts itself, or has less than this node acknowledged.
+fn check_against_mark(state: &WalState, mark: &MarkFile) -> io::Result<()> {
+    let mark = mark.get();
+    let damaged = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    if state.last < state.purged {
+        return damaged(format!("{}, but was purged through {}", end(state.last), entry(state.purged)));
+    }
+    if state.last < mark.last {
+        return damaged(format!("{}, but {} was acknowledged: the disk lost data", end(state.last), entry(mark.last)));
+    }
+    if state.vote < mark.vote {
+        return damaged("it is missing this node's last vote: the disk lost data".to_owned());
+    }
+    Ok(())
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let from = match range.start_bound() {
+            Bound::Included(index) => *index,
+            Bound::Excluded(index) => index.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let to = match range.end_bound() {
+            Bound::Included(index) => index.saturating_add(1),
+            Bound::Excluded(index) => *index,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.read_or_fetch(from, to, usize::MAX).await
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        self.read_or_fetch(start, end, READ_BYTES_MAX).await
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(self.log.lock().state().vote.map(Vote::from))
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        Ok(LogState { last_purged_log_id: self.purged(), last_log_id: self.last() })
+    }
+
+    async fn get_log_reader(&mut self) -> Self::LogReader {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        failpoint!("vote::save::before")?;
+        self.log.lock().save_vote((*vote).into())?;
+        failpoint!("vote::sync::before")?;
+        self.sync().await?;
+        failpoint!("vote::save::after")
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        // This is only a hint for the next start, and goes to disk with the next append. It never goes beyond the last
+        // entry.
+        let mut log = self.log.lock();
+        if let Some(committed) = committed.map(StoredLogId::from)
+            && log.state().last.is_some_and(|last| last >= committed)
+            && log.state().committed.is_none_or(|known| known < committed)
+        {
+            failpoint!("log::commit::before")?;
+            log.commit(committed)?;
+            failpoint!("log::commit::after")?;
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        Ok(self.committed())
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut log = self.log.lock();
+        failpoint!("log::append::before")?;
+        log.append(&mut entries.into_iter().map(to_stored))?;
+        failpoint!("log::append::after")?;
+        self.flusher.sync(&mut **log, Waiting::Append(callback));
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
+        // This is durable with whatever is written next, because the records of a log keep their order.
+        let mut log = self.log.lock();
+        let held = log.state();
+        let from = last.map_or(0, |id| id.index + 1);
+        let from = from.max(held.purged.map_or(0, |id| id.index() + 1));
+        if held.last.is_some_and(|last| last.index() >= from) {
+            failpoint!("log::truncate::before")?;
+            self.flusher.cut_back(last.map(StoredLogId::from).max(held.purged))?;
+            failpoint!("log::cut::after")?;
+            log.truncate(from)?;
+            failpoint!("log::truncate::after")?;
+        }
+        Ok(())
+    }
+
+    async fn purge(&mut self, id: LogId) -> Result<(), io::Error> {
+        failpoint!("log::purge::before")?;
+        self.forget_through(id.into())?;
+        failpoint!("log::purge::after")?;
+        let (done, _) = oneshot::channel();
+        // Files are removed once the purge is on disk. No caller has to wait for that.
+        self.flusher.sync(&mut **self.log.lock(), Waiting::Task(done));
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! What the Raft log holds, in the shapes that are stored.
+
+use std::io;
+
+use bytes::Bytes;
+use leasehold_state_machine::codec;
+use openraft::entry::EntryPayload;
+
+use super::format::{damaged, take};
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, Vote, decode_membership};
+
+/// A log id: leader's term and node, index. Ordered as in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredLogId {
+    term: u64,
+    node: u64,
+    index: u64,
+}
+
+impl StoredLogId {
+    /// The entry's index.
+    #[must_use]
+    pub fn index(self) -> u64 {
+        self.index
+    }
+
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        put_words(out, &[self.term, self.node, self.index]);
+    }
+
+    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
+        let [term, node, index] = take_words(bytes)?;
+        if index == u64::MAX {
+            return Err(damaged("log index overflow".to_owned()));
+        }
+        Ok(Self { term, node, index })
+    }
+}
+
+impl From<LogId> for StoredLogId {
+    fn from(id: LogId) -> Self {
+        Self { term: id.leader_id.term.0, node: id.leader_id.node_id, index: id.index }
+    }
+}
+
+impl From<StoredLogId> for LogId {
+    fn from(id: StoredLogId) -> Self {
+        Self { leader_id: LeaderId { term: Term(id.term), node_id: id.node }, index: id.index }
+    }
+}
+
+/// A vote: for which node, in which term, and whether a quorum granted it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredVote {
+    term: u64,
+    node: u64,
+    committed: bool,
+}
+
+impl From<Vote> for StoredVote {
+    fn from(vote: Vote) -> Self {
+        Self { term: vote.leader_id.term.0, node: vote.leader_id.node_id, committed: vote.committed }
+    }
+}
+
+impl From<StoredVote> for Vote {
+    fn from(vote: StoredVote) -> Self {
+        Self { leader_id: LeaderId { term: Term(vote.term), node_id: vote.node }, committed: vote.committed }
+    }
+}
+
+impl StoredVote {
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        put_words(out, &[self.term, self.node, u64::from(self.committed)]);
+    }
+
+    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
+        let [term, node, committed] = take_words(bytes)?;
+        if committed > 1 {
+            return Err(damaged(format!("invalid vote flag {committed}")));
+        }
+        Ok(Self { term, node, committed: committed == 1 })
+    }
+}
+
+/// An entry's payload: a kind, and the bytes as the proposer encoded them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredPayload {
+    kind: Kind,
+    bytes: Bytes,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Blank = 0,
+    Batch = 1,
+    Membership = 2,
+}
+
+impl StoredPayload {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let length = u32::try_from(self.bytes.len()).expect("an entry is much shorter");
+        out.push(self.kind as u8);
+        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(&self.bytes);
+    }
+
+    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
+        let kind = match take(bytes)? {
+            [0] => Kind::Blank,
+            [1] => Kind::Batch,
+            [2] => Kind::Membership,
+            [other] => return Err(damaged(format!("unknown entry kind {other}"))),
+        };
+        let length = u32::from_le_bytes(take(bytes)?) as usize;
+        if length > codec::VALUE_BYTES_MAX {
+            return Err(damaged(format!("entry too large: {length} bytes (maximum: {})", codec::VALUE_BYTES_MAX)));
+        }
+        let (payload, rest) = bytes.split_at_checked(length).ok_or_else(|| damaged("truncated entry".to_owned()))?;
+        *bytes = rest;
+        Ok(Self { kind, bytes: Bytes::copy_from_slice(payload) })
+    }
+
+    /// Bytes of the payload.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Whether it has none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+}
+
+/// Takes an entry apart for the log.
+pub(crate) fn to_stored(entry: Entry) -> (StoredLogId, StoredPayload) {
+    let (kind, bytes) = match entry.payload {
+        EntryPayload::Blank => (Kind::Blank, Bytes::new()),
+        EntryPayload::Normal(batch) => (Kind::Batch, batch.0),
+        EntryPayload::Membership(membership) => (Kind::Membership, Bytes::from(codec::encode(&membership))),
+    };
+    (entry.log_id.into(), StoredPayload { kind, bytes })
+}
+
+/// Puts an entry together again.
+pub(crate) fn from_stored((id, payload): (StoredLogId, StoredPayload)) -> io::Result<Entry> {
+    let payload = match payload.kind {
+        Kind::Blank => EntryPayload::Blank,
+        Kind::Batch => EntryPayload::Normal(BatchBytes(payload.bytes)),
+        Kind::Membership => {
+            let membership = decode_membership(&payload.bytes);
+            EntryPayload::Membership(membership.map_err(|error| damaged(format!("log entry {}: {error}", id.index)))?)
+        }
+    };
+    Ok(Entry { log_id: id.into(), payload })
+}
+
+fn put_words(out: &mut Vec<u8>, words: &[u64]) {
+    words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
+}
+
+fn take_words<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u64; N]> {
+    let mut words = [0; N];
+    for word in &mut words {
+        *word = u64::from_le_bytes(take(bytes)?);
+    }
+    Ok(words)
+}

@@ -1,0 +1,290 @@
+//! What the log store does with damage and after a crash.
+
+use std::fs;
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::entry::EntryPayload;
+use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
+use openraft::type_config::TypeConfigExt as _;
+use tempfile::TempDir;
+
+use super::crash_tests::{SmallFiles, content_bytes, log_files, newest_file};
+use super::mark::MarkFile;
+use super::segments::Sizes;
+use super::{LogStore, StoredLogId, WalState, check_against_mark, open_mark, to_stored, wal};
+use crate::storage::Storage;
+use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
+
+const LEADER: LeaderId = LeaderId { term: Term(3), node_id: 1 };
+
+fn entry(index: u64) -> Entry {
+    let payload = EntryPayload::Normal(BatchBytes(Bytes::from(vec![u8::try_from(index % 251).unwrap(); 200])));
+    Entry { log_id: LogId { leader_id: LEADER, index }, payload }
+}
+
+fn open(dir: &Path) -> Result<LogStore, super::LogError> {
+    LogStore::open(dir, &Storage::files())
+}
+
+async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Send) {
+    let (done, flushed) = TypeConfig::oneshot();
+    let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
+    log.append(entries, IOFlushed::signal(done)).await.unwrap();
+    flushed.await.unwrap().unwrap();
+}
+
+/// A log of a hundred entries with a vote, closed as a kill leaves it.
+async fn fill(dir: &Path) {
+    let mut log = open(dir).unwrap();
+    log.save_vote(&Vote { leader_id: LEADER, committed: true }).await.unwrap();
+    append(&mut log, 0..100).await;
+}
+
+async fn filled() -> TempDir {
+    let dir = TempDir::new().unwrap();
+    fill(dir.path()).await;
+    dir
+}
+
+#[tokio::test]
+async fn what_was_acknowledged_is_there_after_reopening() {
+    let dir = filled().await;
+    let mut log = open(dir.path()).unwrap();
+    assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..100).map(entry).collect::<Vec<_>>());
+    assert_eq!(log.read_vote().await.unwrap(), Some(Vote { leader_id: LEADER, committed: true }));
+}
+
+/// A process can be killed after it made the folder of its log, and before it marked the format. It has to start again.
+/// The failpoint `log::create::after` ends a process there.
+#[tokio::test]
+async fn folder_that_was_only_begun_is_made_anew() {
+    let dir = TempDir::new().unwrap();
+    fs::create_dir(dir.path().join("wal")).unwrap();
+    fill(dir.path()).await;
+    drop(open(dir.path()).unwrap());
+    // One that was used is not new, whatever is missing.
+    fs::remove_file(dir.path().join("format")).unwrap();
+    assert!(open(dir.path()).is_err());
+    fs::remove_dir_all(dir.path().join("wal")).unwrap();
+    assert!(open(dir.path()).is_err(), "its mark tells of a log");
+}
+
+#[tokio::test]
+async fn entries_are_readable_before_they_are_durable() {
+    let dir = TempDir::new().unwrap();
+    let mut log = open(dir.path()).unwrap();
+    let (done, flushed) = TypeConfig::oneshot();
+    log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
+    assert_eq!(log.try_get_log_entries(0..1).await.unwrap(), [entry(0)]);
+    flushed.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_log_that_was_cut_back_on_purpose_opens() {
+    let dir = filled().await;
+    let mut log = open(dir.path()).unwrap();
+    log.truncate_after(Some(LogId { leader_id: LEADER, index: 49 })).await.unwrap();
+    log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: 2 }, committed: false }).await.unwrap();
+    drop(log);
+    let log = open(dir.path()).unwrap();
+    assert_eq!(log.last().unwrap().index, 49);
+}
+
+#[tokio::test]
+async fn purging_beyond_the_end_opens() {
+    let dir = filled().await;
+    let log = open(dir.path()).unwrap();
+    log.purge_through(LogId { leader_id: LEADER, index: 150 }).await.unwrap();
+    drop(log);
+    let log = open(dir.path()).unwrap();
+    assert_eq!((log.purged().unwrap().index, log.last().unwrap().index), (150, 150));
+}
+
+/// A record that is damaged looks like the end of the log.
+#[tokio::test]
+async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
+    let dir = filled().await;
+    let chunk = newest_file(dir.path());
+    let healthy = fs::read(&chunk).unwrap();
+    // Every byte of a few records in the middle, headers and lengths among them.
+    let middle = content_bytes(&healthy) / 2;
+    for at in middle..middle + 600 {
+        let mut damaged = healthy.clone();
+        damaged[at] ^= 0xFF;
+        fs::write(&chunk, &damaged).unwrap();
+        match open(dir.path()) {
+            Err(error) => {
+                let error = error.to_string();
+                assert!(error.contains(&dir.path().display().to_string()) && !error.contains("locked"), "{error}");
+            }
+            Ok(mut log) => {
+                let entries = log.try_get_log_entries(0..200).await.unwrap();
+                assert_eq!(entries, (0..100).map(entry).collect::<Vec<_>>(), "byte {at} was flipped unnoticed");
+            }
+        }
+        // Opening may have cut the file; each round begins with the healthy one.
+        fs::write(&chunk, &healthy).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
+    let dir = filled().await;
+    let chunk = newest_file(dir.path());
+    let file = fs::File::options().write(true).open(&chunk).unwrap();
+    let end = content_bytes(&fs::read(&chunk).unwrap()) as u64;
+    file.set_len(end - 37).unwrap();
+    let error = open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains("was acknowledged"), "{error}");
+    assert!(error.contains("it will rejoin"), "{error}");
+}
+
+/// The file system refuses to open it, as it does for want of permission.
+#[tokio::test]
+async fn a_file_that_cannot_be_read_is_named_and_not_called_damaged() {
+    let dir = filled().await;
+    let file = newest_file(dir.path());
+    fs::remove_file(&file).unwrap();
+    std::os::unix::fs::symlink(&file, &file).unwrap();
+    let error = open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains(&*file.to_string_lossy()) && error.contains("keep the directory"), "{error}");
+    assert!(!error.contains("rejoin"), "{error}");
+}
+
+#[tokio::test]
+async fn a_torn_record_that_nobody_was_told_of_is_dropped() {
+    let dir = filled().await;
+    let chunk = newest_file(dir.path());
+    let bytes = fs::read(&chunk).unwrap();
+    let end = content_bytes(&bytes);
+    // The first half of a record, as a kill in the middle of a write leaves it.
+    let mut file = fs::File::options().write(true).open(&chunk).unwrap();
+    file.seek(SeekFrom::Start(end as u64)).unwrap();
+    let start = end - 250;
+    file.write_all(&bytes[start..start + 100]).unwrap();
+    drop(file);
+    let mut log = open(dir.path()).unwrap();
+    assert_eq!(log.try_get_log_entries(0..200).await.unwrap().len(), 100);
+    // What comes next is found again, whatever lies behind the torn one.
+    append(&mut log, 100..120).await;
+    drop(log);
+    let mut log = open(dir.path()).unwrap();
+    assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..120).map(entry).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_damaged_mark_is_refused() {
+    let dir = filled().await;
+    let path = dir.path().join("mark");
+    let mut file = fs::File::options().read(true).write(true).open(&path).unwrap();
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).unwrap();
+    file.seek(SeekFrom::Start(0)).unwrap();
+    file.write_all(&vec![0xAA; bytes.len()]).unwrap();
+    let error = open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains("mark is corrupt"), "{error}");
+}
+
+#[tokio::test]
+async fn another_format_version_is_refused_by_name() {
+    let dir = filled().await;
+    let path = dir.path().join("format");
+    leasehold_state_machine::storage::files::write_record(&path, *b"LHRAFTLG", 99, &[]).unwrap();
+    let error = open(dir.path()).err().unwrap().to_string();
+    assert!(error.contains("99") && error.contains("format"), "{error}");
+}
+
+/// Opened all the same, such a log would panic at its first read.
+#[tokio::test]
+async fn a_log_that_ends_before_its_purge_point_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("mark");
+    let mark = MarkFile::open(open_mark(&path).unwrap(), &path).unwrap();
+    let id = |index| Some(StoredLogId::from(LogId { leader_id: LEADER, index }));
+    let state = |last, purged| WalState { last, purged, ..WalState::default() };
+    let refused = check_against_mark(&state(id(3), id(4)), &mark).unwrap_err();
+    assert!(refused.to_string().contains("was purged through"), "{refused}");
+    assert!(check_against_mark(&state(None, id(4)), &mark).is_err());
+    assert!(check_against_mark(&state(id(4), id(4)), &mark).is_ok());
+}
+
+#[tokio::test]
+async fn nothing_is_read_of_a_range_that_ends_before_it_begins() {
+    let dir = filled().await;
+    let log = open(dir.path()).unwrap();
+    assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
+}
+
+/// If old files were removed at once, the disk would be told of every block that they leave, and each sync would wait
+/// for that.
+#[tokio::test]
+async fn files_are_used_again_and_what_is_not_in_memory_is_read() {
+    let dir = TempDir::new().unwrap();
+    let storage = Storage::new(Arc::new(SmallFiles));
+    let mut log = LogStore::open(dir.path(), &storage).unwrap();
+    let files = || log_files(dir.path()).len();
+    for round in 0..20 {
+        for first in (round * 200..(round + 1) * 200).step_by(20) {
+            append(&mut log, first..first + 20).await;
+        }
+        let all: Vec<Entry> = (round * 200..(round + 1) * 200).map(entry).collect();
+        assert_eq!(log.try_get_log_entries(0..u64::MAX).await.unwrap(), all);
+        log.purge_through(all[199].log_id).await.unwrap();
+        log.close().await.unwrap();
+        // Up to eight wait to be used again; what is more goes while nothing is written.
+        let quiet = async {
+            while files() > 10 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), quiet).await.expect("files that are too many go");
+        if round % 5 == 4 {
+            drop(log);
+            log = LogStore::open(dir.path(), &storage).unwrap();
+            assert_eq!((log.last(), log.purged()), (Some(all[199].log_id), Some(all[199].log_id)));
+        }
+    }
+}
+
+/// The others commit without a leader whose disk hangs. That leader must not go on and keep all of its log in memory.
+#[test]
+fn a_log_that_the_disk_does_not_keep_up_with_takes_no_more() {
+    let dir = TempDir::new().unwrap();
+    let sizes = Sizes { file_bytes: 16 << 20, cached_entries: 10, unwritten_bytes_max: 1_000 };
+    let mut log = wal::open_with(dir.path(), sizes).unwrap();
+    // There is no sync, so nothing is written.
+    let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
+    (0..4).for_each(|index| append(index).unwrap());
+    let refused = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
+    assert!(refused.to_string().contains("the disk cannot keep up"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_log_without_one_of_its_files_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let storage = Storage::new(Arc::new(SmallFiles));
+    let mut log = LogStore::open(dir.path(), &storage).unwrap();
+    for first in (0..200).step_by(20) {
+        append(&mut log, first..first + 20).await;
+    }
+    drop(log);
+    let files = log_files(dir.path());
+    assert!(files.len() > 3, "{files:?}");
+    for file in files {
+        let content = fs::read(&file).unwrap();
+        fs::remove_file(&file).unwrap();
+        let error = LogStore::open(dir.path(), &storage).err().unwrap().to_string();
+        assert!(error.contains("it will rejoin"), "{error}");
+        fs::write(&file, content).unwrap();
+    }
+    // So it is when the process ended while it began another file.
+    fs::write(dir.path().join("wal").join("0000000000000099.wal"), []).unwrap();
+    drop(LogStore::open(dir.path(), &storage).unwrap());
+    fs::remove_file(dir.path().join("wal").join("0000000000000001.wal")).unwrap();
+    let error = LogStore::open(dir.path(), &storage).err().unwrap().to_string();
+    assert!(error.contains("are missing"), "{error}");
+}

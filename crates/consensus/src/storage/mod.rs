@@ -1,0 +1,18 @@
+//! The files in a data directory, and backups. [`data_dir`] lists the files.
+
+mod backend;
+pub(crate) mod backup;
+pub(crate) mod data_dir;
+pub mod debug;
+pub(crate) mod descriptors;
+pub(crate) mod format_level;
+pub(crate) mod identity;
+pub(crate) mod join_date;
+pub(crate) mod log;
+pub(crate) mod marker;
+pub(crate) mod past_addresses;
+pub(crate) mod remedy;
+pub(crate) mod set_aside;
+
+pub use backend::{Backend, Storage};
+pub use log::{MarkBytes, StoredLogId, StoredPayload, StoredVote, Synced, Wal, WalState};

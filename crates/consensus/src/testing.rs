@@ -1,0 +1,59 @@
+//! For tests: a real node that forms a cluster of its own.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_platform::net::Dialer;
+use leasehold_state_machine::{Event, LEVEL_MAX, StateMachine};
+use tokio::net::TcpListener;
+
+use crate::apply::observer::ApplyObserver;
+pub(crate) use crate::node::Node;
+use crate::options::{NodeOptions, Tuning};
+use crate::storage::Storage;
+use crate::storage::identity::IdentityFile;
+use crate::types::Member;
+use crate::types::clock::Clock;
+
+pub(crate) const SOON: Duration = Duration::from_secs(20);
+
+pub(crate) struct Deaf;
+
+impl ApplyObserver for Deaf {
+    fn applied(&self, _: Vec<Event>, _: &StateMachine) {}
+    fn reset(&self, _: &StateMachine) {}
+}
+
+/// Starts node 1 in this folder. Returns once the cluster is founded, with what the membership says about the node.
+pub(crate) async fn start(folder: &Path) -> (Node, Member) {
+    start_with(folder, Tuning::default(), Storage::files()).await
+}
+
+pub(crate) async fn start_with(folder: &Path, tuning: Tuning, storage: Storage) -> (Node, Member) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let incarnation = IdentityFile::open(folder, 1).unwrap().get().incarnation;
+    let options = NodeOptions {
+        node_id: 1,
+        data_dir: folder.to_path_buf(),
+        peer_address: address.clone(),
+        client_address: String::new(),
+        peers: BTreeMap::from([(1, address.clone())]),
+        bootstrap: true,
+        join: false,
+        anew: None,
+        level_max: LEVEL_MAX,
+        leader_priority: 0,
+        tuning,
+        clock: Clock::system(),
+        storage,
+        dialer: Dialer::tcp(),
+    };
+    let node = Node::start(options, listener, Arc::new(Deaf)).await.unwrap();
+    let mut ready = node.applied();
+    let founded = ready.wait_for(|_| node.state().cluster().is_some());
+    tokio::time::timeout(SOON, founded).await.expect("it is founded").unwrap();
+    (node, Member { peer_address: address, incarnation, ..Member::default() })
+}

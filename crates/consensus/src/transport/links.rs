@@ -1,0 +1,207 @@
+//! What this node has measured about its peers: round trips, clock offsets and health. `probe` records them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use leasehold_proto::peer as pb;
+use parking_lot::Mutex;
+
+use crate::types::{NodeId, slot_of};
+
+/// The round trip to a peer is the median of this many samples.
+const SAMPLES: usize = 5;
+/// Variation that a busy machine adds to any sample.
+const NOISE: Duration = Duration::from_millis(5);
+
+/// A larger clock skew is reported. The alert in `deploy/monitoring` has the same threshold.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
+
+/// What one node has measured.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Measurements {
+    /// The round trip to each reachable member, by node number.
+    pub round_trips: BTreeMap<u64, Duration>,
+    /// This node's wall clock minus the median of the voters' wall clocks. None if no other voter reports its clock.
+    pub clock_skew_ms: Option<i64>,
+}
+
+impl Measurements {
+    pub(crate) fn of(response: &pb::IdentifyResponse) -> Self {
+        let round_trips = response.round_trips.iter().map(|to| (to.node, Duration::from_micros(to.micros)));
+        Self { round_trips: round_trips.collect(), clock_skew_ms: response.clock_skew_ms }
+    }
+
+    pub(crate) fn round_trips_to_pb(&self) -> Vec<pb::RoundTrip> {
+        let micros = |time: &Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        self.round_trips.iter().map(|(node, time)| pb::RoundTrip { node: *node, micros: micros(time) }).collect()
+    }
+
+    /// The clock skew, if it exceeds [`CLOCK_SKEW_MAX`], as a predicate such as "is 5s ahead of the other nodes".
+    pub(crate) fn wrong_clock(&self) -> Option<String> {
+        let skew_ms = self.clock_skew_ms?;
+        let skew = Duration::from_millis(skew_ms.unsigned_abs());
+        let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
+        let rounded = humantime::format_duration(Duration::from_secs((skew + Duration::from_millis(500)).as_secs()));
+        (skew > CLOCK_SKEW_MAX).then(|| format!("is {rounded} {direction} the other nodes"))
+    }
+}
+
+/// What a member's response to a probe showed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// Its wall clock minus this node's. None for a learner, and for a build that does not report its clock.
+    pub(crate) clock_offset_ms: Option<i64>,
+    pub(crate) leader_priority: u32,
+    /// It is a voter, has caught up, follows the same leader as this node, and reaches a majority.
+    pub(crate) can_lead: bool,
+}
+
+/// The links from this node to its peers.
+#[derive(Debug, Default)]
+pub(crate) struct Links(Mutex<BTreeMap<NodeId, Link>>);
+
+#[derive(Debug, Default)]
+struct Link {
+    /// Oldest first. They are kept while the peer is down, so that timeouts fit when it returns.
+    samples: VecDeque<Duration>,
+    was_probed: bool,
+    /// None if the last probe failed.
+    report: Option<Report>,
+    /// Monotonic time since which every report had `can_lead`.
+    can_lead_since: Option<Duration>,
+}
+
+impl Link {
+    fn round_trip(&self) -> Option<Duration> {
+        let mut sorted = Vec::from(self.samples.clone());
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) / 2).copied()
+    }
+}
+
+impl Links {
+    /// Adds the peers that are new, and removes all others.
+    pub(crate) fn set_peers(&self, peers: &[NodeId]) {
+        let mut links = self.0.lock();
+        links.retain(|id, _| peers.contains(id));
+        for id in peers {
+            links.entry(*id).or_default();
+        }
+    }
+
+    /// Whether a sample is far above the round trip measured so far.
+    pub(crate) fn is_outlier(&self, id: NodeId, sample: Duration) -> bool {
+        let known = self.0.lock().get(&id).and_then(Link::round_trip).unwrap_or_default();
+        sample > known + known / 2 + NOISE
+    }
+
+    pub(crate) fn add_sample(&self, id: NodeId, sample: Duration) {
+        if let Some(link) = self.0.lock().get_mut(&id) {
+            if link.samples.len() == SAMPLES {
+                link.samples.pop_front();
+            }
+            link.samples.push_back(sample);
+        }
+    }
+
+    /// Records the result of a probe. `report` is None if the member did not respond.
+    pub(crate) fn set_report(&self, id: NodeId, report: Option<Report>, now: Duration) {
+        if let Some(link) = self.0.lock().get_mut(&id) {
+            let can_lead = report.is_some_and(|report| report.can_lead);
+            link.can_lead_since = can_lead.then(|| link.can_lead_since.unwrap_or(now));
+            (link.was_probed, link.report) = (true, report);
+        }
+    }
+
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        self.0.lock().values().filter_map(Link::round_trip).max().unwrap_or_default()
+    }
+
+    /// Whether the first probe of some peer is still in flight.
+    pub(crate) fn is_measuring(&self) -> bool {
+        self.0.lock().values().any(|link| !link.was_probed)
+    }
+
+    /// The priority and id of each peer that has been able to lead since `since` or earlier.
+    pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, NodeId)> {
+        let links = self.0.lock();
+        let stable = links.iter().filter(|(_, link)| link.can_lead_since.is_some_and(|from| from <= since));
+        stable.filter_map(|(id, link)| Some((link.report?.leader_priority, *id))).collect()
+    }
+
+    pub(crate) fn measurements(&self) -> Measurements {
+        let links = self.0.lock();
+        let reachable = links.iter().filter(|(_, link)| link.report.is_some());
+        Measurements {
+            round_trips: reachable.filter_map(|(id, link)| Some((slot_of(*id), link.round_trip()?))).collect(),
+            clock_skew_ms: clock_skew_ms(links.values().filter_map(|link| link.report?.clock_offset_ms).collect()),
+        }
+    }
+}
+
+/// The own clock minus the median of all clocks, given the offsets of the other clocks from the own one.
+///
+/// Of two middle clocks, the one further from the own clock counts. Two nodes that disagree therefore both report the
+/// difference, because neither can determine which clock is wrong.
+fn clock_skew_ms(mut offsets: Vec<i64>) -> Option<i64> {
+    if offsets.is_empty() {
+        return None;
+    }
+    offsets.push(0);
+    offsets.sort_unstable();
+    let middle = [offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]];
+    middle.into_iter().max_by_key(|offset| offset.unsigned_abs()).map(i64::saturating_neg)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn only_the_wrong_clock_has_skew_unless_there_is_no_majority() {
+        assert_eq!(clock_skew_ms(vec![]), None);
+        assert_eq!(clock_skew_ms(vec![0, 9_000]), Some(0));
+        assert_eq!(clock_skew_ms(vec![-9_000, -9_001]), Some(9_000));
+        assert_eq!(clock_skew_ms(vec![0, 0, 9_000]), Some(0));
+        assert_eq!(clock_skew_ms(vec![9_000]), Some(-9_000));
+        assert_eq!(clock_skew_ms(vec![0, 9_000, 9_000]), Some(-9_000));
+    }
+
+    #[test]
+    fn wrong_clock_names_the_amount_and_direction() {
+        let text = |ms| Measurements { clock_skew_ms: Some(ms), ..Measurements::default() }.wrong_clock();
+        assert_eq!(text(-2_000), None);
+        assert_eq!(text(59_990).unwrap(), "is 1m ahead of the other nodes");
+        assert_eq!(text(-3_000).unwrap(), "is 3s behind the other nodes");
+    }
+
+    #[test]
+    fn two_slow_samples_do_not_change_the_round_trip() {
+        let links = Links::default();
+        links.set_peers(&[2]);
+        let after = [1, 1, 1, 300, 300, 300].map(|sample| {
+            links.add_sample(2, ms(sample));
+            links.longest_round_trip()
+        });
+        assert_eq!(after, [1, 1, 1, 1, 1, 300].map(ms));
+        assert!(!links.is_outlier(2, ms(400)) && links.is_outlier(2, ms(900)));
+    }
+
+    #[test]
+    fn one_failed_probe_restarts_the_wait_for_leadership() {
+        let links = Links::default();
+        links.set_peers(&[2]);
+        let healthy = Report { clock_offset_ms: None, leader_priority: 7, can_lead: true };
+        for interruption in [None, Some(Report { can_lead: false, ..healthy })] {
+            links.set_report(2, interruption, ms(0));
+            assert_eq!(links.leader_candidates(ms(10)), []);
+            links.set_report(2, Some(healthy), ms(1));
+            links.set_report(2, Some(healthy), ms(2));
+            assert_eq!((links.leader_candidates(ms(0)), links.leader_candidates(ms(1))), (vec![], vec![(7, 2)]));
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Connections to peers, their addresses, and what this node has measured about them.
+
+pub(crate) mod address_book;
+mod connections;
+pub(crate) mod convert;
+pub(crate) mod links;
+pub(crate) mod peer_clocks;
+
+pub(crate) use connections::*;

@@ -1,0 +1,155 @@
+//! The async runtime of a node, chosen in one place: what openraft runs on, and how tasks are spawned.
+//!
+//! Rejected optimizations, with their throughput relative to this code on two cores:
+//!
+//! - Dedicated cores, priorities or time slices for nodes, roles or the log thread: 0.8 to 1.2, within the noise.
+//! - A separate runtime for Raft: 1.1 with one client, 0.9 to 0.95 with 64.
+//! - tokio without its LIFO slot: 0.8. Its single-threaded scheduler: 0.9 to 1.04.
+//! - Custom channels around openraft: 0.98 to 1.01, despite 9 % fewer instructions.
+//! - Fewer wake-ups when idle: openraft's timer causes 50 of 115 per second, and a longer heartbeat needs longer
+//!   election timeouts.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_platform::{random, simulation};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
+use tokio::task::JoinHandle;
+
+use crate::types::term;
+use crate::types::timing::{RaftInstant, Timing};
+
+/// Spawns a task. The only place of the server that does.
+pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    tokio::spawn(task)
+}
+
+/// Runs blocking file work off the async threads; in a simulation, which has one thread, in line.
+pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
+where
+    F: FnOnce() -> T + Send + 'static,
+    T: Send + 'static,
+{
+    if simulation::is_running() {
+        let done = work();
+        return tokio::spawn(async move { done });
+    }
+    tokio::task::spawn_blocking(work)
+}
+
+/// The runtime that openraft is given: tokio, with the randomness of the process or of its simulation, and with
+/// timeouts that follow the round trip between nodes.
+#[derive(Debug)]
+pub struct Runtime(TokioRuntime);
+
+/// What openraft draws from.
+#[derive(Debug, Clone, Copy)]
+pub struct Random(random::Source);
+
+impl rand_core::TryRng for Random {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(rand::RngCore::next_u32(&mut self.0))
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(rand::RngCore::next_u64(&mut self.0))
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        rand::RngCore::fill_bytes(&mut self.0, bytes);
+        Ok(())
+    }
+}
+
+impl AsyncRuntime for Runtime {
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
+    type Instant = RaftInstant;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = Random;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        match term::clock().zip(Timing::with_current(Arc::clone)) {
+            Some((clock, timing)) => TokioRuntime::spawn(term::with_clock(clock, timing.scope(future))),
+            None => TokioRuntime::spawn(future),
+        }
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        TokioRuntime::sleep(Timing::with_current(|timing| timing.scaled(duration)).unwrap_or(duration))
+    }
+
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        tokio::time::sleep_until(deadline.deadline())
+    }
+
+    /// openraft's tasks use this only for calls to peers: votes, heartbeats and leadership transfers.
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout(Timing::with_current(|timing| timing.call_timeout(duration)).unwrap_or(duration), future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+        tokio::time::timeout_at(deadline.deadline(), future)
+    }
+
+    fn is_panic(error: &Self::JoinError) -> bool {
+        TokioRuntime::is_panic(error)
+    }
+
+    fn thread_rng() -> Random {
+        Random(random::rng())
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+
+    async fn spawn_blocking<F, T>(work: F) -> Result<T, io::Error>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        spawn_blocking(work).await.map_err(io::Error::other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::testing::runtime::Suite;
+
+    use super::*;
+
+    /// openraft's own tests of what it asks of a runtime.
+    #[test]
+    fn it_is_what_openraft_needs() {
+        let mut runtime = Runtime::new(1);
+        Suite::<Runtime>::test_all_on(&mut runtime);
+    }
+}

@@ -1,0 +1,109 @@
+//! The number of an election, which is greater than that of every election before it, also of those that this node has
+//! lost with its data (RULES.md, M101).
+//!
+//! Operators put back older copies of data folders. If such nodes counted on from what they have, two leaders of
+//! different times could write different entries under one id, and a node that has the lost ones could win an election
+//! against those that have gone on. So the upper bits of a term are the present time. The lower ones count elections,
+//! and are all that people see.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::vote::RaftTerm;
+use serde::{Deserialize, Serialize};
+
+/// Bits that count elections. A term of a lower format level has only these.
+const COUNT_BITS: u32 = 20;
+
+/// Tells the present time since 1970, if it is to count. It is told the time of the last election that is known.
+pub(crate) type Present = Arc<dyn Fn(Duration) -> Option<Duration> + Send + Sync>;
+
+tokio::task_local! {
+    static PRESENT: Present;
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Term(pub(crate) u64);
+
+impl Term {
+    /// How many elections there were.
+    pub(crate) fn count(self) -> u64 {
+        self.0 & ((1 << COUNT_BITS) - 1)
+    }
+
+    /// The term of the next election, if it is now so late.
+    fn after(self, present: Option<Duration>) -> Self {
+        let present = present.and_then(|present| u64::try_from(present.as_millis()).ok());
+        let present = present.and_then(|ms| ms.checked_mul(1 << COUNT_BITS)).unwrap_or(0);
+        let next = Self(self.0 + 1);
+        Self(next.0.max(present | next.count()))
+    }
+}
+
+/// For openraft's own tests.
+#[cfg(test)]
+impl From<u64> for Term {
+    fn from(term: u64) -> Self {
+        Self(term)
+    }
+}
+
+impl fmt::Display for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.count(), f)
+    }
+}
+
+impl RaftTerm for Term {
+    fn next(&self) -> Self {
+        let last = Duration::from_millis(self.0 >> COUNT_BITS);
+        self.after(PRESENT.try_with(|present| present(last)).ok().flatten())
+    }
+
+    fn as_u64(&self) -> Option<u64> {
+        Some(self.count())
+    }
+}
+
+/// Runs openraft, or a task of it, with the clock of its node.
+pub(crate) fn with_clock<F: Future>(present: Present, task: F) -> impl Future<Output = F::Output> {
+    PRESENT.scope(present, task)
+}
+
+/// The clock of the node whose task this is.
+pub(crate) fn clock() -> Option<Present> {
+    PRESENT.try_with(Arc::clone).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_millis(1_800_000_000_000);
+
+    #[test]
+    fn people_see_each_election_as_one_more() {
+        let mut term = Term(7);
+        for (elections, present) in [(8, None), (9, Some(NOW)), (10, Some(NOW)), (11, Some(NOW / 2)), (12, None)] {
+            let next = term.after(present);
+            assert!(next > term && next.count() == elections, "{term:?} {next:?}");
+            term = next;
+        }
+        assert_eq!(term.0 >> COUNT_BITS, 1_800_000_000_000);
+    }
+
+    #[test]
+    fn a_later_election_has_a_greater_term_whatever_was_lost() {
+        let had = Term(1_000).after(Some(NOW));
+        assert!(Term(3).after(Some(NOW + Duration::from_millis(1))) > had);
+    }
+
+    #[test]
+    fn the_count_may_overflow() {
+        let last = Term(Term(0).after(Some(NOW)).0 | ((1 << COUNT_BITS) - 1));
+        assert!(last.after(Some(NOW)) > last && last.after(None) > last);
+    }
+}

@@ -1,0 +1,268 @@
+//! Timeouts that follow the measured round trip between nodes.
+//!
+//! openraft reads its timeouts once, at startup. To lengthen them later, the node gives openraft a clock of its own and
+//! slows that clock down. Heartbeat interval, election timeout and leader lease then grow by the same factor, and keep
+//! the proportions that openraft validated. On a fast network the factor is 1.
+//!
+//! No guarantee depends on this clock: reads confirm a quorum, and log time has its own clock (RULES.md, M45).
+
+use std::cmp::Ordering;
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::types::histogram;
+
+/// Longer round trips do not lengthen timeouts further, so that one overloaded peer cannot delay a failover without
+/// bound.
+pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+/// TCP, TLS 1.2 and the request itself.
+const ROUND_TRIPS_PER_CALL: u32 = 4;
+/// A pre-vote and a vote take one round trip each.
+const ROUND_TRIPS_PER_ELECTION_MIN: u32 = 2;
+/// `election-max` is also the leader's lease. A heartbeat waits for the response to the previous one, so the last
+/// acknowledged heartbeat is up to two round trips old. The other two are the margin for jitter.
+const ROUND_TRIPS_PER_ELECTION_MAX: u32 = 4;
+
+tokio::task_local! {
+    static CURRENT: Arc<Timing>;
+}
+
+/// The current timeouts of one node.
+#[derive(Debug)]
+pub(crate) struct Timing(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
+    round_trip: Duration,
+    /// The first probe of some peer is still in flight, so that peer may be at any distance.
+    is_measuring: bool,
+    /// How many times slower than real time openraft's clock runs. At least 1.
+    slowdown: f64,
+    /// When `slowdown` was last set.
+    since: RaftInstant,
+}
+
+impl State {
+    fn at(&self, real: Instant) -> RaftInstant {
+        let passed = real.saturating_duration_since(self.since.real);
+        let passed = if self.slowdown > 1.0 { passed.div_f64(self.slowdown) } else { passed };
+        RaftInstant { raft: self.since.raft + passed, real }
+    }
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        let since = RaftInstant::unscaled();
+        Self(Mutex::new(State { round_trip: Duration::ZERO, is_measuring: false, slowdown: 1.0, since }))
+    }
+}
+
+impl Timing {
+    /// For a process that does not probe its peers. Its calls allow for the longest round trip.
+    pub(crate) fn unmeasured() -> Self {
+        let timing = Self::default();
+        timing.0.lock().is_measuring = true;
+        timing
+    }
+
+    /// Adapts all timeouts to the longest round trip. The configured election timeouts are minimums.
+    pub(crate) fn set(&self, round_trip: Duration, is_measuring: bool, election_min: Duration, election_max: Duration) {
+        let round_trip = round_trip.min(ROUND_TRIP_MAX);
+        let for_min = (round_trip * ROUND_TRIPS_PER_ELECTION_MIN).div_duration_f64(election_min);
+        let for_max = (round_trip * ROUND_TRIPS_PER_ELECTION_MAX).div_duration_f64(election_max);
+        let mut state = self.0.lock();
+        let since = state.at(histogram::now());
+        *state = State { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), since };
+    }
+
+    /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.0.lock().round_trip
+    }
+
+    /// The timeout for a call that gets `base` on a fast network. It includes setting up a connection.
+    pub(crate) fn call_timeout(&self, base: Duration) -> Duration {
+        let state = self.0.lock();
+        call_timeout(base, if state.is_measuring { ROUND_TRIP_MAX } else { state.round_trip })
+    }
+
+    /// The real duration of a configured heartbeat interval or election timeout.
+    pub(crate) fn scaled(&self, configured: Duration) -> Duration {
+        let slowdown = self.0.lock().slowdown;
+        Duration::try_from_secs_f64(configured.as_secs_f64() * slowdown).unwrap_or(Duration::MAX)
+    }
+
+    /// Runs openraft, or one of its tasks, on this node's clock.
+    pub(crate) fn scope<F: Future>(self: Arc<Self>, task: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, task)
+    }
+
+    /// The same for a stream of openraft that another task polls. The stream of append requests reads the clock to
+    /// timestamp them, and the HTTP/2 connection polls it.
+    pub(crate) fn scope_stream<S: Stream + Unpin>(
+        self: Arc<Self>,
+        mut inner: S,
+    ) -> impl Stream<Item = S::Item> + Unpin {
+        stream::poll_fn(move |cx| CURRENT.sync_scope(Arc::clone(&self), || inner.poll_next_unpin(cx)))
+    }
+
+    /// None outside of openraft's tasks.
+    pub(crate) fn with_current<T>(read: impl FnOnce(&Arc<Self>) -> T) -> Option<T> {
+        CURRENT.try_with(read).ok()
+    }
+}
+
+/// [`Timing::call_timeout`] for a given round trip.
+pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Duration {
+    base.saturating_add(round_trip.saturating_mul(ROUND_TRIPS_PER_CALL))
+}
+
+/// A reading of openraft's clock. Outside of openraft's tasks, use only `elapsed`.
+#[derive(Debug, Clone, Copy)]
+pub struct RaftInstant {
+    raft: Instant,
+    /// When the clock was read. Arithmetic leaves it unchanged.
+    real: Instant,
+}
+
+impl RaftInstant {
+    fn unscaled() -> Self {
+        let real = histogram::now();
+        Self { raft: real, real }
+    }
+
+    /// When openraft's clock reaches this instant, at its current rate.
+    pub(crate) fn deadline(self) -> Instant {
+        let deadline = |timing: &Arc<Timing>| {
+            let state = timing.0.lock();
+            let ahead = self.raft.saturating_duration_since(state.since.raft);
+            state.since.real + if state.slowdown > 1.0 { ahead.mul_f64(state.slowdown) } else { ahead }
+        };
+        Timing::with_current(deadline).unwrap_or(self.raft)
+    }
+}
+
+impl openraft::Instant for RaftInstant {
+    fn now() -> Self {
+        Timing::with_current(|timing| timing.0.lock().at(histogram::now())).unwrap_or_else(Self::unscaled)
+    }
+
+    /// The real time since the clock was read, in any task. openraft itself uses this only in its metrics.
+    fn elapsed(&self) -> Duration {
+        histogram::now().saturating_duration_since(self.real)
+    }
+}
+
+impl PartialEq for RaftInstant {
+    fn eq(&self, other: &Self) -> bool {
+        self.raft == other.raft
+    }
+}
+
+impl Eq for RaftInstant {}
+
+impl PartialOrd for RaftInstant {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for RaftInstant {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.raft.cmp(&other.raft)
+    }
+}
+
+impl Add<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self { raft: self.raft + duration, ..self }
+    }
+}
+
+impl AddAssign<Duration> for RaftInstant {
+    fn add_assign(&mut self, duration: Duration) {
+        self.raft += duration;
+    }
+}
+
+impl Sub<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self { raft: self.raft - duration, ..self }
+    }
+}
+
+impl SubAssign<Duration> for RaftInstant {
+    fn sub_assign(&mut self, duration: Duration) {
+        self.raft -= duration;
+    }
+}
+
+impl Sub for RaftInstant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.raft.saturating_duration_since(earlier.raft)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Instant as _;
+
+    use super::*;
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    fn set(timing: &Timing, round_trip_ms: u64) {
+        timing.set(ms(round_trip_ms), false, ms(200), ms(400));
+    }
+
+    #[test]
+    fn election_timeout_follows_the_round_trip_between_the_configured_value_and_the_cap() {
+        let timing = Timing::default();
+        for (round_trip_ms, election_max_ms) in [(0, 400), (100, 400), (300, 1_200), (500, 2_000), (9_000, 2_000)] {
+            set(&timing, round_trip_ms);
+            assert_eq!(timing.scaled(ms(400)), ms(election_max_ms), "{round_trip_ms} ms");
+        }
+        timing.set(ms(300), false, ms(900), ms(1_800));
+        assert_eq!(timing.scaled(ms(1_800)), ms(1_800));
+    }
+
+    #[test]
+    fn call_timeout_assumes_the_cap_until_every_peer_is_probed() {
+        let timing = Timing::default();
+        timing.set(ms(1), true, ms(200), ms(400));
+        assert_eq!(timing.call_timeout(ms(500)), ms(2_500));
+        set(&timing, 1);
+        assert_eq!(timing.call_timeout(ms(500)), ms(504));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn raft_clock_changes_its_rate_without_a_jump() {
+        let timing = Arc::new(Timing::default());
+        let test = async {
+            let start = RaftInstant::now();
+            tokio::time::sleep(ms(100)).await;
+            set(&timing, 400);
+            assert_eq!(RaftInstant::now() - start, ms(100));
+            tokio::time::sleep_until((start + ms(200)).deadline()).await;
+            assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(200), ms(500)));
+            set(&timing, 0);
+            tokio::time::sleep(ms(100)).await;
+            assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(300), ms(600)));
+        };
+        Arc::clone(&timing).scope(test).await;
+    }
+}
