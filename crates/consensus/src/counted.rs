@@ -1,4 +1,4 @@
-//! What the instruction counts (`crates/instructions`) call in this crate: the queue of the proposer, its entries, and
+//! What the instruction counts (`tests/instructions`) call in this crate: the queue of the proposer, its entries, and
 //! both ends of forwarding, without a node around them.
 //!
 //! This exists only in builds with the feature `counted`. None of it is in the product.

@@ -1,4 +1,4 @@
-//! For the instruction counts of `crates/instructions`: from the bytes of a request to an operation, and from an
+//! For the instruction counts of `tests/instructions`: from the bytes of a request to an operation, and from an
 //! outcome to the bytes of an answer.
 //!
 //! Only builds with the feature `counted` have it. It is not in the product.

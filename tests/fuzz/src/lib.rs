@@ -2,7 +2,7 @@
 //! crate.
 
 // As the tests of the workspace know it.
-#[path = "../../../crates/testkit/src/dump.rs"]
+#[path = "../../testkit/src/dump.rs"]
 #[allow(dead_code)]
 mod dump;
 

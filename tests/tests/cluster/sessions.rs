@@ -169,7 +169,7 @@ async fn two_thousand_waiters_of_one_lock_are_granted_in_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes: tests/evidence waiters"]
+#[ignore = "takes minutes: tests/run evidence waiters"]
 async fn ten_thousand_waiters_of_one_lock_are_granted_in_order() -> Result<()> {
     waiters_of_one_lock_are_granted_in_order(10_000).await
 }

@@ -26,8 +26,13 @@ fn flaws(repository: &Repository) -> Vec<String> {
         let gone = code(line).into_iter().filter(gone);
         flaws.extend(gone.map(|path| format!("{PAGE}:{number}: {path} is not there: name what has taken its place")));
     }
-    let of_crate = |path: &String| Some(path.strip_prefix("crates/")?.strip_suffix("/Cargo.toml")?.to_owned());
-    let is_named = |name: &String| page.contains(&format!("`{name}`")) || page.contains(&format!("crates/{name}"));
+    let of_crate = |path: &String| {
+        let below = path.strip_prefix("crates/").or_else(|| path.strip_prefix("tests/"))?;
+        Some(below.strip_suffix("/Cargo.toml")?.to_owned())
+    };
+    let is_named = |name: &String| {
+        [format!("`{name}`"), format!("crates/{name}"), format!("tests/{name}")].iter().any(|text| page.contains(text))
+    };
     let unnamed = repository.0.keys().filter_map(of_crate).filter(|name| !is_named(name));
     flaws.extend(unnamed.map(|name| format!("{PAGE}:1: the crate `{name}` is not named: say what it is for")));
     flaws
@@ -44,4 +49,5 @@ fn folders_that_are_gone_and_crates_without_a_word_are_found() {
     assert_eq!(found("`cli` lies in `crates/cli/`, and a node has `log/wal/` and `/readyz`."), 0);
     assert_eq!(found("`cli` lies in `crates/client/`."), 1);
     assert_eq!(found("There is a crate."), 1);
+    assert_eq!(flaws(&Repository::made_up(&[(PAGE, ""), ("tests/testkit/Cargo.toml", "")])).len(), 1);
 }

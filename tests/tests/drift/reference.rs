@@ -1,7 +1,8 @@
 //! The generated parts of the pages in docs/reference.
 //!
 //! A part lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`. The tests whose names start with
-//! `reference_` generate each part and compare it with the page. `tests/generate-reference` writes the pages instead.
+//! `reference_` generate each part and compare it with the page. `tests/run generate-reference` writes the pages
+//! instead.
 
 use std::path::Path;
 
@@ -25,7 +26,7 @@ fn with_parts(page: &str, parts: &[(&str, String)]) -> Result<String> {
 fn compare(path: &str, page: &str, generated: &str) -> Result<()> {
     let mut lines = (1..).zip(page.lines().chain([""]).zip(generated.lines().chain([""])));
     if let Some((number, (old, new))) = lines.find(|(_, (old, new))| old != new) {
-        bail!("{path}:{number} is out of date: run tests/generate-reference\n page: {old}\n code: {new}");
+        bail!("{path}:{number} is out of date: run tests/run generate-reference\n page: {old}\n code: {new}");
     }
     Ok(())
 }

@@ -71,7 +71,10 @@ fn kubernetes_accepts_the_manifest() -> Result<()> {
     let validate = |text: &str| {
         let path = folder.path().join("leasehold.yaml");
         fs::write(&path, text)?;
-        said(Command::new(&tool).arg("--strict").arg(&path), "the manifest is not checked (tests/kubernetes-install)")
+        said(
+            Command::new(&tool).arg("--strict").arg(&path),
+            "the manifest is not checked (tests/run kubernetes-install)",
+        )
     };
     let Some((is_accepted, words)) = validate(&text)? else { return Ok(()) };
     ensure!(is_accepted && words.matches("passed").count() == 5, "{words}");
@@ -82,7 +85,7 @@ fn kubernetes_accepts_the_manifest() -> Result<()> {
 
 #[test]
 fn the_manifest_is_rendered_from_a_chart_that_helm_and_kubernetes_accept() -> Result<()> {
-    let chart = repository().join("tests/chart");
+    let chart = repository().join("tests/scripts/chart");
     let checked = said(Command::new(chart).env("LEASEHOLD_BIN", leasehold_binary()?), "the chart is not checked")?;
     let Some((has_passed, words)) = checked else { return Ok(()) };
     eprint!("{words}");
@@ -119,7 +122,7 @@ fn compose_builds_the_image_once_and_asks_no_registry_for_it() -> Result<()> {
 /// Takes longer than 5 s: a cluster is formed, and each of its nodes is replaced twice.
 #[test]
 fn pods_start_together_and_are_replaced_one_by_one() -> Result<()> {
-    let pods = repository().join("tests/pods");
+    let pods = repository().join("tests/scripts/pods");
     let Some((has_passed, words)) = said(Command::new(pods).env("LEASEHOLD_BIN", leasehold_binary()?), "no pods")?
     else {
         return Ok(());

@@ -3,7 +3,7 @@
 //! **Tries on held locks.** A try needs no log entry where "held" is all that the log could answer: it is the first
 //! attempt of an unknown id, and the holder is not due by the leader's clock. The leader tells its clock with the read
 //! index, which a majority confirms (M23). The tables of this node say whether it is worth asking. So a try that may be
-//! granted costs nothing more, and its command goes out at once. The random logs of `crates/reference` compare each
+//! granted costs nothing more, and its command goes out at once. The random logs of `tests/reference` compare each
 //! such refusal with what the log would have answered.
 //!
 //! **Waits.** A call registers its wait before it submits, because this node may apply the grant before the outcome
