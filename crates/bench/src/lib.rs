@@ -4,6 +4,8 @@
 //! The load shares the machine with the nodes that it measures, so it must be cheap. It uses the generated gRPC stubs.
 //! One task owns a connection, and all callers of the connection are small state machines in this task (`lane.rs`,
 //! `caller.rs`).
+//!
+//! Imports point one way: `compare` uses `drivers`, and both use `load`, the load generator.
 
 use std::future::Future;
 
@@ -15,33 +17,18 @@ use leasehold_cli::secret::TemporarySecret;
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::net::Dialer;
 
-mod caller;
 mod compare;
-mod connection;
-mod cpu;
-pub mod etcd;
-mod expirer;
-mod holder;
-mod hollow;
-mod keeper;
-mod lane;
+mod drivers;
 mod load;
 mod options;
-mod own;
-mod plot;
-mod record;
-mod report;
-mod schedule;
-mod session_batch;
-mod svg;
-mod unary;
-mod worker;
 
+pub use drivers::etcd_client as etcd;
 pub use options::BenchVerb;
 
-use load::{Plan, Workload};
+use drivers::hollow;
+use load::schedule::Stop;
+use load::{Plan, Workload, connection, own, report};
 use options::LoadArgs;
-use schedule::Stop;
 
 /// Runs the verb.
 ///

@@ -8,9 +8,9 @@ use leasehold_cli::args::{ClientArgs, OutputArgs, duration};
 use leasehold_cli::exit::Failure;
 
 use super::compare::CompareArgs;
-use super::connection::Target;
-use super::hollow::HollowArgs;
+use super::drivers::hollow::HollowArgs;
 use super::load::Workload;
+use super::load::connection::Target;
 
 /// Most callers of one run.
 pub(super) const CALLERS_MAX: usize = 100_000;

@@ -12,28 +12,15 @@ use leasehold_cli::nodes::Addresses;
 use leasehold_cli::output::note;
 use leasehold_client::clock::Clock;
 
-use super::connection::Target;
-use super::load::Workload;
-use super::options::{self, CALLERS_MAX, CONNECTIONS_MAX, at_most, seconds, warm_up};
-use super::record::Record;
-use super::schedule::Stop;
+use crate::drivers::doors::{Door, Protocol};
+use crate::drivers::{About, Job, Work, disk, etcd, grpc, leasehold, redis, zookeeper};
+use crate::load::connection::Target;
+use crate::load::record::Record;
+use crate::load::schedule::Stop;
+use crate::options::{self, CALLERS_MAX, CONNECTIONS_MAX, at_most, seconds, warm_up};
 
-mod calls;
-mod disk;
-mod doors;
-mod etcd;
-mod grpc;
-mod http;
-mod leasehold;
-mod pipeline;
-mod processes;
 mod ratios;
-mod redis;
 mod report;
-mod seat;
-mod zookeeper;
-
-use doors::{Door, Protocol};
 
 /// Length of the trial of one number of connections.
 const TRIAL: Duration = Duration::from_secs(1);
@@ -63,14 +50,6 @@ pub(super) enum Peer {
     Disk,
     /// Three more Leasehold nodes, with TLS on all connections
     LeaseholdTls,
-}
-
-/// Workloads that several systems can do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Work {
-    Uncontended,
-    Contended,
-    TryBusy,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -118,35 +97,6 @@ pub struct CompareArgs {
     output: OutputArgs,
 }
 
-/// One measurement of one system.
-#[derive(Debug, Clone)]
-pub(super) struct Job {
-    work: Work,
-    callers: usize,
-    connections: usize,
-    locks: usize,
-    ttl: Duration,
-    warm_up: Duration,
-    length: Duration,
-    target: Target,
-    unary: bool,
-}
-
-impl Job {
-    /// A ttl for leases that are not renewed during the job.
-    fn long_ttl(&self) -> Duration {
-        self.ttl.max(self.warm_up + self.length + Duration::from_secs(300))
-    }
-
-    fn workload(&self) -> Workload {
-        match self.work {
-            Work::Uncontended => Workload::Uncontended,
-            Work::Contended => Workload::Contended { locks: self.locks },
-            Work::TryBusy => Workload::TryBusy { locks: self.locks },
-        }
-    }
-}
-
 /// A running system.
 enum System {
     Leasehold(leasehold::Leasehold),
@@ -156,17 +106,6 @@ enum System {
     Grpc(grpc::Grpc),
     Door(Door),
     Disk(disk::Disk),
-}
-
-/// A description of a system for the report.
-#[derive(Debug, Clone)]
-struct About {
-    name: &'static str,
-    version: String,
-    /// How it runs, and what it has written to disk when it answers.
-    durability: &'static str,
-    /// The operations that take and release a lock.
-    operations: &'static str,
 }
 
 impl System {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::super::report::rounded;
+use crate::load::report::rounded;
 
 /// Median and range of some numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]

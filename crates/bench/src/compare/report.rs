@@ -6,11 +6,12 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, note};
 use serde::Serialize;
 
-use super::super::plot::{Line, Plot};
-use super::super::record::{Measure, Record};
-use super::super::report::{LatencyJson, latencies, percentiles, rounded};
 use super::ratios::{Spread, ratios};
 use super::{CompareArgs, Contender};
+use crate::drivers::Job;
+use crate::load::plot::{Line, Plot};
+use crate::load::record::{Measure, Record};
+use crate::load::report::{LatencyJson, latencies, percentiles, rounded};
 
 /// What `-o json` prints.
 #[derive(Debug, Serialize)]
@@ -87,7 +88,7 @@ pub(super) fn print(args: &CompareArgs, contenders: &[Contender]) -> Result<(), 
     let ours = rates(leasehold);
     let ratios: BTreeMap<_, _> = peers.iter().map(|peer| (peer.about.name, ratios(&ours, &rates(peer)))).collect();
     let all: Vec<Record> = contenders.iter().map(merged).collect();
-    let workload = super::Job {
+    let workload = Job {
         work: args.workload,
         callers: args.callers,
         connections: 1,

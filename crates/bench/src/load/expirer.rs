@@ -21,7 +21,7 @@ enum Doing {
     Releasing,
 }
 
-pub(super) struct Expirer {
+pub(crate) struct Expirer {
     common: Arc<Common>,
     name: String,
     ttl_ms: u64,
@@ -33,7 +33,7 @@ pub(super) struct Expirer {
 }
 
 impl Expirer {
-    pub(super) fn new(common: &Arc<Common>, number: usize, ttl_ms: u64) -> Self {
+    pub(crate) fn new(common: &Arc<Common>, number: usize, ttl_ms: u64) -> Self {
         Self {
             common: Arc::clone(common),
             name: format!("{}expiry-{number}", common.prefix),

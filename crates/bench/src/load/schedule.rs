@@ -11,50 +11,50 @@ use super::record::Window;
 
 /// Tells a run to end early, after a signal.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Stop(Arc<AtomicBool>);
+pub(crate) struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    pub(super) fn ask(&self) {
+    pub(crate) fn ask(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn is_asked(&self) -> bool {
+    pub(crate) fn is_asked(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// The times of one run.
 #[derive(Debug, Clone)]
-pub(super) struct Schedule {
-    pub(super) clock: Clock,
-    pub(super) window: Window,
+pub(crate) struct Schedule {
+    pub(crate) clock: Clock,
+    pub(crate) window: Window,
     stop: Stop,
 }
 
 impl Schedule {
     /// A run that begins now with its warm-up.
-    pub(super) fn begin(clock: &Clock, warm_up: Duration, length: Duration, stop: &Stop) -> Self {
+    pub(crate) fn begin(clock: &Clock, warm_up: Duration, length: Duration, stop: &Stop) -> Self {
         let from = clock.now().after(warm_up);
         Self { clock: clock.clone(), window: Window { from, until: from.after(length) }, stop: stop.clone() }
     }
 
-    pub(super) fn is_ending(&self, now: Moment) -> bool {
+    pub(crate) fn is_ending(&self, now: Moment) -> bool {
         now >= self.window.until || self.is_stopped()
     }
 
     /// Whether it ends early.
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_asked()
     }
 }
 
 /// Waits until this moment, to about a millisecond.
-pub(super) async fn sleep_until(clock: &Clock, moment: Moment) {
+pub(crate) async fn sleep_until(clock: &Clock, moment: Moment) {
     tokio::time::sleep(moment.since(clock.now())).await;
 }
 
 /// The result of the future, or an error after a time limit.
-pub(super) async fn within<T>(
+pub(crate) async fn within<T>(
     bound: Duration,
     what: &str,
     future: impl Future<Output = Result<T, String>>,

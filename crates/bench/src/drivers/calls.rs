@@ -6,23 +6,23 @@ use std::time::Duration;
 use leasehold_cli::exit::Failure;
 use tokio::task::JoinSet;
 
-use super::super::caller::RETRY_AFTER;
-use super::super::record::Record;
-use super::super::schedule::Schedule;
 use super::processes::unavailable;
 use super::seat::{Reply, Request, Seat};
+use crate::load::caller::RETRY_AFTER;
+use crate::load::record::Record;
+use crate::load::schedule::Schedule;
 
 /// How long operations that are under way at the end may take.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
 /// How a system is called.
-pub(super) trait Calls: Send + 'static {
+pub(crate) trait Calls: Send + 'static {
     /// One request of the seat, and its reply. An error is a text for people.
     fn call(&mut self, request: Request, seat: &Seat) -> impl Future<Output = Result<Reply, String>> + Send;
 }
 
 /// Lets all callers work until the end of the schedule.
-pub(super) async fn drive<C: Calls>(callers: Vec<(C, Seat)>, schedule: &Schedule) -> Result<Record, Failure> {
+pub(crate) async fn drive<C: Calls>(callers: Vec<(C, Seat)>, schedule: &Schedule) -> Result<Record, Failure> {
     let mut tasks = JoinSet::new();
     for (calls, seat) in callers {
         tasks.spawn(work(calls, seat, schedule.clone()));

@@ -13,12 +13,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::super::record::Record;
-use super::super::schedule::{Schedule, Stop};
 use super::pipeline::{self, Dialect, Line};
 use super::processes::{Processes, find, first_line, free_ports, unavailable};
 use super::seat::{Floor, Reply, Request, Seat};
 use super::{About, Job, Work};
+use crate::load::record::Record;
+use crate::load::schedule::{Schedule, Stop};
 
 /// Deletes the key if the caller holds it. Every lock library sends such a script.
 const UNLOCK: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
@@ -26,18 +26,18 @@ const UNLOCK: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const CALL_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct Redis {
-    pub(super) processes: Processes,
+pub(crate) struct Redis {
+    pub(crate) processes: Processes,
     address: String,
     version: String,
 }
 
-pub(super) fn program() -> Result<PathBuf, Failure> {
+pub(crate) fn program() -> Result<PathBuf, Failure> {
     find("redis-server", "redis-server")
 }
 
 impl Redis {
-    pub(super) async fn start(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start(folder: &Path) -> Result<Self, Failure> {
         let program = program()?;
         let port = free_ports(1)?[0];
         let folder = folder.join("redis");
@@ -58,7 +58,7 @@ impl Redis {
         Ok(Self { processes, address, version })
     }
 
-    pub(super) fn about(&self, work: Work) -> About {
+    pub(crate) fn about(&self, work: Work) -> About {
         About {
             name: "redis",
             version: self.version.clone(),
@@ -72,14 +72,14 @@ impl Redis {
         }
     }
 
-    pub(super) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         self.processes.check()?;
         load(std::slice::from_ref(&self.address), job, stop).await
     }
 }
 
 /// Runs a job against servers that speak the Redis protocol.
-pub(super) async fn load(addresses: &[String], job: &Job, stop: &Stop) -> Result<Record, Failure> {
+pub(crate) async fn load(addresses: &[String], job: &Job, stop: &Stop) -> Result<Record, Failure> {
     let clock = Clock::system();
     let floor = Floor::new(job, clock.now());
     let failed = |problem: String| unavailable(&format!("redis: {problem}"));

@@ -8,18 +8,18 @@ use leasehold_cli::nodes::{Nodes, Place};
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::Dialer;
 
-pub(super) const NODES: u64 = 3;
+pub(crate) const NODES: u64 = 3;
 /// How long they may take to form a cluster.
 const FORMED_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Their data lies below `parent`, or in the folder for temporary files.
-pub(super) fn place(parent: Option<&Path>) -> Place<'_> {
+pub(crate) fn place(parent: Option<&Path>) -> Place<'_> {
     Place { prefix: "leasehold-bench-", parent, usual_ports: false, redis: false, flags: &[] }
 }
 
 /// Starts all nodes and waits until they have formed a cluster.
-pub(super) async fn start(nodes: &mut Nodes, dialer: &Dialer) -> Result<(), Failure> {
+pub(crate) async fn start(nodes: &mut Nodes, dialer: &Dialer) -> Result<(), Failure> {
     for id in nodes.ids() {
         nodes.start(id)?;
     }
@@ -50,7 +50,7 @@ async fn status(nodes: &Nodes, dialer: &Dialer) -> Result<StatusResponse, Failur
 }
 
 /// The process id of the leader.
-pub(super) async fn leader_pid(nodes: &Nodes, dialer: &Dialer) -> Result<Option<u32>, Failure> {
+pub(crate) async fn leader_pid(nodes: &Nodes, dialer: &Dialer) -> Result<Option<u32>, Failure> {
     let status = status(nodes, dialer).await?;
     let leader = status.nodes.iter().find(|node| node.role() == Role::Leader);
     Ok(leader.and_then(|leader| nodes.pid(leader.id)))

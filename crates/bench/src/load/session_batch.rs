@@ -22,21 +22,21 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What all batches of a run share.
 #[derive(Debug)]
-pub(super) struct SessionPlan {
-    pub(super) common: Arc<Common>,
-    pub(super) ttl_ms: u64,
+pub(crate) struct SessionPlan {
+    pub(crate) common: Arc<Common>,
+    pub(crate) ttl_ms: u64,
     /// Between two renewals of a session.
-    pub(super) every: Duration,
+    pub(crate) every: Duration,
     /// Batches in all.
-    pub(super) batches: usize,
+    pub(crate) batches: usize,
 }
 
 /// How many sessions a batch has.
-pub(super) fn batch_size(sessions: usize, connections: usize) -> usize {
+pub(crate) fn batch_size(sessions: usize, connections: usize) -> usize {
     sessions.div_ceil(BATCHES_PER_CONNECTION * connections.max(1)).clamp(1, BATCH_MAX)
 }
 
-pub(super) struct SessionBatch {
+pub(crate) struct SessionBatch {
     plan: Arc<SessionPlan>,
     /// Its number among the batches. They renew one after another, not all at once.
     number: usize,
@@ -49,7 +49,7 @@ pub(super) struct SessionBatch {
 }
 
 impl SessionBatch {
-    pub(super) fn new(plan: &Arc<SessionPlan>, number: usize, sessions: usize) -> Self {
+    pub(crate) fn new(plan: &Arc<SessionPlan>, number: usize, sessions: usize) -> Self {
         let sessions = (0..sessions).map(|_| session_id()).collect();
         plan.common.preparing.fetch_add(1, Ordering::Relaxed);
         Self { plan: Arc::clone(plan), number, sessions, open: 0, counted: false, due: None, sent: None }

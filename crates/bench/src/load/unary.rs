@@ -19,7 +19,7 @@ use super::schedule::{Schedule, sleep_until};
 
 impl Lane {
     /// Lets every caller go through a phase, with unary calls.
-    pub(super) async fn drive_unary(
+    pub(crate) async fn drive_unary(
         &mut self,
         phase: Phase,
         schedule: &Schedule,

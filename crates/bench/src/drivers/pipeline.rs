@@ -10,16 +10,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::super::record::Record;
-use super::super::schedule::Schedule;
 use super::processes::unavailable;
 use super::seat::{Reply, Request, Seat};
+use crate::load::record::Record;
+use crate::load::schedule::Schedule;
 
 /// How long operations that are under way at the end may take.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 
 /// The protocol of a system.
-pub(super) trait Dialect: Send + 'static {
+pub(crate) trait Dialect: Send + 'static {
     /// Sent at the end of the connection.
     const FAREWELL: &'static [u8] = &[];
 
@@ -29,13 +29,13 @@ pub(super) trait Dialect: Send + 'static {
 }
 
 /// A connection that is ready for work.
-pub(super) struct Line<D> {
-    pub(super) stream: TcpStream,
-    pub(super) dialect: D,
+pub(crate) struct Line<D> {
+    pub(crate) stream: TcpStream,
+    pub(crate) dialect: D,
 }
 
 /// Lets all connections work until the end of the schedule.
-pub(super) async fn drive<D: Dialect>(
+pub(crate) async fn drive<D: Dialect>(
     lines: Vec<Line<D>>,
     seats: Vec<Vec<Seat>>,
     schedule: &Schedule,

@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The nodes to connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// The endpoints, in turn.
     All,
     /// The leader, whichever node that is.
@@ -34,7 +34,7 @@ pub(super) enum Target {
 }
 
 /// Asks the cluster for the addresses that `target` means. There is at least one.
-pub(super) async fn addresses(options: &ClientOptions, target: Target) -> Result<Vec<String>, Failure> {
+pub(crate) async fn addresses(options: &ClientOptions, target: Target) -> Result<Vec<String>, Failure> {
     // This is also done for all nodes. It tells a cluster without a leader from a slow one.
     let status = settled_status(options).await?;
     if !status.trouble.is_empty() {
@@ -75,7 +75,7 @@ async fn settled_status(options: &ClientOptions) -> Result<StatusResponse, Failu
 }
 
 /// Opens one connection without TLS.
-pub(super) async fn dial(address: &str, bound: Duration) -> Result<Channel, String> {
+pub(crate) async fn dial(address: &str, bound: Duration) -> Result<Channel, String> {
     dial_by(&Dialer::tcp(), address, bound).await
 }
 
@@ -89,23 +89,23 @@ async fn dial_by(dialer: &Dialer, address: &str, bound: Duration) -> Result<Chan
 }
 
 /// Opens one connection whose calls bring the token of the client, if it has one.
-pub(super) async fn dial_named(dialer: &Dialer, address: &str, bound: Duration) -> Result<NamedChannel, String> {
+pub(crate) async fn dial_named(dialer: &Dialer, address: &str, bound: Duration) -> Result<NamedChannel, String> {
     let bearer = dialer.bearer(address)?;
     Ok(NamedChannel::new(dial_by(dialer, address, bound).await?, bearer))
 }
 
-pub(super) fn client(channel: NamedChannel) -> LockServiceClient<NamedChannel> {
+pub(crate) fn client(channel: NamedChannel) -> LockServiceClient<NamedChannel> {
     LockServiceClient::new(channel).max_decoding_message_size(DECODE_BYTES_MAX)
 }
 
 /// An open `Connect` stream.
-pub(super) struct Link {
+pub(crate) struct Link {
     outgoing: mpsc::UnboundedSender<ConnectRequest>,
-    pub(super) answers: tonic::Streaming<ConnectResponse>,
+    pub(crate) answers: tonic::Streaming<ConnectResponse>,
 }
 
 impl Link {
-    pub(super) async fn open(channel: NamedChannel, bound: Duration) -> Result<Self, String> {
+    pub(crate) async fn open(channel: NamedChannel, bound: Duration) -> Result<Self, String> {
         // The channel never has more than one operation of each caller.
         let (outgoing, mut requests) = mpsc::unbounded_channel();
         let messages = futures_util::stream::poll_fn(move |context| requests.poll_recv(context));
@@ -116,7 +116,7 @@ impl Link {
     }
 
     /// Sends all operations. If the stream has ended, the stream of answers says so.
-    pub(super) fn send(&self, asked: &mut Vec<(u64, Asked)>) {
+    pub(crate) fn send(&self, asked: &mut Vec<(u64, Asked)>) {
         while !asked.is_empty() {
             let rest = asked.len().min(MESSAGE_OPERATIONS_MAX);
             let operation = |(id, operation)| Operation { id, timeout_ms: 0, operation: Some(operation) };

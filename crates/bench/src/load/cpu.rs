@@ -12,7 +12,7 @@ const TICKS_PER_SECOND: u64 = 100;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The share of one core, in percent, that the process took during the measured time. None without a process.
-pub(super) async fn share(pid: Option<u32>, schedule: &Schedule) -> Option<f64> {
+pub(crate) async fn share(pid: Option<u32>, schedule: &Schedule) -> Option<f64> {
     let pid = pid?;
     let begin = at(pid, schedule, schedule.window.from).await?;
     let end = at(pid, schedule, schedule.window.until).await?;

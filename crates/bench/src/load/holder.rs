@@ -14,7 +14,7 @@ use super::worker::Common;
 /// A namespace allows so many locks in one acquire.
 const LOCKS_PER_ACQUIRE_MAX: usize = 64;
 
-pub(super) struct Holder {
+pub(crate) struct Holder {
     common: Arc<Common>,
     session: String,
     is_open: bool,
@@ -24,7 +24,7 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    pub(super) fn new(common: &Arc<Common>) -> Self {
+    pub(crate) fn new(common: &Arc<Common>) -> Self {
         let mut ids = RequestIds::new();
         ids.fresh();
         Self { common: Arc::clone(common), session: session_id(), is_open: false, held: 0, ids }

@@ -12,16 +12,32 @@ use leasehold_platform::random;
 use rand::Rng;
 use tokio::task::JoinSet;
 
-use super::caller::{Caller, Phase, WAIT_MS};
-use super::cpu;
-use super::expirer::Expirer;
-use super::holder::Holder;
-use super::keeper::{KEEPERS_MAX, Keeper};
-use super::lane::Lane;
-use super::record::Record;
-use super::schedule::{Schedule, Stop};
-use super::session_batch::{SessionBatch, SessionPlan, batch_size};
-use super::worker::{Common, Contended, Habit, Worker};
+pub(crate) mod caller;
+pub(crate) mod connection;
+mod cpu;
+mod expirer;
+mod holder;
+mod keeper;
+mod lane;
+pub(crate) mod own;
+pub(crate) mod plot;
+pub(crate) mod record;
+pub(crate) mod report;
+pub(crate) mod schedule;
+mod session_batch;
+mod svg;
+mod unary;
+pub(crate) mod worker;
+
+use caller::{Caller, Phase, WAIT_MS};
+use expirer::Expirer;
+use holder::Holder;
+use keeper::{KEEPERS_MAX, Keeper};
+use lane::Lane;
+use record::Record;
+use schedule::{Schedule, Stop};
+use session_batch::{SessionBatch, SessionPlan, batch_size};
+use worker::{Common, Contended, Habit, Worker};
 
 /// How long preparing or cleaning up may take, apart from locks that are held beside the load.
 const PHASE_MAX: Duration = Duration::from_secs(120);
@@ -34,7 +50,7 @@ const SESSION_SPARE: Duration = Duration::from_secs(300);
 
 /// The workload, with its own settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Workload {
+pub(crate) enum Workload {
     Uncontended,
     Contended { locks: usize },
     TryBusy { locks: usize },
@@ -44,7 +60,7 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    pub(super) const fn name(&self) -> &'static str {
+    pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Uncontended => "uncontended",
             Self::Contended { .. } => "contended",
@@ -56,7 +72,7 @@ impl Workload {
     }
 
     /// The unit of its throughput.
-    pub(super) const fn unit(&self) -> &'static str {
+    pub(crate) const fn unit(&self) -> &'static str {
         match self {
             Self::Uncontended => "cycles",
             Self::Contended { .. } => "handovers",
@@ -70,37 +86,37 @@ impl Workload {
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
-pub(super) struct Plan {
-    pub(super) workload: Workload,
-    pub(super) callers: usize,
+pub(crate) struct Plan {
+    pub(crate) workload: Workload,
+    pub(crate) callers: usize,
     /// Locks that are held all the time beside the load.
-    pub(super) held: usize,
+    pub(crate) held: usize,
     /// When these locks end, counted from the beginning of the run.
-    pub(super) held_for: Option<Duration>,
-    pub(super) connections: usize,
-    pub(super) addresses: Vec<String>,
-    pub(super) dialer: Dialer,
-    pub(super) unary: bool,
-    pub(super) namespace: String,
-    pub(super) ttl: Duration,
-    pub(super) warm_up: Duration,
-    pub(super) length: Duration,
+    pub(crate) held_for: Option<Duration>,
+    pub(crate) connections: usize,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) dialer: Dialer,
+    pub(crate) unary: bool,
+    pub(crate) namespace: String,
+    pub(crate) ttl: Duration,
+    pub(crate) warm_up: Duration,
+    pub(crate) length: Duration,
     /// How long opening a connection may take.
-    pub(super) bound: Duration,
+    pub(crate) bound: Duration,
     /// The leader's process, if it is known. Its CPU time is measured.
-    pub(super) leader_pid: Option<u32>,
+    pub(crate) leader_pid: Option<u32>,
 }
 
 /// The result of a run.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
-    pub(super) record: Record,
+pub(crate) struct Outcome {
+    pub(crate) record: Record,
     /// In percent of one core, during the measured time. It exceeds 100 if the leader uses several cores.
-    pub(super) leader_cpu_percent: Option<f64>,
+    pub(crate) leader_cpu_percent: Option<f64>,
 }
 
 /// Runs all phases. What was prepared is released in any case.
-pub(super) async fn run(plan: &Plan, stop: &Stop) -> Result<Outcome, Failure> {
+pub(crate) async fn run(plan: &Plan, stop: &Stop) -> Result<Outcome, Failure> {
     let clock = Clock::system();
     let mut lanes = open(plan).await.map_err(unavailable)?;
     seat(plan, &clock, &mut lanes);
@@ -256,6 +272,6 @@ async fn through(
     ended
 }
 
-pub(super) fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

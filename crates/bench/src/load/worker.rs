@@ -20,7 +20,7 @@ use super::record::Measure;
 
 /// What a worker does again and again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Habit {
+pub(crate) enum Habit {
     /// Acquires and releases a lock of its own.
     Own,
     /// The same, as load beside what is measured.
@@ -35,39 +35,39 @@ pub(super) enum Habit {
 
 /// What all workers of a run share.
 #[derive(Debug)]
-pub(super) struct Common {
-    pub(super) namespace: String,
+pub(crate) struct Common {
+    pub(crate) namespace: String,
     /// Time to live of a lease that is not renewed, in ms.
-    pub(super) ttl_ms: u64,
+    pub(crate) ttl_ms: u64,
     /// Ttl of a session, in ms. It is longer than the run, so that no session needs a renewal.
-    pub(super) session_ttl_ms: u64,
+    pub(crate) session_ttl_ms: u64,
     /// The beginning of all lock names.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
     /// Locks that many wait for.
-    pub(super) contended: Vec<Contended>,
+    pub(crate) contended: Vec<Contended>,
     /// Locks that are held during the run.
-    pub(super) busy: Vec<String>,
+    pub(crate) busy: Vec<String>,
     /// The zero point of shared times.
-    pub(super) origin: Moment,
+    pub(crate) origin: Moment,
     /// Callers that still open sessions, or take the locks beside the load.
-    pub(super) preparing: AtomicUsize,
+    pub(crate) preparing: AtomicUsize,
 }
 
 /// A lock that many wait for.
 #[derive(Debug)]
-pub(super) struct Contended {
-    pub(super) name: String,
+pub(crate) struct Contended {
+    pub(crate) name: String,
     /// When its last release was sent, in ns since the origin. 0 means never.
     released_ns: AtomicU64,
 }
 
 impl Contended {
-    pub(super) fn new(name: String) -> Self {
+    pub(crate) fn new(name: String) -> Self {
         Self { name, released_ns: AtomicU64::new(0) }
     }
 
     /// Notes that a caller has the lock and releases it at once. Returns how long ago the release before was sent.
-    pub(super) fn passed_on(&self, origin: Moment, now: Moment) -> Option<Duration> {
+    pub(crate) fn passed_on(&self, origin: Moment, now: Moment) -> Option<Duration> {
         let now_ns = u64::try_from(now.since(origin).as_nanos()).unwrap_or(u64::MAX).max(1);
         let before = self.released_ns.swap(now_ns, Ordering::Relaxed);
         (before != 0).then(|| Duration::from_nanos(now_ns.saturating_sub(before)))
@@ -89,7 +89,7 @@ enum Doing {
     Looking(Moment),
 }
 
-pub(super) struct Worker {
+pub(crate) struct Worker {
     common: Arc<Common>,
     habit: Habit,
     /// Its number among the workers.
@@ -102,7 +102,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(common: &Arc<Common>, habit: Habit, number: usize) -> Self {
+    pub(crate) fn new(common: &Arc<Common>, habit: Habit, number: usize) -> Self {
         let session = matches!(habit, Habit::Contended | Habit::Mixed).then(session_id);
         Self {
             own: format!("{}own-{number}", common.prefix),

@@ -9,14 +9,14 @@ use leasehold_cli::secret::TemporarySecret;
 use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
 
-use super::super::load::{self, Plan};
-use super::super::record::Record;
-use super::super::schedule::Stop;
-use super::super::{connection, own};
 use super::doors::STORE;
 use super::{About, Job};
+use crate::load::record::Record;
+use crate::load::schedule::Stop;
+use crate::load::{self, Plan};
+use crate::load::{connection, own};
 
-pub(super) struct Leasehold {
+pub(crate) struct Leasehold {
     nodes: Nodes,
     /// None: nothing is encrypted.
     secret: Option<TemporarySecret>,
@@ -24,7 +24,7 @@ pub(super) struct Leasehold {
 
 impl Leasehold {
     /// With `doors` the nodes also serve Dapr's lock API and the Redis protocol.
-    pub(super) async fn start(folder: &Path, doors: bool) -> Result<Self, Failure> {
+    pub(crate) async fn start(folder: &Path, doors: bool) -> Result<Self, Failure> {
         let flags: &[&str] = if doors { &["--dapr-store", STORE] } else { &[] };
         let place = Place { flags, redis: doors, ..own::place(Some(folder)) };
         let mut nodes = Nodes::prepare(own::NODES, place)?;
@@ -33,7 +33,7 @@ impl Leasehold {
     }
 
     /// Starts nodes whose connections are all encrypted.
-    pub(super) async fn start_encrypted(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start_encrypted(folder: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
         let place = Place { flags: &["--secret-file", secret.path()], ..own::place(Some(folder)) };
         let mut nodes = Nodes::prepare(own::NODES, place)?;
@@ -45,14 +45,14 @@ impl Leasehold {
         self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer)
     }
 
-    pub(super) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         self.nodes.check()?;
         let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(self.nodes.endpoints()) };
         let addresses = connection::addresses(&options, job.target).await?;
         load(job, addresses, &options.dialer, options.connect_timeout, stop).await
     }
 
-    pub(super) fn about(&self, unary: bool) -> About {
+    pub(crate) fn about(&self, unary: bool) -> About {
         About {
             name: if self.secret.is_some() { "leasehold-tls" } else { "leasehold" },
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -65,17 +65,17 @@ impl Leasehold {
         }
     }
 
-    pub(super) fn addresses(&self) -> Vec<Addresses> {
+    pub(crate) fn addresses(&self) -> Vec<Addresses> {
         self.nodes.addresses().cloned().collect()
     }
 
-    pub(super) async fn end(&mut self) {
+    pub(crate) async fn end(&mut self) {
         self.nodes.end().await;
     }
 }
 
 /// Runs a job against servers that speak Leasehold's API.
-pub(super) async fn load(
+pub(crate) async fn load(
     job: &Job,
     addresses: Vec<String>,
     dialer: &Dialer,

@@ -20,7 +20,7 @@ const LOG_LINES: usize = 10;
 
 /// Running processes. Dropping this kills them.
 #[derive(Debug, Default)]
-pub(super) struct Processes(Vec<Process>);
+pub(crate) struct Processes(Vec<Process>);
 
 #[derive(Debug)]
 struct Process {
@@ -31,7 +31,7 @@ struct Process {
 
 impl Processes {
     /// Starts a process. Its output goes to a file in the folder.
-    pub(super) fn start(&mut self, name: &str, folder: &Path, command: &mut Command) -> Result<(), Failure> {
+    pub(crate) fn start(&mut self, name: &str, folder: &Path, command: &mut Command) -> Result<(), Failure> {
         let failed = |error: std::io::Error| unavailable(&format!("cannot start {name}: {error}"));
         let log = folder.join(format!("{name}.log"));
         let file = File::create(&log).map_err(failed)?;
@@ -50,7 +50,7 @@ impl Processes {
     }
 
     /// Waits until `ready` returns something. It fails if a process ends, or after a time limit.
-    pub(super) async fn wait<T, F: Future<Output = Option<T>>>(
+    pub(crate) async fn wait<T, F: Future<Output = Option<T>>>(
         &mut self,
         what: &str,
         mut ready: impl FnMut() -> F,
@@ -71,7 +71,7 @@ impl Processes {
     }
 
     /// Fails if a process has ended.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    pub(crate) fn check(&mut self) -> Result<(), Failure> {
         for process in &mut self.0 {
             if let Ok(Some(status)) = process.child.try_wait() {
                 let (name, logged) = (process.name.clone(), last_lines(&process.log));
@@ -86,7 +86,7 @@ impl Processes {
     }
 
     /// Kills all processes and waits for their ends.
-    pub(super) async fn end(&mut self) {
+    pub(crate) async fn end(&mut self) {
         for mut process in self.0.drain(..) {
             // This fails if the process has ended already.
             let _ = process.child.kill().await;
@@ -101,12 +101,12 @@ fn last_lines(log: &Path) -> String {
     last.iter().map(|line| format!("\n  {line}")).collect()
 }
 
-pub(super) fn unavailable(problem: &str) -> Failure {
+pub(crate) fn unavailable(problem: &str) -> Failure {
     Failure::new(Exit::Unavailable, format!("unavailable: {problem}"))
 }
 
 /// Finds a program on the path. The error names its Debian package.
-pub(super) fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
+pub(crate) fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join(program)).find(|path| path.is_file());
     found.ok_or_else(|| {
@@ -115,14 +115,14 @@ pub(super) fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
 }
 
 /// The first line that a program prints about its version.
-pub(super) async fn first_line(program: &Path, flag: &str) -> String {
+pub(crate) async fn first_line(program: &Path, flag: &str) -> String {
     let output = Command::new(program).arg(flag).stdin(Stdio::null()).output().await;
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or_default().to_owned()
 }
 
 /// Ports of loopback that are free now.
-pub(super) fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
+pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     let failed = |error: std::io::Error| Failure::internal(format!("no free port: {error}"));
     // All are bound at the same time, so that no two are equal.
     let listeners = (0..count)

@@ -6,22 +6,22 @@ use leasehold_client::clock::Moment;
 use leasehold_platform::random;
 use rand::Rng;
 
-use super::super::record::{Measure, Record};
-use super::super::worker::Contended;
 use super::{Job, Work};
+use crate::load::record::{Measure, Record};
+use crate::load::worker::Contended;
 
 /// What all seats of a job share.
 #[derive(Debug)]
-pub(super) struct Floor {
+pub(crate) struct Floor {
     work: Work,
     prefix: String,
     /// Locks that the callers share.
-    pub(super) shared: Vec<Contended>,
+    pub(crate) shared: Vec<Contended>,
     origin: Moment,
 }
 
 impl Floor {
-    pub(super) fn new(job: &Job, origin: Moment) -> Arc<Self> {
+    pub(crate) fn new(job: &Job, origin: Moment) -> Arc<Self> {
         let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
         let locks = if job.work == Work::Uncontended { 0 } else { job.locks };
         let shared = (0..locks).map(|lock| Contended::new(format!("{prefix}shared-{lock}"))).collect();
@@ -29,7 +29,7 @@ impl Floor {
     }
 
     /// The callers, spread over the connections.
-    pub(super) fn seats(self: &Arc<Self>, job: &Job) -> Vec<Vec<Seat>> {
+    pub(crate) fn seats(self: &Arc<Self>, job: &Job) -> Vec<Vec<Seat>> {
         let mut connections: Vec<Vec<Seat>> = (0..job.connections).map(|_| Vec::new()).collect();
         for number in 0..job.callers {
             connections[number % job.connections].push(Seat::new(self, number));
@@ -39,13 +39,13 @@ impl Floor {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Take,
     Give,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     Taken,
     Held,
     Given,
@@ -53,9 +53,9 @@ pub(super) enum Reply {
     NotHeld,
 }
 
-pub(super) struct Seat {
+pub(crate) struct Seat {
     floor: Arc<Floor>,
-    pub(super) lock: String,
+    pub(crate) lock: String,
     shared: Option<usize>,
     /// When the present request was first sent.
     sent: Moment,
@@ -72,13 +72,13 @@ impl Seat {
     }
 
     /// The first request. None if the time is over.
-    pub(super) fn begin(&mut self, now: Moment, ending: bool) -> Option<Request> {
+    pub(crate) fn begin(&mut self, now: Moment, ending: bool) -> Option<Request> {
         self.sent = now;
         (!ending).then_some(Request::Take)
     }
 
     /// The request after this reply. None if the caller is done.
-    pub(super) fn next(&mut self, reply: &Reply, now: Moment, ending: bool, record: &mut Record) -> Option<Request> {
+    pub(crate) fn next(&mut self, reply: &Reply, now: Moment, ending: bool, record: &mut Record) -> Option<Request> {
         let took = now.since(self.sent);
         match (reply, self.floor.work) {
             (Reply::Taken, work) => {

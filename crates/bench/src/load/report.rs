@@ -7,16 +7,16 @@ use leasehold_cli::exit::Failure;
 use leasehold_cli::output::{self, Format, note};
 use serde::Serialize;
 
-use super::load::{Outcome, Plan};
 use super::plot::{Line, Plot};
 use super::record::{Measure, Record, SLOT};
+use super::{Outcome, Plan};
 
 /// Percentiles that are drawn.
 const DRAWN: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
 
 /// Latencies of one kind, in milliseconds.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct LatencyJson {
+pub(crate) struct LatencyJson {
     count: u64,
     mean: f64,
     p50: f64,
@@ -79,16 +79,16 @@ fn millis(micros: u64) -> f64 {
 }
 
 /// Rounds to three decimals.
-pub(super) fn rounded(number: f64) -> f64 {
+pub(crate) fn rounded(number: f64) -> f64 {
     (number * 1_000.0).round() / 1_000.0
 }
 
-pub(super) fn latencies(record: &Record) -> BTreeMap<&'static str, LatencyJson> {
+pub(crate) fn latencies(record: &Record) -> BTreeMap<&'static str, LatencyJson> {
     record.latencies().iter().map(|(measure, histogram)| (measure.name(), histogram.into())).collect()
 }
 
 /// Prints a run.
-pub(super) fn print(plan: &Plan, outcome: &Outcome, format: Format) -> Result<(), Failure> {
+pub(crate) fn print(plan: &Plan, outcome: &Outcome, format: Format) -> Result<(), Failure> {
     let record = &outcome.record;
     let error_count = record.errors().values().sum();
     match format {
@@ -144,7 +144,7 @@ fn latency_table(record: &Record) {
 
 /// A picture of a run: throughput over time, latencies by percentile.
 #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^53")]
-pub(super) fn plot(plan: &Plan, record: &Record) -> Plot {
+pub(crate) fn plot(plan: &Plan, record: &Record) -> Plot {
     let slot_s = SLOT.as_secs_f64();
     let points =
         record.slots().iter().enumerate().map(|(slot, count)| (slot as f64 * slot_s, *count as f64 / slot_s)).collect();
@@ -168,12 +168,12 @@ pub(super) fn plot(plan: &Plan, record: &Record) -> Plot {
 
 /// Latencies in milliseconds at the drawn percentiles. The x value is the number of the percentile.
 #[expect(clippy::cast_precision_loss, reason = "there are seven of them")]
-pub(super) fn percentiles(name: &str, histogram: &Histogram<u64>) -> Line {
+pub(crate) fn percentiles(name: &str, histogram: &Histogram<u64>) -> Line {
     let point = |(at, percentile): (usize, &f64)| (at as f64, millis(histogram.value_at_percentile(*percentile)));
     Line { name: name.to_owned(), points: DRAWN.iter().enumerate().map(point).collect() }
 }
 
 /// The names of the drawn percentiles.
-pub(super) fn percentile_names() -> Vec<String> {
+pub(crate) fn percentile_names() -> Vec<String> {
     DRAWN.iter().map(|percentile| format!("p{percentile}")).collect()
 }

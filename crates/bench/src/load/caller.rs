@@ -13,15 +13,15 @@ use rand::Rng;
 use super::record::Record;
 
 /// Pause after a failure.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Longest wait of one attempt. By default a namespace allows no longer one.
-pub(super) const WAIT_MS: u64 = 30_000;
+pub(crate) const WAIT_MS: u64 = 30_000;
 /// The owner of the locks, as others see it.
-pub(super) const OWNER: &str = "leasehold bench";
+pub(crate) const OWNER: &str = "leasehold bench";
 
 /// The three phases of a run. A phase begins when all callers have ended the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// Open sessions, and take the locks that others are to find held.
     Prepare,
     /// Make the load, warm-up included.
@@ -33,7 +33,7 @@ pub(super) enum Phase {
 /// The next step of a caller.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are sends; a box would be one more allocation for each")]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Send this operation and wait for its answer.
     Send(Operation),
     /// Do nothing until this moment.
@@ -43,16 +43,16 @@ pub(super) enum Step {
 }
 
 /// What a caller may know.
-pub(super) struct Context<'a> {
-    pub(super) phase: Phase,
+pub(crate) struct Context<'a> {
+    pub(crate) phase: Phase,
     /// When the answer arrived.
-    pub(super) now: Moment,
+    pub(crate) now: Moment,
     /// The load is to end: release what is held, and acquire nothing new.
-    pub(super) ending: bool,
-    pub(super) record: &'a mut Record,
+    pub(crate) ending: bool,
+    pub(crate) record: &'a mut Record,
 }
 
-pub(super) trait Caller: Send {
+pub(crate) trait Caller: Send {
     /// Says what comes next. It is called at the beginning of a phase, with every answer, and when the time of
     /// [`Step::At`] has come. If it is called without an answer while an operation is under way, that failed. Errors
     /// are counted elsewhere, so the caller only sends the operation again.
@@ -62,25 +62,25 @@ pub(super) trait Caller: Send {
 /// The request ids of one caller. Each caller counts as a client instance of its own with one request under way. So the
 /// lowest counter without an answer is always that of the request itself.
 #[derive(Debug)]
-pub(super) struct RequestIds {
+pub(crate) struct RequestIds {
     client: u64,
     counter: u64,
     attempt: u32,
 }
 
 impl RequestIds {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { client: random::rng().random_range(1..=u64::MAX), counter: 0, attempt: 0 }
     }
 
     /// The next acquire gets a new id.
-    pub(super) fn fresh(&mut self) {
+    pub(crate) fn fresh(&mut self) {
         self.counter += 1;
         self.attempt = 0;
     }
 
     /// Makes an operation that sends the present id once more.
-    pub(super) fn mark(&mut self, acquire: AcquireRequest) -> Operation {
+    pub(crate) fn mark(&mut self, acquire: AcquireRequest) -> Operation {
         self.attempt += 1;
         let request_id = Some(RequestId { client: self.client, counter: self.counter });
         // As the clients do. Otherwise nodes would remember every request for a minute.
@@ -91,14 +91,14 @@ impl RequestIds {
 
 /// What keeps a grant alive.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Under<'a> {
+pub(crate) enum Under<'a> {
     /// A lease for the grant alone, of so many milliseconds.
     OwnLease(u64),
     Session(&'a str),
 }
 
 /// An exclusive acquire. Without `wait_ms` it is a try.
-pub(super) fn acquire(namespace: &str, names: &[String], under: Under<'_>, wait_ms: Option<u64>) -> AcquireRequest {
+pub(crate) fn acquire(namespace: &str, names: &[String], under: Under<'_>, wait_ms: Option<u64>) -> AcquireRequest {
     let lock = |name: &String| v1::LockRequest { name: name.clone(), ..v1::LockRequest::default() };
     let (ttl_ms, session) = match under {
         Under::OwnLease(ttl_ms) => (ttl_ms, String::new()),
@@ -115,28 +115,28 @@ pub(super) fn acquire(namespace: &str, names: &[String], under: Under<'_>, wait_
     }
 }
 
-pub(super) fn release(namespace: &str, name: &str, token: u64) -> Operation {
+pub(crate) fn release(namespace: &str, name: &str, token: u64) -> Operation {
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Operation::Release(ReleaseRequest { namespace, name, token, ..ReleaseRequest::default() })
 }
 
-pub(super) fn open_session(namespace: &str, session: &str, ttl_ms: u64) -> Operation {
+pub(crate) fn open_session(namespace: &str, session: &str, ttl_ms: u64) -> Operation {
     let (namespace, session, owner) = (namespace.to_owned(), session.to_owned(), OWNER.to_owned());
     Operation::OpenSession(OpenSessionRequest { namespace, session, ttl_ms, owner, metadata: String::new() })
 }
 
-pub(super) fn close_lease(lease: &str) -> Operation {
+pub(crate) fn close_lease(lease: &str) -> Operation {
     Operation::CloseLease(CloseLeaseRequest { lease: lease.to_owned() })
 }
 
 /// The id of a new session.
-pub(super) fn session_id() -> String {
+pub(crate) fn session_id() -> String {
     let mut random = random::rng();
     format!("{:016x}{:016x}", random.random_range(1..=u64::MAX), random.random_range(0..=u64::MAX))
 }
 
 /// Counts an answer that no caller expects.
-pub(super) fn unexpected(context: &mut Context<'_>, answer: &Answer) -> Step {
+pub(crate) fn unexpected(context: &mut Context<'_>, answer: &Answer) -> Step {
     let mut text = format!("unexpected: {answer:?}");
     let cut = text.char_indices().nth(60).map_or(text.len(), |(at, _)| at);
     text.truncate(cut);

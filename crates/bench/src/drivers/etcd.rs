@@ -7,31 +7,31 @@ use leasehold_cli::exit::Failure;
 use leasehold_client::clock::Clock;
 use tokio::process::Command;
 
-use super::super::connection::{Target, dial};
-use super::super::etcd::{EtcdClient, arguments};
-use super::super::record::Record;
-use super::super::schedule::{Schedule, Stop};
 use super::calls::{self, Calls};
+use super::etcd_client::{EtcdClient, arguments};
 use super::processes::{Processes, find, first_line, free_ports, unavailable};
 use super::seat::{Floor, Reply, Request, Seat};
 use super::{About, Job, Work};
+use crate::load::connection::{Target, dial};
+use crate::load::record::Record;
+use crate::load::schedule::{Schedule, Stop};
 
 const NODES: usize = 3;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Etcd {
-    pub(super) processes: Processes,
+pub(crate) struct Etcd {
+    pub(crate) processes: Processes,
     /// `host:port` of each node.
     addresses: Vec<String>,
     version: String,
 }
 
-pub(super) fn program() -> Result<PathBuf, Failure> {
+pub(crate) fn program() -> Result<PathBuf, Failure> {
     find("etcd", "etcd-server")
 }
 
 impl Etcd {
-    pub(super) async fn start(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start(folder: &Path) -> Result<Self, Failure> {
         let program = program()?;
         let ports = free_ports(2 * NODES)?;
         let (clients, peers) = ports.split_at(NODES);
@@ -52,7 +52,7 @@ impl Etcd {
         Ok(Self { processes, addresses, version })
     }
 
-    pub(super) fn about(&self, work: Work) -> About {
+    pub(crate) fn about(&self, work: Work) -> About {
         About {
             name: "etcd",
             version: self.version.clone(),
@@ -78,7 +78,7 @@ impl Etcd {
         })
     }
 
-    pub(super) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         self.processes.check()?;
         let targets = self.targets(job.target).await?;
         let failed = |problem: String| unavailable(&format!("etcd: {problem}"));

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use leasehold_client::clock::Moment;
 
 /// Work is counted in slots of this length.
-pub(super) const SLOT: Duration = Duration::from_millis(100);
+pub(crate) const SLOT: Duration = Duration::from_millis(100);
 /// Longest latency, in µs. A longer one counts as this.
 const LATENCY_US_MAX: u64 = 600_000_000;
 /// Precision of latencies, in digits.
@@ -18,7 +18,7 @@ const ERROR_KINDS_MAX: usize = 32;
 
 /// A span that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Measure {
+pub(crate) enum Measure {
     /// From an acquire's first send to its grant.
     Acquire,
     /// From a release's first send to its answer.
@@ -38,7 +38,7 @@ pub(super) enum Measure {
 }
 
 impl Measure {
-    pub(super) const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Acquire => "acquire",
             Self::Release => "release",
@@ -54,9 +54,9 @@ impl Measure {
 
 /// The measured time. Only errors count outside of it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Window {
-    pub(super) from: Moment,
-    pub(super) until: Moment,
+pub(crate) struct Window {
+    pub(crate) from: Moment,
+    pub(crate) until: Moment,
 }
 
 impl Window {
@@ -64,14 +64,14 @@ impl Window {
         now >= self.from && now < self.until
     }
 
-    pub(super) fn length(&self) -> Duration {
+    pub(crate) fn length(&self) -> Duration {
         self.until.since(self.from)
     }
 }
 
 /// The counts of one connection, or of several together.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(crate) struct Record {
     window: Option<Window>,
     latencies: BTreeMap<Measure, Histogram<u64>>,
     /// Units of work in all, and in each slot of the window.
@@ -79,17 +79,17 @@ pub(super) struct Record {
     slots: Vec<u64>,
     errors: BTreeMap<String, u64>,
     /// Sessions that ended although they were renewed.
-    pub(super) lost: u64,
+    pub(crate) lost: u64,
 }
 
 impl Record {
     /// Counts what happens in `window` from now on.
-    pub(super) fn open(&mut self, window: Window) {
+    pub(crate) fn open(&mut self, window: Window) {
         self.window = Some(window);
     }
 
     /// Counts a span that ends now.
-    pub(super) fn took(&mut self, measure: Measure, took: Duration, now: Moment) {
+    pub(crate) fn took(&mut self, measure: Measure, took: Duration, now: Moment) {
         if self.window.is_some_and(|window| window.holds(now)) {
             let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
             if let Some(histogram) = self.histogram(measure) {
@@ -99,7 +99,7 @@ impl Record {
     }
 
     /// Counts units of work that are done now.
-    pub(super) fn worked(&mut self, units: u64, now: Moment) {
+    pub(crate) fn worked(&mut self, units: u64, now: Moment) {
         let Some(window) = self.window.filter(|window| window.holds(now)) else { return };
         self.work += units;
         let slot = now.since(window.from).as_millis() / SLOT.as_millis();
@@ -111,7 +111,7 @@ impl Record {
     }
 
     /// Counts an error, also outside of the window.
-    pub(super) fn error(&mut self, what: &str) {
+    pub(crate) fn error(&mut self, what: &str) {
         if let Some(count) = self.errors.get_mut(what) {
             *count += 1;
             return;
@@ -129,7 +129,7 @@ impl Record {
     }
 
     /// Adds the counts of another connection or round.
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.window = self.window.or(other.window);
         for (measure, histogram) in &other.latencies {
             if let Some(mine) = self.histogram(*measure) {
@@ -148,30 +148,30 @@ impl Record {
         self.lost += other.lost;
     }
 
-    pub(super) fn work(&self) -> u64 {
+    pub(crate) fn work(&self) -> u64 {
         self.work
     }
 
     /// Units per second, over the whole window.
-    pub(super) fn throughput(&self) -> f64 {
+    pub(crate) fn throughput(&self) -> f64 {
         let seconds = self.window.map_or(0.0, |window| window.length().as_secs_f64());
         #[expect(clippy::cast_precision_loss, reason = "a count of work done in a run is far below 2^53")]
         if seconds > 0.0 { self.work as f64 / seconds } else { 0.0 }
     }
 
     /// Units in each slot of the window, without an incomplete last slot.
-    pub(super) fn slots(&self) -> Vec<u64> {
+    pub(crate) fn slots(&self) -> Vec<u64> {
         let whole = self.window.map_or(0, |window| window.length().as_millis() / SLOT.as_millis());
         let mut slots = self.slots.clone();
         slots.resize(usize::try_from(whole).unwrap_or(0), 0);
         slots
     }
 
-    pub(super) fn latencies(&self) -> &BTreeMap<Measure, Histogram<u64>> {
+    pub(crate) fn latencies(&self) -> &BTreeMap<Measure, Histogram<u64>> {
         &self.latencies
     }
 
-    pub(super) fn errors(&self) -> &BTreeMap<String, u64> {
+    pub(crate) fn errors(&self) -> &BTreeMap<String, u64> {
         &self.errors
     }
 }

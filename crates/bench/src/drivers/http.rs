@@ -15,12 +15,12 @@ use super::seat::{Reply, Request, Seat};
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// What is sent over a connection.
-pub(super) struct Http {
-    pub(super) api: Api,
+pub(crate) struct Http {
+    pub(crate) api: Api,
 }
 
 /// A lock API in JSON.
-pub(super) enum Api {
+pub(crate) enum Api {
     Dapr {
         expiry_s: i32,
     },
@@ -34,7 +34,7 @@ pub(super) enum Api {
 }
 
 impl Api {
-    pub(super) fn hold(ttl: Duration) -> Self {
+    pub(crate) fn hold(ttl: Duration) -> Self {
         Self::Hold { ttl_ms: ttl.as_millis(), salt: random::rng().random(), holds: HashMap::new() }
     }
 

@@ -9,13 +9,13 @@ use leasehold_proto::v1::acquire_response::Result as Acquired;
 use leasehold_proto::v1::answer::Answer;
 
 use super::caller::{Caller, Context, Phase, RequestIds, Step, Under, acquire, release, unexpected};
-use super::load::millis;
+use super::millis;
 use super::worker::Common;
 
 /// Most keepers of a run. Each has one operation under way while it takes its locks.
-pub(super) const KEEPERS_MAX: usize = 512;
+pub(crate) const KEEPERS_MAX: usize = 512;
 
-pub(super) struct Keeper {
+pub(crate) struct Keeper {
     common: Arc<Common>,
     /// Its number among the keepers.
     number: usize,
@@ -29,7 +29,7 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) fn new(common: &Arc<Common>, number: usize, share: usize, until: Option<Moment>) -> Self {
+    pub(crate) fn new(common: &Arc<Common>, number: usize, share: usize, until: Option<Moment>) -> Self {
         let mut ids = RequestIds::new();
         ids.fresh();
         common.preparing.fetch_add(1, Ordering::Relaxed);

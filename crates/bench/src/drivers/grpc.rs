@@ -7,21 +7,21 @@ use leasehold_cli::exit::Failure;
 use leasehold_platform::net::Dialer;
 use tokio::process::Command;
 
-use super::super::connection::dial;
-use super::super::record::Record;
-use super::super::schedule::Stop;
 use super::processes::{Processes, free_ports};
 use super::{About, Job, leasehold};
+use crate::load::connection::dial;
+use crate::load::record::Record;
+use crate::load::schedule::Stop;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Grpc {
-    pub(super) processes: Processes,
+pub(crate) struct Grpc {
+    pub(crate) processes: Processes,
     address: String,
 }
 
 impl Grpc {
-    pub(super) async fn start(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start(folder: &Path) -> Result<Self, Failure> {
         let program = std::env::current_exe()
             .map_err(|error| Failure::internal(format!("cannot find the path of this executable: {error}")))?;
         let address = format!("127.0.0.1:{}", free_ports(1)?[0]);
@@ -32,7 +32,7 @@ impl Grpc {
         Ok(Self { processes, address })
     }
 
-    pub(super) fn about() -> About {
+    pub(crate) fn about() -> About {
         About {
             name: "grpc",
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -41,7 +41,7 @@ impl Grpc {
         }
     }
 
-    pub(super) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         self.processes.check()?;
         leasehold::load(job, vec![self.address.clone()], &Dialer::tcp(), CONNECT_MAX, stop).await
     }

@@ -22,16 +22,16 @@ const TICK: Duration = Duration::from_millis(5);
 /// Pause between two attempts to reopen a broken connection.
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
 
-pub(super) struct Lane {
+pub(crate) struct Lane {
     /// It connects to one of these, and to the next one after a failure.
     addresses: Vec<String>,
     at: usize,
     dialer: Dialer,
     bound: Duration,
-    pub(super) channel: NamedChannel,
+    pub(crate) channel: NamedChannel,
     link: Option<Link>,
-    pub(super) callers: Vec<Box<dyn Caller>>,
-    pub(super) record: Record,
+    pub(crate) callers: Vec<Box<dyn Caller>>,
+    pub(crate) record: Record,
 }
 
 /// The state of a lane during one phase.
@@ -49,7 +49,7 @@ struct Round<'a> {
 impl Lane {
     /// Connects to the address with this number, or to the next one that can be reached. Addresses that cannot be
     /// reached count as errors.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         dialer: Dialer,
         addresses: &[String],
         number: usize,
@@ -75,7 +75,7 @@ impl Lane {
     }
 
     /// Lets every caller go through a phase, on the stream.
-    pub(super) async fn drive(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
+    pub(crate) async fn drive(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
         let ended = self.drive_all(phase, schedule, deadline).await;
         if ended.is_err() {
             // Answers to old operations must not reach the next phase.
@@ -230,7 +230,7 @@ impl Round<'_> {
 }
 
 /// Counts a refusal. It is an error if a repetition cannot help.
-pub(super) fn refused(error: &Error, record: &mut Record) -> Result<(), String> {
+pub(crate) fn refused(error: &Error, record: &mut Record) -> Result<(), String> {
     let code = tonic::Code::from_i32(error.code);
     let what = if error.reason.is_empty() { format!("{code:?}") } else { error.reason.clone() };
     record.error(&what);

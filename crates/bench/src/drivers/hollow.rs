@@ -20,7 +20,7 @@ pub struct HollowArgs {
 }
 
 /// Serves until it is killed.
-pub(super) async fn run(args: HollowArgs) -> Result<Exit, Failure> {
+pub(crate) async fn run(args: HollowArgs) -> Result<Exit, Failure> {
     let served = Server::builder().add_service(LockServiceServer::new(Hollow::default())).serve(args.listen).await;
     served.map(|()| Exit::Ok).map_err(|error| Failure::internal(error.to_string()))
 }

@@ -12,13 +12,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::super::connection::Target;
-use super::super::record::Record;
-use super::super::schedule::{Schedule, Stop};
 use super::pipeline::{self, Dialect, Line};
 use super::processes::{Processes, find, free_ports, unavailable};
 use super::seat::{Floor, Reply, Request, Seat};
 use super::{About, Job, Work};
+use crate::load::connection::Target;
+use crate::load::record::Record;
+use crate::load::schedule::{Schedule, Stop};
 
 const NODES: usize = 3;
 /// The script of Debian's package that starts a server.
@@ -37,20 +37,20 @@ const NODE_EXISTS: i32 = -110;
 /// All rights, for everybody.
 const ALL_RIGHTS: i32 = 31;
 
-pub(super) struct Zookeeper {
-    pub(super) processes: Processes,
+pub(crate) struct Zookeeper {
+    pub(crate) processes: Processes,
     addresses: Vec<String>,
     version: String,
 }
 
-pub(super) fn program() -> Result<PathBuf, Failure> {
+pub(crate) fn program() -> Result<PathBuf, Failure> {
     find("java", "default-jre-headless")?;
     let script = PathBuf::from(SCRIPT);
     if script.is_file() { Ok(script) } else { find("zkServer.sh", PACKAGE) }
 }
 
 impl Zookeeper {
-    pub(super) async fn start(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start(folder: &Path) -> Result<Self, Failure> {
         let program = program()?;
         let ports = free_ports(3 * NODES)?;
         let (clients, rest) = ports.split_at(NODES);
@@ -84,7 +84,7 @@ impl Zookeeper {
         Ok(Self { processes, addresses, version })
     }
 
-    pub(super) fn about(&self) -> About {
+    pub(crate) fn about(&self) -> About {
         About {
             name: "zookeeper",
             version: self.version.clone(),
@@ -103,7 +103,7 @@ impl Zookeeper {
         Ok(found.map(|(address, _)| address.clone()).collect())
     }
 
-    pub(super) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         self.processes.check()?;
         let failed = |problem: String| unavailable(&format!("zookeeper: {problem}"));
         let targets = self.targets(job.target).await?;

@@ -9,25 +9,25 @@ use leasehold_cli::exit::Failure;
 use leasehold_client::clock::Clock;
 use tokio::task::JoinSet;
 
-use super::super::record::{Measure, Record};
-use super::super::schedule::{Schedule, Stop};
 use super::processes::unavailable;
 use super::{About, Job};
+use crate::load::record::{Measure, Record};
+use crate::load::schedule::{Schedule, Stop};
 
 const WRITERS: usize = 3;
 /// About the size of an acquire in the log.
 const APPEND_BYTES: usize = 140;
 
-pub(super) struct Disk {
+pub(crate) struct Disk {
     folder: PathBuf,
 }
 
 impl Disk {
-    pub(super) fn of(folder: &Path) -> Self {
+    pub(crate) fn of(folder: &Path) -> Self {
         Self { folder: folder.to_owned() }
     }
 
-    pub(super) fn about() -> About {
+    pub(crate) fn about() -> About {
         About {
             name: "disk",
             version: "fdatasync".to_owned(),
@@ -36,7 +36,7 @@ impl Disk {
         }
     }
 
-    pub(super) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         let schedule = Schedule::begin(&Clock::system(), job.warm_up, job.length, stop);
         let mut writers = JoinSet::new();
         for number in 0..WRITERS {

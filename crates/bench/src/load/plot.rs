@@ -19,21 +19,21 @@ const GRID: u32 = 4;
 
 /// One curve.
 #[derive(Debug, Clone)]
-pub(super) struct Line {
-    pub(super) name: String,
-    pub(super) points: Vec<(f64, f64)>,
+pub(crate) struct Line {
+    pub(crate) name: String,
+    pub(crate) points: Vec<(f64, f64)>,
 }
 
 /// A picture.
 #[derive(Debug, Clone)]
-pub(super) struct Plot {
-    pub(super) title: String,
+pub(crate) struct Plot {
+    pub(crate) title: String,
     /// The unit of the throughput's x axis.
-    pub(super) over: String,
-    pub(super) unit: String,
-    pub(super) throughput: Vec<Line>,
+    pub(crate) over: String,
+    pub(crate) unit: String,
+    pub(crate) throughput: Vec<Line>,
     /// In milliseconds, by the number of the percentile.
-    pub(super) latencies: Vec<Line>,
+    pub(crate) latencies: Vec<Line>,
 }
 
 /// A panel: its place, and the ends of its axes.
@@ -147,7 +147,7 @@ impl Plot {
     }
 
     /// Writes the picture into a file.
-    pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {
+    pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
         std::fs::write(path, self.svg()).map_err(|error| Failure::usage(format!("--svg: {}: {error}", path.display())))
     }
 }

@@ -12,25 +12,25 @@ use leasehold_proto::dapr::unlock_response::Status;
 use leasehold_proto::dapr::{TryLockRequest, UnlockRequest};
 use tonic::transport::Channel;
 
-use super::super::connection::{self, dial};
-use super::super::record::Record;
-use super::super::schedule::{Schedule, Stop};
 use super::calls::{self, Calls};
 use super::http::{Api, Http};
 use super::pipeline::{self, Line};
 use super::processes::unavailable;
 use super::seat::{Floor, Reply, Request, Seat};
 use super::{About, Job, redis};
+use crate::load::connection::{self, dial};
+use crate::load::record::Record;
+use crate::load::schedule::{Schedule, Stop};
 
 /// The lock store of Dapr's API that the nodes are started with.
-pub(super) const STORE: &str = "lockstore";
+pub(crate) const STORE: &str = "lockstore";
 /// Names a caller to these APIs.
-pub(super) const OWNER: &str = "leasehold-bench";
+pub(crate) const OWNER: &str = "leasehold-bench";
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// A way to the locks beside the native one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     DaprGrpc,
     DaprHttp,
     Hold,
@@ -38,13 +38,13 @@ pub(super) enum Protocol {
 }
 
 /// One door of all nodes.
-pub(super) struct Door {
-    pub(super) protocol: Protocol,
-    pub(super) nodes: Vec<Addresses>,
+pub(crate) struct Door {
+    pub(crate) protocol: Protocol,
+    pub(crate) nodes: Vec<Addresses>,
 }
 
 impl Door {
-    pub(super) fn about(&self) -> About {
+    pub(crate) fn about(&self) -> About {
         let (name, operations) = match self.protocol {
             Protocol::DaprGrpc => ("dapr-grpc", "Dapr's TryLockAlpha1 and UnlockAlpha1; unary calls"),
             Protocol::DaprHttp => {
@@ -57,7 +57,7 @@ impl Door {
         About { name, version, durability: "the same Leasehold nodes, through another API", operations }
     }
 
-    pub(super) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    pub(crate) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
         let options = ClientOptions::new(self.nodes.iter().map(|node| node.client.clone()));
         let clients = connection::addresses(&options, job.target).await?;
         let meant = self.nodes.iter().filter(|node| clients.contains(&node.client));

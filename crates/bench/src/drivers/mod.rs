@@ -1,0 +1,70 @@
+//! One driver for each system that `leasehold bench compare` measures. A driver starts its system and runs a [`Job`] on
+//! it. Drivers import from `load`, never from `compare`.
+
+use std::time::Duration;
+
+use crate::load::Workload;
+use crate::load::connection::Target;
+
+mod calls;
+pub(crate) mod disk;
+pub(crate) mod doors;
+pub(crate) mod etcd;
+pub mod etcd_client;
+pub(crate) mod grpc;
+pub(crate) mod hollow;
+mod http;
+pub(crate) mod leasehold;
+mod pipeline;
+pub(crate) mod processes;
+pub(crate) mod redis;
+mod seat;
+pub(crate) mod zookeeper;
+
+/// Workloads that several systems can do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Work {
+    Uncontended,
+    Contended,
+    TryBusy,
+}
+
+/// One measurement of one system.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) work: Work,
+    pub(crate) callers: usize,
+    pub(crate) connections: usize,
+    pub(crate) locks: usize,
+    pub(crate) ttl: Duration,
+    pub(crate) warm_up: Duration,
+    pub(crate) length: Duration,
+    pub(crate) target: Target,
+    pub(crate) unary: bool,
+}
+
+impl Job {
+    /// A ttl for leases that are not renewed during the job.
+    fn long_ttl(&self) -> Duration {
+        self.ttl.max(self.warm_up + self.length + Duration::from_secs(300))
+    }
+
+    pub(crate) fn workload(&self) -> Workload {
+        match self.work {
+            Work::Uncontended => Workload::Uncontended,
+            Work::Contended => Workload::Contended { locks: self.locks },
+            Work::TryBusy => Workload::TryBusy { locks: self.locks },
+        }
+    }
+}
+
+/// A description of a system for the report.
+#[derive(Debug, Clone)]
+pub(crate) struct About {
+    pub(crate) name: &'static str,
+    pub(crate) version: String,
+    /// How it runs, and what it has written to disk when it answers.
+    pub(crate) durability: &'static str,
+    /// The operations that take and release a lock.
+    pub(crate) operations: &'static str,
+}
