@@ -12,9 +12,10 @@ use leasehold_state_machine::{
 use prost::Message;
 
 use crate::dapr::fuzzing as dapr;
+use crate::error::CallError;
 use crate::http::v1::connect::fuzzing as websocket;
 use crate::redis::fuzzing as redis;
-use crate::{CallError, calls, convert, validate};
+use crate::{calls, convert, validate};
 
 /// The name of a target, its function, and its seeds. The function returns whether it understood the input.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
@@ -55,7 +56,7 @@ fn requests(data: &[u8]) -> bool {
             }
             Ok(None) => understood = true,
             // Each error has a text for the caller.
-            Err(error) => assert!(!crate::status::answer(&error).message.is_empty()),
+            Err(error) => assert!(!crate::error::status::answer(&error).message.is_empty()),
         }
     }
     understood
@@ -192,7 +193,7 @@ fn tell(outcome: Outcome) {
         Outcome::Released(released) => convert::released(&released, true).encode_to_vec(),
         Outcome::ForceReleased(released) => convert::force_released(released).encode_to_vec(),
         Outcome::ValueSet(set) => convert::value_set(set).encode_to_vec(),
-        Outcome::Refused(refusal) => crate::status::answer(&CallError::from(refusal)).encode_to_vec(),
+        Outcome::Refused(refusal) => crate::error::status::answer(&CallError::from(refusal)).encode_to_vec(),
         _ => Vec::new(),
     };
     drop(bytes);

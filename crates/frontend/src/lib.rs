@@ -1,21 +1,19 @@
-//! What the clients of one node talk to: gRPC, HTTP, and the APIs of Dapr and Redis.
+//! The client-facing side of a node: the gRPC, HTTP, Redis and Dapr APIs.
 //!
-//! A call goes through these modules:
+//! The modules are layers. Each imports only from those listed before it, and no API imports another.
 //!
-//! 1. `accept` takes the connection, if there is room, and throttles unauthenticated clients.
-//! 2. `grpc`, `http`, `dapr` or `redis` reads the request, and finds out who calls (`caller`).
-//! 3. `calls` checks it (`validate`) and submits a command to [`leasehold_consensus::Node`], or reads the tables of the
-//!    node.
-//! 4. `convert` makes a message from the outcome, and `status` makes one from an error.
+//! 1. Shared services: `options`, `convert`, `error`, `metrics`, `auth`, `quota`, `watch` and `validate`.
+//! 2. `calls` validates a request, and submits a command to [`leasehold_consensus::Node`] or reads its state.
+//! 3. `accept` limits connections, and throttles unauthenticated clients.
+//! 4. `grpc`, `http`, `redis` and `dapr` each translate one API into calls.
+//! 5. `server` binds the APIs to listeners, and starts and stops everything.
 //!
-//! An acquire may wait after its command. Its wait ends by what the node applies, and watches (`watch`) tell that, too.
-//! Both learn of it through [`Frontend::observer`].
+//! Queued acquires and watches receive the node's events through [`Frontend::observer`].
 //!
 //! The crate has no lock logic. It only translates between clients and the log.
 
 mod accept;
-mod audit;
-mod caller;
+mod auth;
 mod calls;
 mod convert;
 #[cfg(feature = "counted")]
@@ -23,31 +21,22 @@ mod convert;
 pub mod counted;
 mod dapr;
 mod error;
-mod frontend;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod grpc;
 mod http;
-mod id_ranges;
-mod limit_use;
 mod metrics;
-mod node_health;
-mod node_metrics;
 mod options;
-mod pace;
-mod passwords;
+mod quota;
 mod redis;
-mod shares;
-mod status;
+mod server;
 mod validate;
 mod watch;
 
-pub use dapr::{
-    AppIdFrom, DaprAddresses, DaprListener, DaprListeners, DaprOptions, DaprOptionsError, DaprStore, DaprToken,
-    KeyPrefix, ListenError,
+pub use error::CallError;
+pub use options::{
+    AppIdFrom, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
+    FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,
 };
-pub use error::{CallError, FrontendError};
-pub use frontend::{Frontend, Listeners};
-pub use options::{FrontendOptions, FrontendOptionsError};
-pub use redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
+pub use server::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, Listeners};

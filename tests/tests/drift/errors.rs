@@ -8,9 +8,9 @@ use crate::reference::{check, table, ticked};
 use crate::repository::CHECKOUT;
 use crate::source::without_tests;
 
-const EXPLANATIONS: &str = "crates/frontend/src/reasons.txt";
+const EXPLANATIONS: &str = "crates/frontend/src/error/reasons.txt";
 /// Maps the errors of all APIs to gRPC codes.
-const GRPC: &str = "crates/frontend/src/status.rs";
+const GRPC: &str = "crates/frontend/src/error/status.rs";
 /// Maps the errors that only HTTP has to statuses.
 const HTTP: &str = "crates/frontend/src/http/v1/error.rs";
 /// Middleware passes these to `refusal` in [`HTTP`], which has one status for all of them.

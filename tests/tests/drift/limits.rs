@@ -11,7 +11,7 @@ use crate::repository::{CHECKOUT, Repository};
 use crate::source::{constants, evaluate, fields, without_tests};
 
 const LIMITS: &str = "crates/state-machine/src/limits.rs";
-const OPTIONS: &str = "crates/frontend/src/options.rs";
+const OPTIONS: &str = "crates/frontend/src/options/mod.rs";
 const QUOTAS: &str = "crates/frontend/src/calls/quotas.rs";
 const CALL_LIMITS: &str = "crates/frontend/src/accept/call_limits.rs";
 
@@ -38,7 +38,7 @@ const UNNAMED: &[(&str, &str, &str)] = &[
         "FREE_BYTES",
     ),
     ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/gate.rs", "OPEN_CALLS_MAX"),
-    ("Size of a gRPC request", "crates/frontend/src/grpc/mod.rs", "REQUEST_BYTES_MAX"),
+    ("Size of a gRPC request", CALL_LIMITS, "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
     ("Concurrent commands of a Redis pipeline; more wait", "crates/frontend/src/redis/pipeline.rs", "TOGETHER_MAX"),

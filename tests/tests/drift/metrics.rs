@@ -51,8 +51,8 @@ async fn reference_of_metrics_is_current() -> Result<()> {
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     let mut metrics = exported(&answer);
-    let sources = ["metrics", "node_metrics", "limit_use"];
-    let sources = sources.map(|name| CHECKOUT.text(&format!("crates/frontend/src/{name}.rs")));
+    let sources = ["mod", "node_metrics", "limit_use"];
+    let sources = sources.map(|name| CHECKOUT.text(&format!("crates/frontend/src/metrics/{name}.rs")));
     metrics.extend(sources.into_iter().flat_map(described));
     let unknown: Vec<&str> =
         sources.into_iter().flat_map(in_code).filter(|name| !metrics.contains_key(*name)).collect();

@@ -12,7 +12,7 @@ use tonic::Request;
 
 use super::gate::OpenCalls;
 use super::slots::Slot;
-use crate::CallError;
+use crate::error::CallError;
 
 /// Queued acquires and watches on one connection, outside `Connect` streams.
 const WAITS_MAX: usize = 1_024;
@@ -24,6 +24,8 @@ const STATUS_WAITS_MAX: usize = STREAMS_MAX;
 const SHORT_CALLS_MIN: usize = 1_024;
 /// Open calls of all sorts.
 pub(crate) const CALLS_MAX: u32 = (WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX + SHORT_CALLS_MIN) as u32;
+/// A request of a gRPC client may have so many bytes. Answers may be longer.
+pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// The connection that a request came on. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -18,10 +18,9 @@ use leasehold_state_machine::{Principal, TokenHash};
 use super::call_limits::ConnectionInfo;
 use super::connections::Peer;
 use super::slots::Slot;
-use crate::caller::{Standing, bearer_token, named_by};
+use crate::auth::{Standing, TOKEN_HEADER, bearer_token, find_token, named_by};
 use crate::calls::Calls;
-use crate::dapr;
-use crate::pace::Reservation;
+use crate::quota::Reservation;
 
 /// The first requests of a connection skip the queue, so that health probes are answered however long it is.
 const FREE_REQUESTS: usize = 2;
@@ -91,9 +90,9 @@ async fn pass(State(calls): State<Arc<Calls>>, request: Request, next: Next) -> 
 fn standing_of(headers: &HeaderMap, calls: &Calls) -> Standing {
     let authorization =
         headers.get(AUTHORIZATION).map(|value| bearer_token(value.as_bytes()).unwrap_or(value.as_bytes()));
-    let tokens = [authorization, headers.get(dapr::TOKEN_HEADER).map(HeaderValue::as_bytes)];
+    let tokens = [authorization, headers.get(TOKEN_HEADER).map(HeaderValue::as_bytes)];
     let state = calls.node().state();
-    let of_token = |token| match dapr::find_token(&calls.options().dapr.tokens, token) {
+    let of_token = |token| match find_token(&calls.options().dapr.tokens, token) {
         Some(_) => Standing::Token(TokenHash::of(token)),
         None => Standing::of(named_by(token, &state), &state),
     };

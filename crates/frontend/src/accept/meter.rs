@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Sleep;
 
 use super::slots::Slot;
-use crate::caller::Standing;
+use crate::auth::Standing;
 use crate::calls::Calls;
 
 /// So many bytes are read without delay.

@@ -1,5 +1,5 @@
-//! Connections of clients: how many there may be, how many calls each may have open, and what an unauthenticated one
-//! may consume.
+//! Admission control for all APIs: limits on connections and on the open calls of each, and the throttling of
+//! unauthenticated clients.
 
 pub(crate) mod call_limits;
 pub(crate) mod connections;

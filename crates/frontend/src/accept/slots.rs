@@ -11,8 +11,8 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::caller::Standing;
-use crate::shares::{Share, Shares};
+use crate::auth::Standing;
+use crate::quota::{Share, Shares};
 
 /// So many connections are evicted for each one that is rejected for lack of file descriptors. Most of the following
 /// ones then find room.

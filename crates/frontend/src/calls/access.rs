@@ -8,9 +8,10 @@ use leasehold_state_machine::{AccessEntry, ChangeAccess, LEVEL_ACCESS, Operation
 
 use super::pages::{self, Page};
 use super::{CallTime, Calls};
-use crate::audit::Act;
-use crate::caller::Caller;
-use crate::{CallError, convert, metrics, validate};
+use crate::auth::Caller;
+use crate::auth::audit::Act;
+use crate::error::CallError;
+use crate::{convert, metrics, validate};
 
 impl Calls {
     /// A page of those who have a token or a configured password.
@@ -125,7 +126,7 @@ fn in_words(encryption: &str) -> &'static str {
 }
 
 fn unnamed_calls() -> Vec<v1::UnnamedCalls> {
-    let calls = metrics::unnamed_calls().filter(|(_, calls)| *calls > 0);
+    let calls = metrics::UNNAMED.all().filter(|(_, calls)| *calls > 0);
     calls.map(|(door, calls)| v1::UnnamedCalls { door: door.name().to_owned(), calls }).collect()
 }
 

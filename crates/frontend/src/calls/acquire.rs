@@ -21,8 +21,9 @@ use tokio::time::timeout_at;
 
 use super::cancel::CancelGuard;
 use super::{CallTime, Calls, WaitEnd, waits};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 /// An answer that was not handed out yet. Until then, dropping it gives up what was acquired.
 #[derive(Debug)]

@@ -8,8 +8,9 @@ use leasehold_state_machine::{AwaitedLock, LISTED_MAX, Role, StateMachine};
 use super::pages::{self, Page};
 use super::read::{CHUNK, passed, revision};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 impl Calls {
     /// A page of the contended locks of one namespace, or of all that the client may read.

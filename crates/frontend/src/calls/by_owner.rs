@@ -18,8 +18,9 @@ use super::lease::renewals;
 use super::read::passed;
 use super::release::{GrantsToEnd, resolve_release};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::validate;
 
 /// A call gives up after so many looks with a read barrier, because the lock goes from hand to hand.
 pub(super) const LOOKS_MAX: usize = 16;

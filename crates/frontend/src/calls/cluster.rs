@@ -10,9 +10,10 @@ use rand::Rng;
 
 use super::rights::WHOLE_CLUSTER;
 use super::{CallTime, Calls};
-use crate::audit::Act;
-use crate::caller::Caller;
-use crate::{CallError, convert};
+use crate::auth::Caller;
+use crate::auth::audit::Act;
+use crate::convert;
+use crate::error::CallError;
 
 /// The longest wait for a node that has moved.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(60);

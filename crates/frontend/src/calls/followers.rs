@@ -7,7 +7,7 @@ use std::sync::Arc;
 use leasehold_state_machine::{Event, EventKind, Granted, LeaseId, LogTime, LossReason, RequestId};
 
 use super::registry::{Registered, Registry};
-use crate::CallError;
+use crate::error::CallError;
 
 /// What a call follows: a request that waits, or the lease of one that was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

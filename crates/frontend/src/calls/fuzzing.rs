@@ -3,7 +3,8 @@
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use super::{CallTime, pages};
-use crate::{CallError, FrontendOptions};
+use crate::error::CallError;
+use crate::options::FrontendOptions;
 
 pub(crate) fn page_start(token: &str) -> Result<Option<String>, CallError> {
     pages::start(token)

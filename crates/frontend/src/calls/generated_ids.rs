@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_state_machine::RequestId;
 use parking_lot::Mutex;
 
-use crate::id_ranges;
+use crate::validate::id_ranges;
 
 /// Generates ids. The node acts as a client instance: it has a random id, a counter, and counters that are unanswered.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Drop for GeneratedId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id_ranges::is_of_node;
+    use crate::validate::id_ranges::is_of_node;
 
     #[test]
     fn the_lowest_unanswered_counter_waits_for_the_oldest_request() {

@@ -3,10 +3,11 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::LISTED_MAX;
 
-use super::read::{free, passed, revision};
+use super::read::{passed, revision};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 impl Calls {
     /// The current and recent holders of a lock. Linearizable.
@@ -23,7 +24,10 @@ impl Calls {
         let (lock, through) = {
             let state = self.readable(&caller, &namespace)?;
             let lock = state.lock_head(&namespace, &message.name, LISTED_MAX);
-            (lock.unwrap_or_else(|| free(namespace, message.name)).later(passed(&state, clock)), revision(&state))
+            (
+                lock.unwrap_or_else(|| convert::free_lock(namespace, message.name)).later(passed(&state, clock)),
+                revision(&state),
+            )
         };
         // An entry becomes visible in the state just before its events reach the hub.
         self.node.applied().wait_for(|applied| *applied >= through).await.map_err(|_| CallError::Stopping)?;

@@ -18,8 +18,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::followers::{Followed, Follower, News};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 /// An answer takes at most so long, so that proxies do not take the connection for dead.
 const PATIENCE_MAX: Duration = Duration::from_secs(10);

@@ -9,8 +9,9 @@ use tokio::time::Instant;
 
 use super::by_owner::LOOKS_MAX;
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, status, validate};
+use crate::auth::Caller;
+use crate::error::{CallError, status};
+use crate::{convert, validate};
 
 impl Calls {
     /// Renews leases. Those that are renewed one by one share a command with the renewals of other callers.

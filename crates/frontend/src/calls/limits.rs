@@ -7,9 +7,11 @@ use leasehold_state_machine::{
 
 use super::rights::WHOLE_CLUSTER;
 use super::{CallTime, Calls};
-use crate::audit::Act;
-use crate::caller::Caller;
-use crate::{CallError, convert, limit_use, validate};
+use crate::auth::Caller;
+use crate::auth::audit::Act;
+use crate::error::CallError;
+use crate::metrics::limit_use;
+use crate::{convert, validate};
 
 impl Calls {
     /// The limits of a namespace or of the whole cluster.

@@ -11,8 +11,8 @@ use leasehold_state_machine::{ACROSS_HOLDS, Denied, LeaseId, Renewed, Role, Stat
 
 use super::Calls;
 use super::rights::WHOLE_CLUSTER;
-use crate::CallError;
-use crate::caller::Caller;
+use crate::auth::Caller;
+use crate::error::CallError;
 
 /// Replaces the owner and the lock of a step that the client cannot read. Clients print both as they are.
 const HIDDEN: &str = "(hidden)";

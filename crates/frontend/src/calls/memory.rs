@@ -14,7 +14,7 @@ use leasehold_platform::{memory, simulation};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// How often the memory is looked at. A hundred thousand locks may come meanwhile.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -1,13 +1,19 @@
-//! What every call does, through whichever API it comes: check, submit, wait, answer.
+//! The protocol-independent calls: each validates a request, submits a command or reads the state, and builds the
+//! response. Every API uses them through [`Calls`].
 //!
-//! The call of one kind stands in the file of its name, as `acquire` or `release`. The others serve them: `waits` and
-//! `cancel` for acquires that wait or break off, `renewals` for many leases in one command, `by_owner` for clients that
-//! know no tokens.
+//! Each kind of call has a file, such as `acquire` or `release`. The other files support them:
+//!
+//! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
+//! - `cancel` cleans up after an acquire whose call was aborted.
+//! - `renewals` batches many renewals into one command.
+//! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
+//! - `node_health` decides whether this node accepts calls.
 
 mod access;
 mod acquire;
 mod awaited;
 mod by_owner;
+mod call_metrics;
 mod cancel;
 mod cluster;
 mod followers;
@@ -20,6 +26,7 @@ mod lease;
 mod limits;
 mod masks;
 mod memory;
+mod node_health;
 mod orphans;
 mod pages;
 mod principal_locks;
@@ -49,24 +56,24 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acquire::{AcquireAnswer, acquire_name};
 pub(crate) use self::by_owner::{CompareOutcome, NewTtl, Unlocked};
+pub(crate) use self::call_metrics::Call;
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::Cancels;
 pub(crate) use self::followers::{Followed, Followers, News};
 use self::generated_ids::RequestIds;
 pub(crate) use self::hold::{PendingHold, end_hold_response};
 use self::memory::MemoryLimit;
+pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
 use self::quotas::Quotas;
-#[cfg(test)]
-pub(crate) use self::read::free;
 pub(crate) use self::release::PendingRelease;
 use self::renewals::Renewals;
 pub(crate) use self::time::CallTime;
 pub(crate) use self::waits::{WaitEnd, Waits};
 pub(crate) use self::watch::Watch;
-use crate::node_health::NodeHealth;
-use crate::passwords::Passwords;
+use crate::auth::Passwords;
+use crate::error::CallError;
+use crate::options::FrontendOptions;
 use crate::watch::EventHub;
-use crate::{CallError, FrontendOptions};
 
 /// The handler of all calls of one node.
 pub(crate) struct Calls {

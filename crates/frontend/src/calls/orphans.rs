@@ -15,7 +15,7 @@ use leasehold_state_machine::{Attempt, CancelAcquire, Operation, RequestId};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::id_ranges::is_of_node;
+use crate::validate::id_ranges::is_of_node;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A node that is gone is cleaned up again after so many looks. A wait may have been on its way when the node ended.

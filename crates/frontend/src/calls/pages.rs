@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// A page ends early once it has so many bytes.
 const PAGE_BYTES_MAX: usize = 1 << 20;

@@ -6,8 +6,9 @@ use leasehold_state_machine::FencingToken;
 use super::pages::{self, Page};
 use super::read::{CHUNK, passed};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 impl Calls {
     /// A page of the locks that a principal holds, in the order of their fencing tokens.

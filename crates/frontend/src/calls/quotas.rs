@@ -6,10 +6,9 @@ use std::time::Duration;
 use leasehold_state_machine::Principal;
 
 use super::Calls;
-use crate::FrontendOptions;
-use crate::caller::Standing;
-use crate::pace::{Pace, Reservation};
-use crate::shares::Shares;
+use crate::auth::Standing;
+use crate::options::FrontendOptions;
+use crate::quota::{Pace, Reservation, Shares};
 use crate::watch::Throttles;
 
 /// Requests per second of all unauthenticated clients together.

@@ -1,13 +1,14 @@
 //! Reads of locks and tokens: linearizable, unless the caller asks for `stale` (M62).
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{LISTED_MAX, LockView, LogTime, Refusal, Role, StateMachine};
+use leasehold_state_machine::{LISTED_MAX, LogTime, Refusal, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 
 use super::pages::{self, Page};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 /// Locks that are read while the tables are locked. Apply waits meanwhile.
 pub(super) const CHUNK: usize = 16;
@@ -28,7 +29,7 @@ impl Calls {
             let view = state.lock_head(&namespace, &message.name, LISTED_MAX);
             (view, passed(&state, clock), revision(&state))
         };
-        let view = view.unwrap_or_else(|| free(namespace, message.name));
+        let view = view.unwrap_or_else(|| convert::free_lock(namespace, message.name));
         let mut lock = [convert::lock(view.later(passed), revision)];
         self.mask_locks(&caller, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
@@ -128,18 +129,4 @@ pub(super) fn passed(state: &StateMachine, clock: Option<LogTime>) -> u64 {
 
 pub(super) fn revision(state: &StateMachine) -> u64 {
     state.applied().map_or(0, |entry| entry.index)
-}
-
-/// A lock without holder, waiter or record.
-pub(crate) fn free(namespace: String, name: String) -> LockView {
-    LockView {
-        namespace,
-        name,
-        holders: Vec::new(),
-        holder_count: 0,
-        waiters: Vec::new(),
-        waiter_count: 0,
-        delay_left_ms: 0,
-        last_lost: None,
-    }
 }

@@ -8,7 +8,7 @@ use leasehold_state_machine::Event;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// Each call waits under a key `K` for one message `T`.
 #[derive(Debug)]

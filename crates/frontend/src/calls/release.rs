@@ -15,10 +15,11 @@ use leasehold_state_machine::{
 };
 
 use super::{CallTime, Calls};
-use crate::audit::Act;
-use crate::caller::Caller;
+use crate::auth::Caller;
+use crate::auth::audit::Act;
+use crate::error::CallError;
 use crate::watch::LossReasons;
-use crate::{CallError, convert, validate};
+use crate::{convert, validate};
 
 /// The grants that a command is to end.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::submit::Submit;
-use crate::CallError;
+use crate::error::CallError;
 
 /// Calls that wait for the next command.
 const QUEUED_MAX: usize = 16_384;

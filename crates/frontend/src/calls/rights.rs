@@ -3,9 +3,9 @@
 use leasehold_state_machine::{Denied, Principal, Role};
 
 use super::{CallTime, Calls};
-use crate::CallError;
-use crate::audit::{Act, Begun};
-use crate::caller::{Caller, is_known};
+use crate::auth::audit::{Act, Begun};
+use crate::auth::{Caller, is_known};
+use crate::error::CallError;
 
 /// Stands for the whole cluster where a right is asked for by namespace. Only the pattern `*` covers it.
 pub(super) const WHOLE_CLUSTER: &str = "*";

@@ -6,8 +6,9 @@ use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Refusal,
 use super::pages::{self, Page};
 use super::read::{passed, revision};
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 /// Sessions that are read while the tables are locked. Each lists its grants, and apply waits meanwhile.
 const CHUNK: usize = 16;

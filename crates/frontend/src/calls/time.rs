@@ -6,7 +6,7 @@ use leasehold_consensus::clock::deadline_after;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
-use crate::FrontendOptions;
+use crate::options::FrontendOptions;
 
 /// A call ends up to so much before its caller's deadline. The answer then still arrives, and says what happened.
 const MARGIN_MAX: Duration = Duration::from_millis(100);

@@ -5,8 +5,9 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Operation, Outcome, SetValue, ValueSet};
 
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::{CallError, convert, validate};
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::{convert, validate};
 
 impl Calls {
     /// Replaces the value on a grant, by token and version.

@@ -1,4 +1,19 @@
 //! The acquires that wait on this node. What the node applies ends their waits (M29).
+//!
+//! # When the leader fails
+//!
+//! The queue is part of the replicated state, so a waiter keeps its position under the next leader. What its call sees
+//! depends on the node that serves it. `acquire.rs` turns each [`WaitEnd`] into a response.
+//!
+//! - **A new leader is elected in time.** The call stays registered here, and ends when this node applies its grant or
+//!   its timeout. If the command had no outcome yet, the node resends it to the new leader under the same request id.
+//! - **No leader is known for `leaderless_max` (5 s).** `follow_leader` in `server/mod.rs` ends all waits with
+//!   [`WaitEnd::NoLeader`], and the client gets `WAIT_ADRIFT`. The request stays queued until its deadline, so a retry
+//!   with the same request id, on any node, keeps its position.
+//! - **The failed leader served the call.** The connection breaks, and the client retries in the same way.
+//!
+//! A request without a client-supplied id cannot be retried, so it is canceled instead: by this node in the second
+//! case, and by the new leader or the restarted node in the third.
 
 use std::sync::Arc;
 
@@ -7,7 +22,7 @@ use leasehold_state_machine::{
 };
 
 use super::registry::{Registered, Registry, Table};
-use crate::CallError;
+use crate::error::CallError;
 
 /// What ended a wait.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use super::masks::mask;
 use super::read::revision;
 use super::{CallTime, Calls};
-use crate::caller::Caller;
-use crate::shares::Share;
+use crate::auth::Caller;
+use crate::error::CallError;
+use crate::quota::Share;
+use crate::validate;
 use crate::watch::{EventHub, Filter, Target, Throttle, Watcher};
-use crate::{CallError, validate};
 
 /// A watch of one caller.
 pub(crate) struct Watch {

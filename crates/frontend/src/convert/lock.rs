@@ -21,6 +21,20 @@ fn listed<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
     views.into_iter().map(convert).take_while(fits).collect()
 }
 
+/// A lock without holder, waiter or record.
+pub(crate) fn free_lock(namespace: String, name: String) -> LockView {
+    LockView {
+        namespace,
+        name,
+        holders: Vec::new(),
+        holder_count: 0,
+        waiters: Vec::new(),
+        waiter_count: 0,
+        delay_left_ms: 0,
+        last_lost: None,
+    }
+}
+
 pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
     let (last_lost, last_lost_token) = match &view.last_lost {
         Some(lost) => (loss_reason(Some(lost.reason)), lost.token.0),

@@ -20,7 +20,7 @@ pub(crate) use self::cluster::{cluster_status, raised};
 pub(crate) use self::event::push_watch_events;
 pub(crate) use self::history::history_entry;
 pub(crate) use self::limits::{cluster_limit, namespace_limit};
-pub(crate) use self::lock::{lock, principal_lock, token};
+pub(crate) use self::lock::{free_lock, lock, principal_lock, token};
 pub(crate) use self::session::session;
 
 /// A mode as messages have it. Only [`Mode::Permits`] has permits and a limit.

@@ -2,14 +2,10 @@
 
 use std::sync::Arc;
 
-use subtle::ConstantTimeEq;
-
 use super::error::Failure;
-use super::options::{AppIdFrom, DaprStore, DaprToken, check_part};
-use crate::caller;
+use crate::auth;
+use crate::options::{AppIdFrom, DaprStore, check_part};
 
-/// The header, or gRPC metadata, with the token.
-pub(crate) const TOKEN_HEADER: &str = "dapr-api-token";
 /// The header, or gRPC metadata, with the application.
 pub(super) const APP_ID_HEADER: &str = "dapr-app-id";
 /// The answer to a caller without a valid token.
@@ -17,7 +13,7 @@ pub(super) const UNAUTHENTICATED: &str = "invalid api token";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    pub(super) who: caller::Caller,
+    pub(super) who: auth::Caller,
     /// The application of its token.
     pub(super) token_app: Option<String>,
     /// The application of its port.
@@ -46,32 +42,5 @@ impl Caller {
         let text = std::str::from_utf8(bytes).map_err(|error| bad(format!("is not valid UTF-8: {error}")))?;
         check_part(text).map_err(bad)?;
         Ok(Some(text.to_owned()))
-    }
-}
-
-/// Finds the token of a call. The time that this takes does not tell how close a wrong token is.
-pub(crate) fn find_token<'a>(tokens: &'a [DaprToken], sent: &[u8]) -> Option<&'a DaprToken> {
-    let mut found = None;
-    for token in tokens {
-        if bool::from(token.token.as_bytes().ct_eq(sent)) {
-            found = Some(token);
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_is_found_whole_or_not_at_all() {
-        let token = |token: &str, app: &str| DaprToken { token: token.into(), app_id: Some(app.into()) };
-        let tokens = [token("one", "a"), token("other", "b")];
-        let app = |sent: &str| find_token(&tokens, sent.as_bytes()).and_then(|token| token.app_id.as_deref());
-        assert_eq!((app("one"), app("other")), (Some("a"), Some("b")));
-        for wrong in ["", "on", "one ", "onE", "ones"] {
-            assert_eq!(app(wrong), None, "{wrong:?}");
-        }
     }
 }

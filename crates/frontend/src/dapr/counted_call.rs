@@ -5,7 +5,7 @@ use tracing::debug;
 
 use super::caller::Caller;
 use super::error::DaprError;
-use crate::metrics::Call;
+use crate::calls::Call;
 
 /// A call that did not end yet.
 pub(super) struct CountedCall {

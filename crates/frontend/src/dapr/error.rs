@@ -3,8 +3,8 @@
 use axum::http::StatusCode;
 use tonic::{Code, Status};
 
-use super::options::{AppIdFrom, SEPARATOR};
-use crate::{CallError, status};
+use crate::error::{CallError, status};
+use crate::options::{AppIdFrom, SEPARATOR};
 
 /// A message repeats at most so many characters of a caller's text.
 const SHOWN_MAX: usize = 64;

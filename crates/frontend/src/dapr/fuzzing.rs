@@ -1,9 +1,9 @@
 //! For fuzz targets: what Dapr's API reads.
 
 use super::caller::Caller;
-use super::options::SEPARATOR;
-use super::{DaprStore, KeyPrefix, body, locks};
+use super::{body, locks};
 use crate::metrics::Door;
+use crate::options::{DaprStore, KeyPrefix, SEPARATOR};
 
 /// Reads a body. Its message must come back when it is written as protobuf's JSON, and read again.
 pub(crate) fn run_bodies(data: &[u8]) -> bool {
@@ -36,7 +36,7 @@ pub(crate) fn lock_names(text: &str) -> bool {
     let (app, resource) = text.split_once('\n').unwrap_or(("", text));
     let door = Door::DaprHttp;
     let header_app = Some(app.as_bytes().to_vec());
-    let who = crate::caller::Caller { door, address: None, principal: None };
+    let who = crate::auth::Caller { door, address: None, principal: None };
     let caller = Caller { who, token_app: None, listener_app: None, header_app };
     let mut understood = false;
     for key_prefix in [KeyPrefix::AppId, KeyPrefix::Name, KeyPrefix::None, KeyPrefix::from(app.to_owned())] {

@@ -9,14 +9,13 @@ use leasehold_state_machine::Principal;
 use tonic::{Request, Response, Status};
 
 use super::Locks;
-use super::caller::{APP_ID_HEADER, Caller, TOKEN_HEADER, UNAUTHENTICATED};
+use super::caller::{APP_ID_HEADER, Caller, UNAUTHENTICATED};
 use super::counted_call::CountedCall;
 use super::error::DaprError;
 use super::locks::Authenticated;
-use crate::accept::call_limits;
-use crate::caller::{self, bearer_token};
+use crate::accept::call_limits::{self, REQUEST_BYTES_MAX};
+use crate::auth::{self, TOKEN_HEADER, bearer_token};
 use crate::calls::{CallTime, Unlocked};
-use crate::grpc::REQUEST_BYTES_MAX;
 use crate::metrics::Door;
 
 pub(crate) struct Service {
@@ -42,7 +41,7 @@ impl Service {
         let is_allowed = allowed.is_some();
         let Authenticated { principal, app } = allowed.unwrap_or_default();
         let caller = Caller {
-            who: caller::Caller { door: Door::DaprGrpc, address: call_limits::address(request), principal },
+            who: auth::Caller { door: Door::DaprGrpc, address: call_limits::address(request), principal },
             token_app: app,
             listener_app: self.listener_app.clone(),
             header_app: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),

@@ -20,17 +20,16 @@ use leasehold_consensus::Readiness;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
-use super::caller::{APP_ID_HEADER, Caller, TOKEN_HEADER, UNAUTHENTICATED};
+use super::caller::{APP_ID_HEADER, Caller, UNAUTHENTICATED};
 use super::counted_call::CountedCall;
 use super::error::DaprError;
 use super::grpc::{try_result, unlock_result, unlock_status};
 use super::locks::Authenticated;
 use super::{Locks, body};
 use crate::accept::connections::Peer;
-use crate::caller::{self, bearer_token};
-use crate::calls::CallTime;
+use crate::auth::{self, TOKEN_HEADER, bearer_token};
+use crate::calls::{CallTime, NodeHealth};
 use crate::metrics::Door;
-use crate::node_health::NodeHealth;
 
 /// The body of a request has at most so many bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -135,7 +134,7 @@ impl Port {
         let is_allowed = allowed.is_some();
         let Authenticated { principal, app } = allowed.unwrap_or_default();
         let caller = Caller {
-            who: caller::Caller { door: Door::DaprHttp, address: Some(peer.address), principal },
+            who: auth::Caller { door: Door::DaprHttp, address: Some(peer.address), principal },
             token_app: app,
             listener_app: self.listener_app.clone(),
             header_app: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),

@@ -8,14 +8,13 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::{dapr, v1};
 use leasehold_state_machine::{Limit, Principal};
 
-use super::DaprOptions;
-use super::caller::{Caller, find_token};
+use super::caller::Caller;
 use super::error::{DaprError, Failure, shown};
-use super::options::{DaprStore, DaprToken, KeyPrefix, SEPARATOR, lower_case};
-use crate::caller::named_by;
+use crate::auth::{Password, find_token, named_by};
 use crate::calls::{CallTime, Calls, CancelGuard, Unlocked};
-use crate::passwords::Password;
-use crate::{CallError, validate};
+use crate::error::CallError;
+use crate::options::{DaprOptions, DaprStore, DaprToken, KeyPrefix, SEPARATOR, lower_case};
+use crate::validate;
 
 /// The first part of all lock names.
 const LOCK: &str = "lock";
@@ -216,8 +215,8 @@ pub(super) fn lock_name(store: &DaprStore, app: Option<&str>, resource: &str) ->
 
 #[cfg(test)]
 mod tests {
-    use super::super::AppIdFrom;
     use super::*;
+    use crate::options::AppIdFrom;
 
     #[test]
     fn the_prefix_is_the_stores_choice() {

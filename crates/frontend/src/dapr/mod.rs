@@ -18,15 +18,8 @@ mod error;
 pub(crate) mod fuzzing;
 mod grpc;
 mod http;
-mod listeners;
 mod locks;
-mod options;
-mod serve;
 
-pub(crate) use self::caller::{TOKEN_HEADER, find_token};
 pub(crate) use self::grpc::grpc_service;
 pub(crate) use self::http::routes;
-pub use self::listeners::{DaprAddresses, DaprListeners, ListenError};
 pub(crate) use self::locks::Locks;
-pub use self::options::{AppIdFrom, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
-pub(crate) use self::serve::serve;

@@ -9,13 +9,7 @@ use super::unary::admin_handlers;
 use crate::calls::Calls;
 
 pub(super) struct AccessHandler {
-    calls: Arc<Calls>,
-}
-
-impl AccessHandler {
-    pub(super) fn new(calls: Arc<Calls>) -> Self {
-        Self { calls }
-    }
+    pub(super) calls: Arc<Calls>,
 }
 
 #[tonic::async_trait]

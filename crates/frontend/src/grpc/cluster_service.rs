@@ -7,29 +7,21 @@ use leasehold_proto::v1::cluster_service_server::ClusterService;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::unary::admin_handlers;
+use super::unary::{admin_handlers, authenticate};
 use crate::accept::call_limits;
-use crate::caller::Caller;
 use crate::calls::{CallTime, Calls};
+use crate::error::status;
 use crate::metrics::Door;
-use crate::status;
 
 pub(super) struct ClusterHandler {
-    calls: Arc<Calls>,
-    stop: CancellationToken,
-}
-
-impl ClusterHandler {
-    /// Calls that wait end with `stop`.
-    pub(super) fn new(calls: Arc<Calls>, stop: CancellationToken) -> Self {
-        Self { calls, stop }
-    }
+    pub(super) calls: Arc<Calls>,
+    pub(super) stop: CancellationToken,
 }
 
 #[tonic::async_trait]
 impl ClusterService for ClusterHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        if self.calls.check_status(&Caller::of(Door::Grpc, &request, &self.calls)).is_err() {
+        if self.calls.check_status(&authenticate(Door::Grpc, &request, &self.calls)).is_err() {
             return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));
         }
         let permit = call_limits::permit_status_wait(&request).filter(|_| request.get_ref().wait_ms > 0);
@@ -51,7 +43,7 @@ impl ClusterService for ClusterHandler {
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
         let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = Caller::of(Door::Grpc, &request, &self.calls);
+        let caller = authenticate(Door::Grpc, &request, &self.calls);
         let saved = self.calls.backup(time, caller).await.inspect_err(|error| caller.note(error, "backup"));
         saved.map(Response::new).map_err(|error| status::status(&error))
     }

@@ -11,13 +11,7 @@ use crate::accept::call_limits;
 use crate::calls::Calls;
 
 pub(super) struct HoldHandler {
-    calls: Arc<Calls>,
-}
-
-impl HoldHandler {
-    pub(super) fn new(calls: Arc<Calls>) -> Self {
-        Self { calls }
-    }
+    pub(super) calls: Arc<Calls>,
 }
 
 #[tonic::async_trait]

@@ -10,23 +10,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::connect;
-use super::unary::{begin, counted_handlers, finish};
+use super::unary::{authenticate, begin, counted_handlers, finish};
 use crate::accept::{call_limits, gate};
-use crate::caller::Caller;
 use crate::calls::{self, Calls};
+use crate::error::status;
 use crate::metrics::Door;
-use crate::status;
 
 pub(super) struct LockHandler {
-    calls: Arc<Calls>,
-    stop: CancellationToken,
-}
-
-impl LockHandler {
-    /// The streams end with `stop`.
-    pub(super) fn new(calls: Arc<Calls>, stop: CancellationToken) -> Self {
-        Self { calls, stop }
-    }
+    pub(super) calls: Arc<Calls>,
+    pub(super) stop: CancellationToken,
 }
 
 #[tonic::async_trait]
@@ -39,7 +31,7 @@ impl LockService for LockHandler {
         request: Request<Streaming<v1::ConnectRequest>>,
     ) -> Result<Response<Self::ConnectStream>, Status> {
         let permit = call_limits::permit_stream(&request).map_err(|error| status::status(&error))?;
-        let caller = Caller::of(Door::Connect, &request, &self.calls);
+        let caller = authenticate(Door::Connect, &request, &self.calls);
         let share = self.calls.quotas.streams.take(self.calls.standing(caller.principal));
         let share = share.map_err(|error| status::status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::slot(&request));

@@ -1,19 +1,41 @@
-//! The gRPC ports: their server, and the services on them.
-//!
-//! The services only read requests and write answers. All else is in [`crate::calls`].
+//! Leasehold's gRPC API. The services only decode requests and encode responses, and [`crate::calls`] does the rest.
 
 mod access_service;
 mod cluster_service;
 mod connect;
-mod health;
 mod hold_service;
 mod lock_service;
-mod server;
 mod unary;
 
-pub(crate) use self::server::{
-    KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, client_port, follow_health, health_service, reflection, server,
-};
+use std::sync::Arc;
 
-/// A request of a client may have so many bytes. Answers may be longer.
-pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
+use leasehold_proto::v1::access_service_server::AccessServiceServer;
+use leasehold_proto::v1::cluster_service_server::ClusterServiceServer;
+use leasehold_proto::v1::hold_service_server::HoldServiceServer;
+use leasehold_proto::v1::lock_service_server::LockServiceServer;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+
+use self::access_service::AccessHandler;
+use self::cluster_service::ClusterHandler;
+use self::hold_service::HoldHandler;
+use self::lock_service::LockHandler;
+use crate::accept::call_limits::REQUEST_BYTES_MAX;
+use crate::calls::Calls;
+
+/// A message on a stream is read up to this length, so that its operations can be refused one by one. A longer one ends
+/// the stream.
+const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// The services of this API. Streams and long-lived status calls end with `stop`.
+pub(crate) fn routes(calls: Arc<Calls>, stop: CancellationToken) -> Routes {
+    let cluster = ClusterServiceServer::new(ClusterHandler { calls: Arc::clone(&calls), stop: stop.clone() });
+    let access = AccessServiceServer::new(AccessHandler { calls: Arc::clone(&calls) });
+    let holds = HoldServiceServer::new(HoldHandler { calls: Arc::clone(&calls) });
+    let locks = LockServiceServer::new(LockHandler { calls, stop }).max_encoding_message_size(RESPONSE_BYTES_MAX);
+    Routes::new(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))
+        .add_service(holds.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(cluster.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(access.max_decoding_message_size(REQUEST_BYTES_MAX))
+}

@@ -4,19 +4,32 @@
 //! would generate for an `async fn`.
 
 use futures_util::future::BoxFuture;
+use leasehold_state_machine::Principal;
 use tonic::{Request, Response, Status};
 
-use crate::caller::Caller;
-use crate::calls::{CallTime, Calls};
-use crate::metrics::{Call, Door};
-use crate::{CallError, status};
+use crate::accept::call_limits;
+use crate::auth::{Caller, bearer_token, named_by};
+use crate::calls::{Call, CallTime, Calls};
+use crate::error::{CallError, status};
+use crate::metrics::Door;
 
 /// The future that a unary handler returns.
 pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>, Status>>;
 
+/// The caller of a gRPC call.
+pub(super) fn authenticate<T>(door: Door, request: &Request<T>, calls: &Calls) -> Caller {
+    let authorization = request.metadata().get("authorization").map(|value| value.as_encoded_bytes());
+    let principal = match authorization.and_then(bearer_token) {
+        _ if call_limits::proves_secret(request) => Some(Principal::Secret),
+        Some(token) => named_by(token, &calls.node().state()),
+        None => None,
+    };
+    Caller { door, address: call_limits::address(request), principal }
+}
+
 /// Begins to count and time a call, and finds out who calls.
 pub(super) fn begin<T>(calls: &Calls, name: &'static str, request: Request<T>) -> (Call, CallTime, Caller, T) {
-    let caller = Caller::of(Door::Grpc, &request, calls);
+    let caller = authenticate(Door::Grpc, &request, calls);
     caller.count();
     let time = CallTime::of_unary(request.metadata(), calls.options());
     (Call::begin(Door::Grpc, name), time, caller, request.into_inner())
@@ -55,10 +68,10 @@ macro_rules! admin_handlers {
         {
             Box::pin(async move {
                 let time = $crate::calls::CallTime::of_unary(request.metadata(), self.calls.options());
-                let caller = $crate::caller::Caller::of($crate::metrics::Door::Grpc, &request, &self.calls);
+                let caller = $crate::grpc::unary::authenticate($crate::metrics::Door::Grpc, &request, &self.calls);
                 let result = self.calls.$method(request.into_inner(), time, caller).await;
                 $(let result = result.inspect_err(|error| caller.note(error, $audited));)?
-                result.map(tonic::Response::new).map_err(|error| $crate::status::status(&error))
+                result.map(tonic::Response::new).map_err(|error| $crate::error::status::status(&error))
             })
         }
     )+};

@@ -1,11 +1,8 @@
-//! The HTTP port: health, version and metrics, for load balancers and people.
+//! Leasehold's HTTP API ([`v1`]) and the web [`console`]. This file has the routes for health, version and metrics.
 
 pub(crate) mod console;
 #[cfg(feature = "failpoints")]
 pub(crate) mod failpoints;
-pub(crate) mod origin;
-pub(crate) mod plaintext;
-mod serve;
 pub(crate) mod v1;
 
 use std::time::Duration;
@@ -21,9 +18,9 @@ use leasehold_platform::net::Security;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
-pub(crate) use self::serve::serve;
-use crate::node_health::NodeHealth;
-use crate::{FrontendOptions, limit_use, node_metrics};
+use crate::calls::NodeHealth;
+use crate::metrics::{limit_use, node_metrics};
+use crate::options::FrontendOptions;
 
 /// No route reads the body of its request.
 const BODY_BYTES_MAX: usize = 64 * 1024;

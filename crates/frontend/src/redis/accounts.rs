@@ -5,11 +5,9 @@ use std::sync::Arc;
 use leasehold_state_machine::{AccessEntry, Principal, TokenHash};
 use subtle::{Choice, ConstantTimeEq};
 
-use super::options::{PASSWORD_BYTES_MAX, USER_DEFAULT};
-use crate::RedisOptions;
-use crate::caller::{Standing, looks_like_ours};
+use crate::auth::{Password, Standing, looks_like_ours};
 use crate::calls::{CallTime, Calls};
-use crate::passwords::Password;
+use crate::options::{PASSWORD_BYTES_MAX, RedisOptions, USER_DEFAULT};
 
 /// What a connection acts for.
 #[derive(Debug, PartialEq, Eq)]
@@ -148,7 +146,7 @@ mod tests {
     use leasehold_state_machine::{LogTime, Role};
 
     use super::*;
-    use crate::RedisPassword;
+    use crate::options::RedisPassword;
 
     #[test]
     fn a_token_leads_to_the_usual_namespace_or_to_its_own() {

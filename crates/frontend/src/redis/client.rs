@@ -23,8 +23,9 @@ use super::stream::ClientStream;
 use super::subscriptions::{Subscriptions, is_of_sentinel};
 use super::transactions::Transactions;
 use crate::accept::slots::Slot;
-use crate::calls::{CallTime, CancelGuard};
-use crate::{CallError, caller, metrics};
+use crate::calls::{Call, CallTime, CancelGuard};
+use crate::error::CallError;
+use crate::{auth, metrics};
 
 pub(super) use self::about_keys::AboutKeys;
 use self::unauthenticated::needs_no_login;
@@ -116,7 +117,7 @@ impl Client {
         let command = match parse(request) {
             Ok(command) => command,
             Err(reply) => {
-                metrics::Call::begin(metrics::Door::Redis, "unknown").end("not_understood");
+                Call::begin(metrics::Door::Redis, "unknown").end("not_understood");
                 self.transactions.note_refused();
                 return reply.into();
             }
@@ -126,7 +127,7 @@ impl Client {
         }
         let is_exec = command == Command::Exec;
         let is_queued = self.transactions.queues(&command);
-        let call = metrics::Call::begin(metrics::Door::Redis, if is_queued { "queue" } else { command.name() });
+        let call = Call::begin(metrics::Door::Redis, if is_queued { "queue" } else { command.name() });
         let screened =
             if is_authenticated { Ok(()) } else { Box::pin(self.screen(server, &command, &request.words)).await };
         let answer = match screened.and_then(|()| self.check_database(&command)) {
@@ -143,7 +144,7 @@ impl Client {
     }
 
     /// Counts an answer.
-    fn finish(&self, call: metrics::Call, answer: Result<Answer, Failure>, is_exec: bool) -> Answer {
+    fn finish(&self, call: Call, answer: Result<Answer, Failure>, is_exec: bool) -> Answer {
         match answer {
             Ok(answer) => {
                 call.end(if matches!(answer.reply, Reply::Error(_)) { "refused" } else { "ok" });
@@ -293,17 +294,17 @@ impl Client {
     }
 
     /// Who calls, for a command that takes a right.
-    async fn who(&self, server: &RedisServer, account: &Account, time: CallTime) -> caller::Caller {
+    async fn who(&self, server: &RedisServer, account: &Account, time: CallTime) -> auth::Caller {
         let who = self.named(account.principal(server.calls(), time).await);
         who.count();
         who
     }
 
-    fn named(&self, principal: Option<Principal>) -> caller::Caller {
-        caller::Caller { door: metrics::Door::Redis, address: Some(self.peer), principal }
+    fn named(&self, principal: Option<Principal>) -> auth::Caller {
+        auth::Caller { door: metrics::Door::Redis, address: Some(self.peer), principal }
     }
 
-    fn caller<'a>(&'a self, account: &'a Account, who: caller::Caller, words: &'a [Bytes]) -> Caller<'a> {
+    fn caller<'a>(&'a self, account: &'a Account, who: auth::Caller, words: &'a [Bytes]) -> Caller<'a> {
         Caller {
             account,
             who,

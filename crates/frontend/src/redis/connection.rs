@@ -24,7 +24,7 @@ use super::server::RedisServer;
 use super::stream::ClientStream;
 use crate::accept::header_deadline::HEADERS_MAX;
 use crate::accept::meter;
-use crate::caller::Standing;
+use crate::auth::Standing;
 use crate::calls::CancelGuard;
 
 /// If a command fails after so long, it has waited for a leader. The commands that came meanwhile then wait only

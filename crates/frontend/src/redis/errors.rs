@@ -12,7 +12,7 @@
 use leasehold_redis::{Refused, Reply};
 use leasehold_state_machine::Denied;
 
-use crate::{CallError, status};
+use crate::error::{CallError, status};
 
 /// Why a command failed.
 #[derive(Debug)]

@@ -8,6 +8,17 @@
 //!
 //! The command does not verify keys that a script only reads. So a script is atomic only over the locks that it acts
 //! on, as docs/redis.md says.
+//!
+//! # Authorization
+//!
+//! Scripts, transactions and plain commands are authorized in the same three places:
+//!
+//! 1. Before a script is parsed, and only for an unauthenticated client: `Client::screen` in
+//!    `client/unauthenticated.rs` calls [`authorize`].
+//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace (`Caller::check_look`).
+//!    An anonymous holder is exempt for its own locks (M92), unless the script also reads keys that it does not modify.
+//! 3. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
+//!    write (`state-machine/src/machine/callers.rs`, M89).
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -27,7 +38,8 @@ use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
 use super::{names, policy};
 use crate::calls::{CallTime, CancelGuard, CompareOutcome, NewTtl};
-use crate::{CallError, caller, validate};
+use crate::error::CallError;
+use crate::{auth, validate};
 
 /// A command gives up after so many looks with a read barrier, because its locks go from hand to hand.
 const LOOKS_MAX: usize = 16;
@@ -35,7 +47,7 @@ const LOOKS_MAX: usize = 16;
 /// The client that sends a command.
 pub(super) struct Caller<'a> {
     pub(super) account: &'a Account,
-    pub(super) who: caller::Caller,
+    pub(super) who: auth::Caller,
     pub(super) stream: &'a ClientStream,
     pub(super) peer: SocketAddr,
     /// The name of its connection, from `CLIENT SETNAME`.

@@ -7,6 +7,7 @@
 //! 2. `client` knows the account and the protocol of the connection. Between `MULTI` and `EXEC`, `transactions` keeps
 //!    commands.
 //! 3. `execute` looks at the keys, evaluates the command, and submits one command of the log through [`crate::calls`].
+//!    Its header describes where commands and scripts are authorized.
 //!
 //! `sentinel` names a living node to clients that look for one, and `touch` sends clients away from a node that has
 //! lost its cluster.
@@ -34,7 +35,6 @@ mod execute;
 pub(crate) mod fuzzing;
 mod info;
 mod names;
-mod options;
 mod pauses;
 mod pipeline;
 mod policy;
@@ -46,6 +46,5 @@ mod subscriptions;
 mod touch;
 mod transactions;
 
-pub use self::options::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 pub(crate) use self::server::serve;
 pub(crate) use self::touch::Touch;

@@ -8,7 +8,7 @@ use tracing::warn;
 use super::errors::Failure;
 use super::execute::Caller;
 use crate::metrics::{self, Door};
-use crate::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
+use crate::options::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 
 /// What a policy allowed, as it is counted and logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

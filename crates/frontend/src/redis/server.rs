@@ -26,9 +26,10 @@ use super::touch::Touch;
 use crate::accept::rejections::{FEW_DESCRIPTORS, Rejections};
 use crate::accept::slots::Slots;
 use crate::calls::{CallTime, Calls};
+use crate::error::CallError;
 use crate::metrics::{Door, OpenConnection, OpenConnections};
-use crate::pace::Pace;
-use crate::{CallError, RedisOptions};
+use crate::options::RedisOptions;
+use crate::quota::Pace;
 
 /// The pause after a failed accept, for example for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

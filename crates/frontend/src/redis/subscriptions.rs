@@ -15,9 +15,9 @@ use leasehold_redis::{Reply, Subscription};
 use super::errors::Failure;
 use super::sentinel::{Asker, SWITCH_CHANNEL, Switches};
 use super::server::RedisServer;
-use crate::CallError;
-use crate::caller::Caller;
+use crate::auth::Caller;
 use crate::calls::{CallTime, Watch};
+use crate::error::CallError;
 
 /// The most channels and patterns of a connection.
 const SUBSCRIBED_MAX: usize = 128;

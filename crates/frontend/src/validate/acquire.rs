@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Acquire, LeaseRequest, Limits, LockRequest, Mode, RequestId, Wait};
 
 use super::{attempt, rules, session_id, token, ttl};
-use crate::CallError;
+use crate::error::CallError;
 
 /// Checks an acquire. `request` and `lowest_unanswered` are those of the caller, or those that the node generated.
 pub(crate) fn acquire(

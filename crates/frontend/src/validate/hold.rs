@@ -7,8 +7,9 @@ use leasehold_state_machine::{Acquire, Attempt, FencingToken, Hold, LeaseRequest
 use sha2::{Digest, Sha256};
 
 use super::acquire::locks;
+use super::id_ranges;
 use super::{rules, ttl};
-use crate::{CallError, id_ranges};
+use crate::error::CallError;
 
 const ID_DIGITS: usize = 32;
 

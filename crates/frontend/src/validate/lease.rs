@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, RenewLease};
 
 use super::{lease_id, rules, session_id, ttl};
-use crate::CallError;
+use crate::error::CallError;
 
 /// A session to open.
 pub(crate) fn open_session(

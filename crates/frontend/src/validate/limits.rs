@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{ClusterUse, Limit, LimitChange, LimitRange, Limits};
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// The changes of a request. `namespace` tells whether they are for one. `fixed` are limits that nobody can change.
 pub(crate) fn limit_changes(

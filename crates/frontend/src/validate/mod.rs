@@ -4,6 +4,7 @@
 
 mod acquire;
 mod hold;
+pub(crate) mod id_ranges;
 mod lease;
 mod limits;
 #[cfg(test)]
@@ -21,8 +22,8 @@ pub(crate) use self::hold::{hold, hold_id};
 pub(crate) use self::lease::{open_session, renewals};
 pub(crate) use self::limits::limit_changes;
 pub(crate) use self::rules::{force_reason as reason, value};
+use crate::error::CallError;
 use crate::watch::{Filter, Target};
-use crate::{CallError, id_ranges};
 
 /// The namespace of requests that name none.
 const NAMESPACE_DEFAULT: &str = "default";

@@ -147,7 +147,7 @@ mod tests {
         let (reason, note) = (LossReason::Expired, String::new());
         let lost = EventKind::Lost { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
 
-        let lock = crate::calls::free("default".into(), name);
+        let lock = crate::convert::free_lock("default".into(), name);
         let mut timeline = Timeline::new(&lock, 10);
         for (at, kind) in [(100, queued.clone()), (300, queued), (500, granted), (2_500, lost)] {
             let event = Event { revision: Revision::default(), at: LogTime(at), namespace: "default".into(), kind };

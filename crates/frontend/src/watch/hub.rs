@@ -15,7 +15,8 @@ use super::index::{Signal, WatchIndex};
 use super::loss_reasons::LossReasonCache;
 use super::ring::{Chunk, Gone, Ring, RingBounds, all_of};
 use super::wall_times::WallTimes;
-use crate::{CallError, FrontendOptions};
+use crate::error::CallError;
+use crate::options::FrontendOptions;
 
 /// Entries that are read from the ring while it is locked. Apply waits meanwhile.
 const ENTRIES_PER_READ: usize = 256;

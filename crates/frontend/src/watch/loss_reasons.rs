@@ -73,7 +73,7 @@ mod tests {
 
     use super::super::ring::all_of;
     use super::*;
-    use crate::FrontendOptions;
+    use crate::options::FrontendOptions;
 
     const RELEASED: Option<LossReason> = Some(LossReason::Released);
     const EXPIRED: Option<LossReason> = Some(LossReason::Expired);

@@ -10,8 +10,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::caller::Standing;
-use crate::pace::Pace;
+use crate::auth::Standing;
+use crate::quota::Pace;
 
 /// Writing a message costs about as much as encoding so many events.
 const MESSAGE_EVENTS: usize = 16;

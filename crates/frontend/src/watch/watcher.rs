@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::filter::Filter;
 use super::hub::{EventHub, Registration};
 use super::ring::{Chunk, Gone, before};
-use crate::{CallError, convert};
+use crate::convert;
+use crate::error::CallError;
 
 /// A message is sent once it has so many events, or is so long. The events of one revision always come in one message,
 /// because a watch resumes after a revision.

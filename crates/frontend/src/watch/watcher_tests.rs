@@ -6,7 +6,7 @@ use leasehold_state_machine::{EntryId, EventKind, FencingToken, LeaseId, LogTime
 use super::super::filter::Target;
 use super::super::ring::all_of;
 use super::*;
-use crate::FrontendOptions;
+use crate::options::FrontendOptions;
 
 /// A node that applies what a test makes up.
 struct Node {

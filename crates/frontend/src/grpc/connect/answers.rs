@@ -11,7 +11,7 @@ use leasehold_proto::v1::answer::Answer as Body;
 use prost::Message;
 
 use crate::calls::{Calls, CancelGuard};
-use crate::{CallError, status};
+use crate::error::{CallError, status};
 
 /// A stream may have so many bytes of long answers unread, even when those of the whole node are at their bound. A
 /// client that reads does not pay for others that do not.

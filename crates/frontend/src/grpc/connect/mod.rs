@@ -27,7 +27,7 @@ use tonic::Status;
 
 use self::stream::StreamTask;
 use crate::accept::call_limits::CallPermit;
-use crate::caller::Caller;
+use crate::auth::Caller;
 use crate::calls::Calls;
 
 /// Messages between the task and the connection.

@@ -4,10 +4,9 @@ use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
 
 use super::answers::UnsentAnswer;
-use crate::CallError;
-use crate::caller::Caller;
-use crate::calls::{self, AcquireAnswer, CallTime, Calls};
-use crate::metrics::Call;
+use crate::auth::Caller;
+use crate::calls::{self, AcquireAnswer, Call, CallTime, Calls};
+use crate::error::CallError;
 
 /// The answer to a renewal of more leases counts as long.
 const SHORT_RENEWAL_LEASES_MAX: usize = 16;

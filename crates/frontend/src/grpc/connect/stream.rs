@@ -21,12 +21,11 @@ use tonic::Status;
 use super::answers::{UnsentAnswer, UnsentAnswers, error_body, wire_bytes_max};
 use super::operations::{self, acquire_answer};
 use super::watches::{Update, Watches};
-use crate::accept::call_limits::CallPermit;
-use crate::caller::Caller;
-use crate::calls::{CallTime, Calls, CancelGuard, PendingRelease};
-use crate::grpc::REQUEST_BYTES_MAX;
-use crate::metrics::{Call, Door};
-use crate::{CallError, status};
+use crate::accept::call_limits::{CallPermit, REQUEST_BYTES_MAX};
+use crate::auth::Caller;
+use crate::calls::{Call, CallTime, Calls, CancelGuard, PendingRelease};
+use crate::error::{CallError, status};
+use crate::metrics::Door;
 
 /// A message of answers is sent once it is this long.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;

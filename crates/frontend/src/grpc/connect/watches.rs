@@ -11,9 +11,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_proto::v1;
 use tokio_util::sync::CancellationToken;
 
-use crate::CallError;
-use crate::caller::Caller;
+use crate::auth::Caller;
 use crate::calls::{CallTime, Calls, Watch};
+use crate::error::CallError;
 
 /// Unsent messages of all watches of a stream. While there are so many, no watch is read.
 const UPDATES_MAX: usize = 4;

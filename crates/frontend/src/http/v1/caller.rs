@@ -6,11 +6,11 @@ use leasehold_platform::settings::Secret;
 use leasehold_state_machine::{LEVEL_ACCESS, Role};
 use subtle::{Choice, ConstantTimeEq};
 
-use crate::CallError;
 use crate::accept::connections::Peer;
 use crate::accept::endless::EndlessAnswer;
-use crate::caller::{Caller, bearer_token, looks_like_ours, named_by};
+use crate::auth::{Caller, bearer_token, looks_like_ours, named_by};
 use crate::calls::{CallTime, Calls};
+use crate::error::CallError;
 use crate::metrics::Door;
 
 pub(super) struct HttpCaller {

@@ -8,9 +8,9 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::{CALLS, json};
-use crate::caller::Caller;
-use crate::metrics::Call;
-use crate::{CallError, status};
+use crate::auth::Caller;
+use crate::calls::Call;
+use crate::error::{CallError, status};
 
 /// Why a request is refused. docs/reference/errors.md explains the reasons.
 #[derive(Debug, thiserror::Error)]

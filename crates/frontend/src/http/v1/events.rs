@@ -17,7 +17,7 @@ use super::error::{EndedJson, HttpError};
 use super::event_cache::EventCache;
 use super::fields::Fields;
 use super::{Answer, Handler};
-use crate::CallError;
+use crate::error::CallError;
 
 impl Handler<'_> {
     /// Begins a stream. It holds its permit and its watch until it ends, or until its client goes away.

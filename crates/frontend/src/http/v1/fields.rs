@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// An error repeats at most so many characters of what came.
 const SHOWN_MAX: usize = 40;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::error::HttpError;
 use super::fields::{Fields, kind};
 use super::{Answer, Handler};
-use crate::CallError;
+use crate::error::CallError;
 
 /// What has become of a hold.
 #[derive(Debug, Serialize)]

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::CallError;
-use crate::caller::Standing;
-use crate::shares::{Share, Shares};
+use crate::auth::Standing;
+use crate::error::CallError;
+use crate::quota::{Share, Shares};
 
 pub(super) struct Lasting {
     permits: Arc<Semaphore>,

@@ -33,8 +33,8 @@ use self::event_cache::EventCache;
 use self::fields::Fields;
 use self::lasting::Lasting;
 use crate::accept::connections::Peer;
-use crate::calls::{CallTime, Calls};
-use crate::metrics::{Call, Door};
+use crate::calls::{Call, CallTime, Calls};
+use crate::metrics::Door;
 
 const JSON: &str = "application/json";
 /// What describes the API to programs.

@@ -7,7 +7,8 @@ use leasehold_state_machine::LeaseId;
 use super::error::HttpError;
 use super::fields::Fields;
 use super::{Answer, Handler};
-use crate::{CallError, validate};
+use crate::error::CallError;
+use crate::validate;
 
 impl Handler<'_> {
     pub(super) async fn force_release(&self, mut fields: Fields) -> Result<Answer, HttpError> {

@@ -12,6 +12,7 @@ use super::super::execute::Program;
 use super::super::pipeline::Turn;
 use super::super::server::RedisServer;
 use super::{Answer, Client};
+use crate::calls::Call;
 use crate::metrics;
 
 /// A command that may be under way together with others, and the account of its client.
@@ -57,7 +58,7 @@ impl Client {
         _permit: Option<SemaphorePermit<'_>>,
     ) -> Answer {
         server.count_command();
-        let call = metrics::Call::begin(metrics::Door::Redis, command.name());
+        let call = Call::begin(metrics::Door::Redis, command.name());
         let answer = self.perform_about_keys(server, &account, &command, &words, &turn).await;
         self.finish(call, answer, false)
     }

@@ -7,10 +7,10 @@ use leasehold_redis::{ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_token};
 use super::super::info;
-use super::super::options::USER_DEFAULT;
 use super::super::server::RedisServer;
 use super::{Client, error};
-use crate::caller::looks_like_ours;
+use crate::auth::looks_like_ours;
+use crate::options::USER_DEFAULT;
 
 impl Client {
     /// Anybody may choose the protocol: those who look for a node do so before they ask.

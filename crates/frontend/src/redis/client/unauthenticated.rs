@@ -8,7 +8,7 @@ use super::super::execute::authorize;
 use super::super::server::RedisServer;
 use super::super::subscriptions::is_of_sentinel;
 use super::Client;
-use crate::caller::Standing;
+use crate::auth::Standing;
 
 /// The first commands of a connection skip the queue of unauthenticated requests. That is enough to authenticate, or to
 /// ask Sentinel for a node.

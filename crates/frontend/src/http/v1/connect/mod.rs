@@ -28,9 +28,9 @@ use tokio_util::sync::CancellationToken;
 use super::caller::HttpCaller;
 use super::error::HttpError;
 use crate::accept::connections::Peer;
-use crate::caller::Caller;
-use crate::calls::Calls;
-use crate::metrics::{Call, Door};
+use crate::auth::Caller;
+use crate::calls::{Call, Calls};
+use crate::metrics::Door;
 
 pub(super) const NAME: &str = "connect";
 const PROTOCOL: &str = "leasehold.v1";

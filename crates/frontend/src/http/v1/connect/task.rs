@@ -27,14 +27,13 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
 use super::message::{self, Operation, Request, Responses};
-use crate::CallError;
-use crate::caller::Caller;
-use crate::calls::{CallTime, Calls, PendingHold, end_hold_response};
+use crate::auth::Caller;
+use crate::calls::{Call, CallTime, Calls, PendingHold, end_hold_response};
+use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleasedJson, result};
-use crate::metrics::Call;
-use crate::shares::Share;
+use crate::quota::Share;
 
 /// tungstenite clears this buffer before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;

@@ -17,10 +17,10 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 
-use super::v1::refusal;
+use crate::http::v1::refusal;
 
 /// Serves a page only if it comes from this port itself, or if its origin is one of `allowed`.
-pub(crate) fn only_known_pages(router: Router, allowed: &[String]) -> Router {
+pub(super) fn only_known_pages(router: Router, allowed: &[String]) -> Router {
     router.layer(from_fn_with_state(Arc::<[String]>::from(allowed), check))
 }
 

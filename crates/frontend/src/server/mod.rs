@@ -1,4 +1,15 @@
-//! Starts and stops all that serves the clients of one node.
+//! The server: binds the APIs to their listeners, connects the node's events to waits and watches, and shuts down.
+//!
+//! One listener can carry several APIs, so the gRPC and HTTP servers (`grpc`, `http`) and their middleware (`origin`,
+//! `plaintext`) are here. `dapr` serves the listeners that carry only the Dapr API.
+
+mod dapr;
+mod dapr_listeners;
+mod grpc;
+mod grpc_health;
+mod http;
+mod origin;
+mod plaintext;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +25,14 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
+pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Connections;
-use crate::calls::{Calls, Followed, Followers, News, WaitEnd, Waits};
-use crate::metrics::Door;
-use crate::node_health::HealthMonitor;
+use crate::calls::{Calls, Followed, Followers, HealthMonitor, News, WaitEnd, Waits};
+use crate::http::{console, v1};
+use crate::metrics::{self, Door};
+use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
+use crate::redis;
 use crate::watch::EventHub;
-use crate::{DaprListeners, FrontendError, FrontendOptions, dapr, grpc, http, metrics, redis};
 
 /// What serves the clients of one node.
 ///
@@ -44,6 +57,26 @@ pub struct Listeners {
     pub dapr: DaprListeners,
     /// The Redis protocol. None: it is not served.
     pub redis: Option<TcpListener>,
+}
+
+/// Why a frontend does not start, or ended by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum FrontendError {
+    /// An invalid option.
+    #[error(transparent)]
+    Options(#[from] FrontendOptionsError),
+    /// An invalid option of Dapr's API.
+    #[error(transparent)]
+    Dapr(#[from] DaprOptionsError),
+    /// The built-in descriptors do not decode. This is a defect of the build.
+    #[error("server reflection: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// The gRPC server ended.
+    #[error("the gRPC server stopped: {0}")]
+    Grpc(#[from] tonic::transport::Error),
+    /// The HTTP server ended.
+    #[error("the HTTP server stopped: {0}")]
+    Http(#[from] std::io::Error),
 }
 
 /// Tells waits and watches what the node applies, and guards the port for peers.
@@ -160,9 +193,9 @@ impl Frontend {
             &background,
         );
         let health_reporter = HealthReporter::new();
-        let dapr_locks = dapr::Locks::new(Arc::clone(&calls), node.id());
+        let dapr_locks = crate::dapr::Locks::new(Arc::clone(&calls), node.id());
         let grpc_routes = grpc::client_port(Arc::clone(&calls), &health_reporter, stop.clone())?
-            .add_service(dapr::grpc_service(Arc::clone(&dapr_locks), None));
+            .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
         runtime::spawn(Arc::clone(&hub).run());
         runtime::spawn(metrics::keep_up(background.clone()));
@@ -180,13 +213,13 @@ impl Frontend {
             }
         };
         runtime::spawn(follow_leader(node.leader(), note, options.leaderless_max, stop.clone()));
-        let http_router = http::router(health.clone(), node.clone(), &options);
+        let http_router = crate::http::router(health.clone(), node.clone(), &options);
         #[cfg(feature = "failpoints")]
-        let http_router = http_router.merge(http::failpoints::routes());
-        let dapr_routes = dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);
-        let lock_routes = http::v1::routes(Arc::clone(&calls)).merge(dapr_routes).merge(http::console::router());
-        let http_router = http_router.merge(http::plaintext::refused_if(options.security.as_ref(), lock_routes));
-        let http_router = http::origin::only_known_pages(http_router, &options.http_origins);
+        let http_router = http_router.merge(crate::http::failpoints::routes());
+        let dapr_routes = crate::dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);
+        let lock_routes = v1::routes(Arc::clone(&calls)).merge(dapr_routes).merge(console::router());
+        let http_router = http_router.merge(plaintext::refused_if(options.security.as_ref(), lock_routes));
+        let http_router = origin::only_known_pages(http_router, &options.http_origins);
         runtime::spawn(monitor.run(node, stop.clone()));
 
         let connections = |door, listener| Connections::new(door, listener, Arc::clone(&calls), cut.clone());

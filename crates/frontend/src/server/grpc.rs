@@ -4,10 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_consensus::Readiness;
-use leasehold_proto::v1::access_service_server::AccessServiceServer;
-use leasehold_proto::v1::cluster_service_server::ClusterServiceServer;
-use leasehold_proto::v1::hold_service_server::HoldServiceServer;
-use leasehold_proto::v1::lock_service_server::LockServiceServer;
 use leasehold_proto::{DAPR_FILE_DESCRIPTOR_SET, FILE_DESCRIPTOR_SET};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -17,21 +13,12 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthReporter;
 
-use super::REQUEST_BYTES_MAX;
-use super::access_service::AccessHandler;
-use super::cluster_service::ClusterHandler;
-use super::health::Health;
-use super::hold_service::HoldHandler;
-use super::lock_service::LockHandler;
-use crate::FrontendError;
+use super::FrontendError;
+use super::grpc_health::Health;
 use crate::accept::{call_limits, gate};
-use crate::calls::Calls;
-use crate::node_health::NodeHealth;
+use crate::calls::{Calls, NodeHealth};
+use crate::grpc;
 
-/// A message on a stream is read up to this length, so that its operations can be refused one by one. A longer one ends
-/// the stream.
-const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// Unread request bytes on their way to one call.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// Unread request bytes on their way to all calls of a connection. It is much more than for one call: a stream whose
@@ -42,8 +29,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const PENDING_RESETS_MAX: usize = call_limits::CALLS_MAX as usize;
 const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
-pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
-pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// tonic ends a call so much after its own deadline has passed.
 const CALL_GRACE: Duration = Duration::from_secs(5);
 
@@ -58,32 +45,20 @@ const HEALTH_SERVICES: [&str; 6] = [
 ];
 
 /// The services of the client port. The caller adds that of Dapr.
-pub(crate) fn client_port(
+pub(super) fn client_port(
     calls: Arc<Calls>,
     health: &HealthReporter,
     stop: CancellationToken,
 ) -> Result<Routes, FrontendError> {
-    let cluster = ClusterServiceServer::new(ClusterHandler::new(Arc::clone(&calls), stop.clone()))
-        .max_decoding_message_size(REQUEST_BYTES_MAX);
-    let access =
-        AccessServiceServer::new(AccessHandler::new(Arc::clone(&calls))).max_decoding_message_size(REQUEST_BYTES_MAX);
-    let holds =
-        HoldServiceServer::new(HoldHandler::new(Arc::clone(&calls))).max_decoding_message_size(REQUEST_BYTES_MAX);
-    let locks = LockServiceServer::new(LockHandler::new(calls, stop))
-        .max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let reflection = || reflection().register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET);
-    Ok(Routes::new(locks)
-        .add_service(holds)
-        .add_service(cluster)
-        .add_service(access)
+    Ok(grpc::routes(calls, stop)
         .add_service(health_service(health))
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?))
 }
 
 /// The server of these services.
-pub(crate) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
+pub(super) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
     Server::builder()
         .timeout(calls.options().call_max + CALL_GRACE)
         .max_concurrent_streams(call_limits::CALLS_MAX)
@@ -97,12 +72,12 @@ pub(crate) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
         .add_routes(gate::guard(routes.into_axum_router(), calls).into())
 }
 
-pub(crate) fn health_service(health: &HealthReporter) -> HealthServer<Health> {
+pub(super) fn health_service(health: &HealthReporter) -> HealthServer<Health> {
     HealthServer::new(Health::new(health))
 }
 
 /// Reflection of the services that every gRPC port has.
-pub(crate) fn reflection() -> tonic_reflection::server::Builder<'static> {
+pub(super) fn reflection() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(DAPR_FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -111,7 +86,7 @@ pub(crate) fn reflection() -> tonic_reflection::server::Builder<'static> {
 }
 
 /// Tells the health service how the node is, until the node stops.
-pub(crate) async fn follow_health(reporter: HealthReporter, mut health: NodeHealth) {
+pub(super) async fn follow_health(reporter: HealthReporter, mut health: NodeHealth) {
     loop {
         let status = match health.readiness() {
             Readiness::Ready => ServingStatus::Serving,

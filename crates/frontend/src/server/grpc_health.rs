@@ -11,10 +11,10 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 use tonic_health::server::{HealthReporter, HealthService};
 
 /// tonic's health service, with another `Watch`.
-pub(crate) struct Health(HealthService);
+pub(super) struct Health(HealthService);
 
 impl Health {
-    pub(crate) fn new(reporter: &HealthReporter) -> Self {
+    pub(super) fn new(reporter: &HealthReporter) -> Self {
         Self(HealthService::from_health_reporter(reporter.clone()))
     }
 }

@@ -9,19 +9,19 @@ use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic_health::server::HealthReporter;
 
-use super::listeners::{Bound, DaprListeners};
-use super::{Locks, grpc_service, routes};
+use super::dapr_listeners::{Bound, DaprListeners};
+use super::origin::only_known_pages;
+use super::plaintext::refused_if;
+use super::{FrontendError, grpc};
 use crate::accept::connections::Connections;
-use crate::http::origin::only_known_pages;
-use crate::http::plaintext::refused_if;
+use crate::calls::NodeHealth;
+use crate::dapr::{Locks, grpc_service, routes};
 use crate::metrics::Door;
-use crate::node_health::NodeHealth;
-use crate::{FrontendError, grpc};
 
 type Served = BoxFuture<'static, Result<(), FrontendError>>;
 
 /// Serves the listeners until `stop`, or until one of them fails.
-pub(crate) fn serve(
+pub(super) fn serve(
     listeners: DaprListeners,
     locks: &Arc<Locks>,
     health: &NodeHealth,
@@ -43,7 +43,7 @@ pub(crate) fn serve(
             let router = only_known_pages(refused_if(options.security.as_ref(), router), &options.http_origins);
             let connections = connections(Door::DaprHttp, http.into());
             served
-                .push(crate::http::serve(connections, router, Arc::clone(locks.calls()), stop.clone()).map(Ok).boxed());
+                .push(super::http::serve(connections, router, Arc::clone(locks.calls()), stop.clone()).map(Ok).boxed());
         }
     }
     Ok(async { try_join_all(served).await.map(|_| ()) })

@@ -16,7 +16,7 @@ pub(crate) async fn page(node: &Node, ready: bool) -> String {
     page.tell_all(&node.readings().await, ready);
     let help = "Age of the oldest waiting request";
     page.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
-    page.0 + &crate::metrics::render()
+    page.0 + &super::render()
 }
 
 async fn longest_wait(node: &Node) -> Duration {
@@ -49,12 +49,12 @@ pub(crate) fn callers() -> String {
     let mut page = Page::default();
     let unnamed = "leasehold_unnamed_calls_total";
     page.head(unnamed, "counter", "Calls without a token or password, by API (door)");
-    for (door, count) in crate::metrics::unnamed_calls() {
+    for (door, count) in super::UNNAMED.all() {
         page.line(unnamed, &format!("{{door=\"{}\"}}", door.name()), count);
     }
     let denied = "leasehold_denied_total";
     page.head(denied, "counter", "Calls rejected for insufficient permissions, by API (door)");
-    for (door, count) in crate::metrics::denied_calls() {
+    for (door, count) in super::DENIED.all() {
         page.line(denied, &format!("{{door=\"{}\"}}", door.name()), count);
     }
     page.0

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use leasehold_platform::names;
 use tokio::net::TcpListener;
 
-use super::DaprListener;
+use crate::options::DaprListener;
 
 /// The listeners of the options, bound. The default is none.
 #[derive(Debug, Default)]

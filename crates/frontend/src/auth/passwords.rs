@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::{DaprOptions, FrontendOptions, RedisOptions};
+use crate::options::{DaprOptions, FrontendOptions, RedisOptions};
 
 /// How often a node looks whether the level allows names, and tries again what failed.
 const INTERVAL: Duration = Duration::from_millis(500);

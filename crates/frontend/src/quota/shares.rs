@@ -10,8 +10,8 @@ use std::sync::Arc;
 use leasehold_state_machine::TokenHash;
 use parking_lot::Mutex;
 
-use crate::CallError;
-use crate::caller::Standing;
+use crate::auth::Standing;
+use crate::error::CallError;
 
 /// The use of one limit, by token.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tracing::field::display;
 use tracing::info;
 
-use crate::CallError;
-use crate::caller::Caller;
+use super::Caller;
+use crate::error::{CallError, status};
 
 /// The most lines about refused calls in one second. A client that tries again and again must not fill the disk.
 const DENIED_PER_SECOND: u32 = 20;
@@ -57,9 +57,9 @@ impl Begun {
                 let is_denied = error.denied().is_some();
                 // A forced release is counted with its call.
                 if is_denied && !matches!(self.act, Act::ForceRelease(_)) {
-                    crate::metrics::count_denied(self.caller.door);
+                    crate::metrics::DENIED.count(self.caller.door);
                 }
-                self.write_failure(crate::status::reason(error), &error.to_string(), is_denied);
+                self.write_failure(status::reason(error), &error.to_string(), is_denied);
             }
         }
     }
@@ -144,9 +144,9 @@ fn in_words(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String
 
 /// Writes a line about a call that was refused for want of a right, and counts it.
 pub(crate) fn denied(caller: &Caller, call: &'static str, why: &CallError) {
-    crate::metrics::count_denied(caller.door);
+    crate::metrics::DENIED.count(caller.door);
     let Some(left_out) = next_line() else { return };
-    let (door, peer, result) = (caller.door.name(), caller.address.map(display), crate::status::reason(why));
+    let (door, peer, result) = (caller.door.name(), caller.address.map(display), status::reason(why));
     let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
     let caller = denial.and_then(|denial| denial.principal.as_deref());
     let namespace = denial.and_then(|denial| denial.namespace.as_deref());

@@ -3,12 +3,10 @@
 use std::net::SocketAddr;
 
 use leasehold_state_machine::{Denied, LEVEL_ACCESS, Principal, Role, StateMachine, TokenHash};
-use tonic::Request;
 
-use crate::accept::call_limits;
-use crate::calls::Calls;
+use super::audit;
+use crate::error::CallError;
 use crate::metrics::{self, Door};
-use crate::{CallError, audit};
 
 /// The tokens that `leasehold access grant` makes begin so.
 const TOKEN_START: &[u8] = b"lht_";
@@ -51,17 +49,6 @@ impl Standing {
 }
 
 impl Caller {
-    /// The caller of a gRPC call.
-    pub(crate) fn of<T>(door: Door, request: &Request<T>, calls: &Calls) -> Self {
-        let authorization = request.metadata().get("authorization").map(|value| value.as_encoded_bytes());
-        let principal = match authorization.and_then(bearer_token) {
-            _ if call_limits::proves_secret(request) => Some(Principal::Secret),
-            Some(token) => named_by(token, &calls.node().state()),
-            None => None,
-        };
-        Self { door, address: call_limits::address(request), principal }
-    }
-
     /// Refuses a caller that does not have a role in a namespace now.
     pub(crate) fn check(&self, state: &StateMachine, needed: Role, namespace: &str) -> Result<(), CallError> {
         let checked = state.check_access(self.principal.as_ref(), needed, namespace);
@@ -91,7 +78,7 @@ impl Caller {
     /// Counts a call that takes a right, so that an operator learns who still comes without a name.
     pub(crate) fn count(&self) {
         if self.principal.is_none() {
-            metrics::count_unnamed(self.door);
+            metrics::UNNAMED.count(self.door);
         }
     }
 }

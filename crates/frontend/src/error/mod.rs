@@ -1,11 +1,12 @@
-//! Why a call failed, and why a frontend ended.
+//! The error of a call, which all APIs share. [`status`] maps it to a gRPC code and a reason, and `reasons.txt`
+//! explains each reason for the reference.
+
+pub(crate) mod status;
 
 use std::time::Duration;
 
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_state_machine::{Attempt, Denial, Denied, LeaseId, Refusal, Revision};
-
-use crate::{DaprOptionsError, FrontendOptionsError};
 
 /// Why a call failed. The `status` module says what each variant becomes on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -333,24 +334,4 @@ impl CallError {
     pub fn is_retryable(&self) -> bool {
         self.retry_after().is_some()
     }
-}
-
-/// Why a frontend does not start, or ended by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum FrontendError {
-    /// An invalid option.
-    #[error(transparent)]
-    Options(#[from] FrontendOptionsError),
-    /// An invalid option of Dapr's API.
-    #[error(transparent)]
-    Dapr(#[from] DaprOptionsError),
-    /// The built-in descriptors do not decode. This is a defect of the build.
-    #[error("server reflection: {0}")]
-    Reflection(#[from] tonic_reflection::server::Error),
-    /// The gRPC server ended.
-    #[error("the gRPC server stopped: {0}")]
-    Grpc(#[from] tonic::transport::Error),
-    /// The HTTP server ended.
-    #[error("the HTTP server stopped: {0}")]
-    Http(#[from] std::io::Error),
 }

@@ -9,11 +9,11 @@ use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use leasehold_platform::net::{Plaintext, Security};
 
-use super::v1::refusal;
 use crate::accept::connections::Peer;
+use crate::http::v1::refusal;
 
 /// Serves these routes over TLS only, if the node takes nothing else.
-pub(crate) fn refused_if(security: Option<&Security>, router: Router) -> Router {
+pub(super) fn refused_if(security: Option<&Security>, router: Router) -> Router {
     let is_refused = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
     if is_refused { router.layer(from_fn(check)) } else { router }
 }

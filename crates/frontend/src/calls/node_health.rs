@@ -6,7 +6,7 @@ use leasehold_consensus::{Node, Readiness};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::CallError;
+use crate::error::CallError;
 
 /// How often the node is looked at.
 const INTERVAL: Duration = Duration::from_millis(100);

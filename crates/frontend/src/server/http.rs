@@ -17,17 +17,17 @@ use leasehold_consensus::runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::v1::connect::{self, Shutdown};
+use super::grpc::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use crate::accept::connections::{Connection, Connections, Peer};
 use crate::accept::gate;
 use crate::calls::Calls;
-use crate::grpc::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
+use crate::http::v1::connect::{self, Shutdown};
 
 /// The read buffer of a connection. Longer headers get the status 431.
 const BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop`, and then until all requests in progress are answered.
-pub(crate) async fn serve(mut connections: Connections, routes: Router, calls: Arc<Calls>, stop: CancellationToken) {
+pub(super) async fn serve(mut connections: Connections, routes: Router, calls: Arc<Calls>, stop: CancellationToken) {
     let routes = gate::guard(routes, &calls).with_state(());
     let open = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(connections.next()).await {

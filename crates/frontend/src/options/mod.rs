@@ -1,4 +1,7 @@
-//! The options of a frontend.
+//! The options of a frontend and their validation, including those of the Dapr and Redis APIs.
+
+mod dapr;
+mod redis;
 
 use std::time::Duration;
 
@@ -6,7 +9,10 @@ use leasehold_platform::net::Security;
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
 
-use crate::{DaprOptions, RedisOptions};
+pub use self::dapr::{AppIdFrom, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
+pub(crate) use self::dapr::{SEPARATOR, check_part, lower_case};
+pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
+pub(crate) use self::redis::{PASSWORD_BYTES_MAX, USER_DEFAULT};
 
 /// The shortest `watch_progress`.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);

@@ -1,6 +1,10 @@
-//! What a node counts while it serves clients. [`crate::node_metrics`] has the rest of `/metrics`.
+//! The Prometheus metrics. This file has those that are recorded while clients are served. [`node_metrics`] and
+//! [`limit_use`] compute the others when `/metrics` is scraped.
 //!
-//! Names and labels are part of the interface.
+//! Names and labels are part of the public interface.
+
+pub(crate) mod limit_use;
+pub(crate) mod node_metrics;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,18 +12,13 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use leasehold_consensus::clock::deadline_after;
 use leasehold_platform::tls::Protocol;
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::CallError;
-use crate::caller::Caller;
 
 const CALLS: &str = "leasehold_calls_total";
 const CALL_SECONDS: &str = "leasehold_call_seconds";
@@ -83,45 +82,27 @@ const GUARDED: [Door; 7] =
 
 /// Numbers of calls, by door. Those of unnamed callers are counted for each call, so it must cost next to nothing.
 #[derive(Debug)]
-struct ByDoor([AtomicU64; GUARDED.len()]);
+pub(crate) struct ByDoor([AtomicU64; GUARDED.len()]);
 
-static UNNAMED: ByDoor = ByDoor::new();
-static DENIED: ByDoor = ByDoor::new();
+/// Anonymous calls that need a permission, since the process started.
+pub(crate) static UNNAMED: ByDoor = ByDoor::new();
+/// Calls that were denied for lack of permission, since the process started.
+pub(crate) static DENIED: ByDoor = ByDoor::new();
 
 impl ByDoor {
     const fn new() -> Self {
         Self([const { AtomicU64::new(0) }; GUARDED.len()])
     }
 
-    fn count(&self, door: Door) {
+    pub(crate) fn count(&self, door: Door) {
         if let Some(number) = self.0.get(door as usize) {
             number.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn all(&self) -> impl Iterator<Item = (Door, u64)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Door, u64)> {
         GUARDED.into_iter().zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
     }
-}
-
-/// Counts a call that takes a right, and whose caller has proved nothing.
-pub(crate) fn count_unnamed(door: Door) {
-    UNNAMED.count(door);
-}
-
-/// Counts a call that was refused for want of a right.
-pub(crate) fn count_denied(door: Door) {
-    DENIED.count(door);
-}
-
-/// What [`count_unnamed`] has counted since the process began.
-pub(crate) fn unnamed_calls() -> impl Iterator<Item = (Door, u64)> {
-    UNNAMED.all()
-}
-
-/// What [`count_denied`] has counted since the process began.
-pub(crate) fn denied_calls() -> impl Iterator<Item = (Door, u64)> {
-    DENIED.all()
 }
 
 /// The recorder of the process. Frontends in the same process, as in tests, share it.
@@ -197,62 +178,15 @@ impl Meter {
     }
 }
 
-/// A call that began. If it is dropped before its end, it counts as given up by its caller.
-pub(crate) struct Call {
-    door: Door,
-    call: &'static str,
-    began: Instant,
-    ended: bool,
-}
-
-impl Call {
-    pub(crate) fn begin(door: Door, call: &'static str) -> Self {
-        Self::begun_at(deadline_after(Duration::ZERO), door, call)
+/// Counts a completed call, and records its duration.
+pub(crate) fn record_call(door: Door, call: &'static str, result: &'static str, took: Duration) {
+    let meter = Meter::of(door, call);
+    if result == "ok" {
+        meter.ok.increment(1);
+    } else {
+        counter!(CALLS, "door" => door.name(), "call" => call, "result" => result).increment(1);
     }
-
-    pub(crate) fn begun_at(began: Instant, door: Door, call: &'static str) -> Self {
-        Self { door, call, began, ended: false }
-    }
-
-    /// Counts the call with its result, which must be one of a few words: `ok`, `held`, `refused`, …
-    pub(crate) fn end(mut self, result: &'static str) {
-        self.count(result);
-    }
-
-    /// Counts the call as failed, with the reason of its error. A caller without the right to it is noted.
-    pub(crate) fn fail(self, caller: &Caller, error: &CallError) {
-        caller.note(error, self.call);
-        self.end(crate::status::reason(error));
-    }
-
-    /// Counts the call as done or failed.
-    pub(crate) fn finish<T>(self, caller: &Caller, result: &Result<T, CallError>) {
-        match result {
-            Ok(_) => self.end("ok"),
-            Err(error) => self.fail(caller, error),
-        }
-    }
-
-    fn count(&mut self, result: &'static str) {
-        self.ended = true;
-        let (door, call) = (self.door, self.call);
-        let meter = Meter::of(door, call);
-        if result == "ok" {
-            meter.ok.increment(1);
-        } else {
-            counter!(CALLS, "door" => door.name(), "call" => call, "result" => result).increment(1);
-        }
-        let took = deadline_after(Duration::ZERO).saturating_duration_since(self.began);
-        meter.seconds.record(took.as_secs_f64());
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        if !self.ended {
-            self.count("given_up");
-        }
-    }
+    meter.seconds.record(took.as_secs_f64());
 }
 
 /// Counts the open connections of a door.

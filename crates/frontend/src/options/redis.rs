@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use leasehold_state_machine::NAMESPACE_BYTES_MAX;
 
-use crate::FrontendOptionsError;
+use super::FrontendOptionsError;
 
 /// Longest password, in bytes.
-pub(super) const PASSWORD_BYTES_MAX: usize = 512;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 512;
 /// Longest name of a user, in bytes.
 const USER_BYTES_MAX: usize = 256;
 /// The most passwords of a node.
 const PASSWORDS_MAX: usize = 1_024;
 /// The user of an `AUTH` without one.
-pub(super) const USER_DEFAULT: &str = "default";
+pub(crate) const USER_DEFAULT: &str = "default";
 
 /// Accounts, policies and bounds for Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq)]

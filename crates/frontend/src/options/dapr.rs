@@ -124,7 +124,7 @@ impl From<String> for KeyPrefix {
 }
 
 /// Lower case as sidecars write it: character by character, without a look at the neighbours.
-pub(super) fn lower_case(text: &str) -> String {
+pub(crate) fn lower_case(text: &str) -> String {
     text.chars().filter_map(|character| character.to_lowercase().next()).collect()
 }
 

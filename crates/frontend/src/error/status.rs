@@ -9,7 +9,8 @@ use leasehold_state_machine::{Denied, Refusal, Revision};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use crate::{CallError, convert};
+use super::CallError;
+use crate::convert;
 
 /// `google.rpc.ErrorInfo.domain` of all our errors.
 const DOMAIN: &str = "leasehold";
@@ -280,7 +281,7 @@ mod tests {
 
     #[test]
     fn every_reason_is_explained() {
-        let page = include_str!("../../../docs/reference/errors.md");
+        let page = include_str!("../../../../docs/reference/errors.md");
         let source = include_str!("status.rs").split("#[cfg(test)]").next().unwrap();
         let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
         let reasons: Vec<&str> = source.split('"').skip(1).step_by(2).filter(is_reason).collect();
