@@ -151,7 +151,8 @@ groups:
           runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdPlaintext
         # Expected during a migration to TLS, so alert only if the migration is left unfinished.
-        expr: leasehold_open_in_plaintext == 1
+        # Nodes of earlier builds export only the second name.
+        expr: (leasehold_plaintext_exposed or leasehold_open_in_plaintext) == 1
         for: 1d
         labels: {severity: ticket}
         annotations:

@@ -131,7 +131,7 @@ async fn has_no_other(http: &str) -> Option<()> {
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
     let mut metrics = String::new();
     stream.read_to_string(&mut metrics).await.ok()?;
-    metrics.lines().any(|line| line == r#"leasehold_connections{door="http"} 1"#).then_some(())
+    metrics.lines().any(|line| line == r#"leasehold_connections{door="http",api="http"} 1"#).then_some(())
 }
 
 /// The same with Dapr's API.

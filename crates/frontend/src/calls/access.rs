@@ -127,7 +127,7 @@ fn in_words(encryption: &str) -> &'static str {
 
 fn unnamed_calls() -> Vec<v1::UnnamedCalls> {
     let calls = metrics::UNNAMED.all().filter(|(_, calls)| *calls > 0);
-    calls.map(|(door, calls)| v1::UnnamedCalls { door: door.name().to_owned(), calls }).collect()
+    calls.map(|(door, calls)| v1::UnnamedCalls { door: door.to_owned(), calls }).collect()
 }
 
 fn name_of(change: &ChangeAccess) -> Option<&str> {

@@ -33,7 +33,7 @@ const BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1,
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The API through which a call comes: the label `door`.
+/// The API through which a call comes: the label `api`, and its legacy alias `door`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Door {
     /// A unary call of `LockService`.
@@ -100,8 +100,9 @@ impl ByDoor {
         }
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (Door, u64)> {
-        GUARDED.into_iter().zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
+    /// The name of each API, and its count.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        GUARDED.into_iter().map(Door::name).zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
     }
 }
 
@@ -117,22 +118,19 @@ pub(crate) fn install() {
         let handle = recorder.handle();
         // If the process has another recorder already, `/metrics` is empty.
         metrics::set_global_recorder(recorder).ok()?;
-        describe_counter!(CALLS, "Completed calls, by API (door), call and result");
+        describe_counter!(CALLS, "Completed calls, by API, call and result");
         describe_histogram!(
             CALL_SECONDS,
             metrics::Unit::Seconds,
-            "Time from a call's arrival to its response, by API (door) and call"
+            "Time from a call's arrival to its response, by API and call"
         );
-        describe_gauge!(CONNECTIONS, "Open connections, by API (door)");
+        describe_gauge!(CONNECTIONS, "Open connections, by API");
         describe_counter!(
             CONNECTIONS_REFUSED,
             "Client connections rejected because of the connection limit or the open file limit"
         );
         describe_counter!(REDIS_REFUSED, "Redis commands and scripts that were rejected and had no effect, by kind");
-        describe_counter!(
-            REDIS_UNCHECKED,
-            "Unsafe Redis operations that a policy setting allowed, by operation (what)"
-        );
+        describe_counter!(REDIS_UNCHECKED, "Unsafe Redis operations that a policy setting allowed, by operation");
         // A counter that begins with its first event hides this event from `increase`.
         counter!(CONNECTIONS_REFUSED).increment(0);
         Some(handle)
@@ -171,11 +169,15 @@ impl Meter {
             return meter;
         }
         METERS.write().entry((door, call)).or_insert_with(|| {
-            let ok = counter!(CALLS, "door" => door.name(), "call" => call, "result" => "ok");
-            let seconds = histogram!(CALL_SECONDS, "door" => door.name(), "call" => call);
+            let ok = calls_counter(door, call, "ok");
+            let seconds = histogram!(CALL_SECONDS, "door" => door.name(), "call" => call, "api" => door.name());
             Box::leak(Box::new(Self { ok, seconds }))
         })
     }
+}
+
+fn calls_counter(door: Door, call: &'static str, result: &'static str) -> Counter {
+    counter!(CALLS, "door" => door.name(), "call" => call, "result" => result, "api" => door.name())
 }
 
 /// Counts a completed call, and records its duration.
@@ -184,7 +186,7 @@ pub(crate) fn record_call(door: Door, call: &'static str, result: &'static str, 
     if result == "ok" {
         meter.ok.increment(1);
     } else {
-        counter!(CALLS, "door" => door.name(), "call" => call, "result" => result).increment(1);
+        calls_counter(door, call, result).increment(1);
     }
     meter.seconds.record(took.as_secs_f64());
 }
@@ -198,7 +200,7 @@ pub(crate) struct OpenConnection(Gauge);
 
 impl OpenConnections {
     pub(crate) fn of(door: Door) -> Self {
-        Self(gauge!(CONNECTIONS, "door" => door.name()))
+        Self(gauge!(CONNECTIONS, "door" => door.name(), "api" => door.name()))
     }
 
     pub(crate) fn add(&self) -> OpenConnection {
@@ -225,5 +227,5 @@ pub(crate) fn redis_refused(kind: &'static str) {
 
 /// Counts what a policy for Redis clients allowed.
 pub(crate) fn redis_unchecked(what: &'static str) {
-    counter!(REDIS_UNCHECKED, "what" => what).increment(1);
+    counter!(REDIS_UNCHECKED, "what" => what, "operation" => what).increment(1);
 }

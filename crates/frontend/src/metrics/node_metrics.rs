@@ -10,6 +10,8 @@ use leasehold_platform::memory;
 use leasehold_platform::net::Security;
 use leasehold_state_machine::{Tally, WAIT_BOUNDS_MS};
 
+use super::{DENIED, UNNAMED};
+
 /// The text of `/metrics`: what the node says, then what was counted for its clients.
 pub(crate) async fn page(node: &Node, ready: bool) -> String {
     let mut page = Page::default();
@@ -32,13 +34,12 @@ async fn longest_wait(node: &Node) -> Duration {
 /// What tells how far a cluster is on its way to encryption.
 pub(crate) fn encryption(security: Option<&Security>, is_open: bool) -> String {
     let mut page = Page::default();
-    let plaintext = "leasehold_plaintext_connections_total";
-    page.head(plaintext, "counter", "Plaintext connections to a node that has TLS enabled, by API (door)");
-    for (door, count) in security.iter().flat_map(|security| security.plaintext_connections()) {
-        page.line(plaintext, &format!("{{door=\"{door}\"}}"), count);
-    }
+    let help = "Plaintext connections to a node that has TLS enabled, by API";
+    let counts = security.iter().flat_map(|security| security.plaintext_connections());
+    page.counter_by_api("leasehold_plaintext_connections_total", help, counts);
     let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
-    page.gauge("leasehold_open_in_plaintext", help, u8::from(is_open));
+    page.gauge("leasehold_plaintext_exposed", help, u8::from(is_open));
+    page.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_open));
     let left = security.and_then(|security| security.tls.expires_in()).map(|left| left.as_secs());
     page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", left);
     page.0
@@ -47,16 +48,11 @@ pub(crate) fn encryption(security: Option<&Security>, is_open: bool) -> String {
 /// What tells who would be shut out, or is, where callers need a token.
 pub(crate) fn callers() -> String {
     let mut page = Page::default();
-    let unnamed = "leasehold_unnamed_calls_total";
-    page.head(unnamed, "counter", "Calls without a token or password, by API (door)");
-    for (door, count) in super::UNNAMED.all() {
-        page.line(unnamed, &format!("{{door=\"{}\"}}", door.name()), count);
-    }
-    let denied = "leasehold_denied_total";
-    page.head(denied, "counter", "Calls rejected for insufficient permissions, by API (door)");
-    for (door, count) in super::DENIED.all() {
-        page.line(denied, &format!("{{door=\"{}\"}}", door.name()), count);
-    }
+    let (anonymous, help) = (UNNAMED.all().collect::<Vec<_>>(), "Calls without a token or password, by API");
+    page.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
+    page.counter_by_api("leasehold_unnamed_calls_total", "Legacy alias for leasehold_anonymous_calls_total", anonymous);
+    let help = "Calls rejected for insufficient permissions, by API";
+    page.counter_by_api("leasehold_denied_total", help, DENIED.all());
     page.0
 }
 
@@ -67,7 +63,8 @@ struct Page(String);
 impl Page {
     fn tell_all(&mut self, node: &Readings, ready: bool) {
         self.gauge("leasehold_ready", "1 if this node is ready to serve calls", u8::from(ready));
-        self.gauge("leasehold_leads", "1 if this node is the leader", u8::from(node.leads));
+        self.gauge("leasehold_is_leader", "1 if this node is the leader", u8::from(node.leads));
+        self.gauge("leasehold_leads", "Legacy alias for leasehold_is_leader", u8::from(node.leads));
         let help = "1 if this node is the leader or in contact with one";
         self.gauge("leasehold_has_leader", help, u8::from(node.has_leader));
         self.gauge("leasehold_term", "Current Raft term; each election starts a new one", node.term);
@@ -160,6 +157,14 @@ impl Page {
 
     fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "counter", help, Some(value));
+    }
+
+    /// `door` is the legacy alias of the label `api`.
+    fn counter_by_api(&mut self, name: &str, help: &str, counts: impl IntoIterator<Item = (impl Display, u64)>) {
+        self.head(name, "counter", help);
+        for (api, count) in counts {
+            self.line(name, &format!(r#"{{door="{api}",api="{api}"}}"#), count);
+        }
     }
 
     /// A metric without labels. None: this node does not know its value.

@@ -96,8 +96,8 @@ async fn each_door_takes_tls_and_refuses_the_rest_in_its_own_words() {
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
     let metrics = http_get(server.http, "/metrics").await;
     for series in [
-        r#"leasehold_plaintext_connections_total{door="redis"} 1"#,
-        r#"leasehold_plaintext_connections_total{door="grpc"} "#,
+        r#"leasehold_plaintext_connections_total{door="redis",api="redis"} 1"#,
+        r#"leasehold_plaintext_connections_total{door="grpc",api="grpc"} "#,
         "leasehold_certificate_expires_seconds 63072000",
     ] {
         assert!(metrics.contains(series), "{series} in {metrics}");

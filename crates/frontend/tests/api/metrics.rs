@@ -29,10 +29,10 @@ async fn metrics_count_calls_by_door_and_result() {
     let text = http_get(server.http, "/metrics").await;
     assert!(text.contains("content-type: text/plain; version=0.0.4"), "{text}");
     for line in [
-        r#"leasehold_calls_total{door="grpc",call="acquire",result="ok"}"#,
-        r#"leasehold_calls_total{door="grpc",call="acquire",result="held"}"#,
-        r#"leasehold_calls_total{door="grpc",call="get",result="INVALID_FIELD"}"#,
-        r#"leasehold_call_seconds_bucket{door="grpc",call="acquire",le="0.001"}"#,
+        r#"leasehold_calls_total{door="grpc",call="acquire",result="ok",api="grpc"}"#,
+        r#"leasehold_calls_total{door="grpc",call="acquire",result="held",api="grpc"}"#,
+        r#"leasehold_calls_total{door="grpc",call="get",result="INVALID_FIELD",api="grpc"}"#,
+        r#"leasehold_call_seconds_bucket{door="grpc",call="acquire",api="grpc",le="0.001"}"#,
     ] {
         assert!(text.contains(line), "no {line} in {text}");
     }
@@ -49,7 +49,7 @@ async fn a_node_tells_of_its_cluster_and_its_tables() {
     let text = http_get(server.http, "/metrics").await;
     for (series, expected) in [
         ("leasehold_ready", 1.0),
-        ("leasehold_leads", 1.0),
+        ("leasehold_is_leader", 1.0),
         ("leasehold_has_leader", 1.0),
         ("leasehold_voters", 1.0),
         ("leasehold_failures_tolerated", 0.0),
@@ -74,8 +74,8 @@ async fn a_node_tells_of_its_cluster_and_its_tables() {
         "leasehold_disk_bytes",
         "leasehold_disk_free_bytes",
         "leasehold_memory_bytes",
-        r#"leasehold_connections{door="grpc"}"#,
-        r#"leasehold_connections{door="http"}"#,
+        r#"leasehold_connections{door="grpc",api="grpc"}"#,
+        r#"leasehold_connections{door="http",api="http"}"#,
     ] {
         assert!(value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
     }
@@ -93,6 +93,26 @@ async fn a_node_tells_of_its_cluster_and_its_tables() {
     assert_eq!(value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
     assert_eq!(value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
     assert_eq!(value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
+}
+
+#[tokio::test]
+async fn legacy_metric_names_and_labels_match_the_current_ones() {
+    let server = Server::start().await;
+    server.hold("legacy").await;
+    let text = http_get(server.http, "/metrics").await;
+    let samples = |name: &str| text.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>();
+    for (current, legacy) in [
+        ("leasehold_is_leader", "leasehold_leads"),
+        ("leasehold_anonymous_calls_total", "leasehold_unnamed_calls_total"),
+        ("leasehold_plaintext_exposed", "leasehold_open_in_plaintext"),
+    ] {
+        assert!(!samples(current).is_empty(), "no {current} in {text}");
+        assert_eq!(samples(current), samples(legacy), "{current} and {legacy}");
+    }
+    for line in text.lines() {
+        let label = |start: &str| line.split(start).nth(1).and_then(|rest| rest.split('"').next());
+        assert_eq!(label("api=\""), label("door=\""), "{line}");
+    }
 }
 
 /// A restart replays the log. What was counted before does not count again.

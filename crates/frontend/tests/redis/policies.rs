@@ -108,7 +108,8 @@ async fn what_a_policy_allows_is_done_counted_and_audited() {
         }
     }
     let metrics = crate::wire::http_get(server.http, "/metrics").await;
-    assert!(metrics.contains("leasehold_redis_unchecked_total{what=\"del_without_owner_check\"}"), "{metrics}");
+    let labels = r#"{what="del_without_owner_check",operation="del_without_owner_check"}"#;
+    assert!(metrics.contains(&format!("leasehold_redis_unchecked_total{labels}")), "{metrics}");
 }
 
 #[tokio::test]

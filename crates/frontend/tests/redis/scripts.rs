@@ -85,7 +85,8 @@ async fn what_is_not_understood_is_named_and_executes_nothing() {
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     let metrics = crate::wire::http_get(server.http, "/metrics").await;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");
-    assert!(metrics.contains("leasehold_calls_total{door=\"redis\",call=\"script\",result=\"refused\"}"), "{metrics}");
+    let series = r#"leasehold_calls_total{door="redis",call="script",result="refused",api="redis"}"#;
+    assert!(metrics.contains(series), "{metrics}");
 }
 
 #[tokio::test]

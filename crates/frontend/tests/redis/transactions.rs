@@ -123,7 +123,8 @@ async fn one_command_that_is_refused_takes_the_others_with_it() {
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
     let metrics = crate::wire::http_get(server.http, "/metrics").await;
-    assert!(metrics.contains("leasehold_calls_total{door=\"redis\",call=\"exec\",result=\"refused\"}"), "{metrics}");
+    let series = r#"leasehold_calls_total{door="redis",call="exec",result="refused",api="redis"}"#;
+    assert!(metrics.contains(series), "{metrics}");
 }
 
 #[tokio::test]

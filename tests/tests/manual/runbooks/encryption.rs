@@ -68,7 +68,7 @@ pub(crate) async fn convert(site: &mut Site, runbook: &mut Runbook) -> Result<()
     for id in site.running() {
         let metrics = site.run_in_shell(id, &format!("curl -fsS http://10.0.0.{id}:7402/metrics")).await?;
         for door in ["grpc", "peers"] {
-            let unused = format!("leasehold_plaintext_connections_total{{door=\"{door}\"}} 0");
+            let unused = format!("leasehold_plaintext_connections_total{{door=\"{door}\",api=\"{door}\"}} 0");
             ensure!(metrics.contains(&unused), "node {id} lacks {unused}");
         }
     }

@@ -10,7 +10,7 @@ use crate::server::{Server, soon};
 
 /// Whether a call was given up, as the node counts it.
 async fn is_given_up(server: &Server, door: &str) -> bool {
-    let line = format!(r#"leasehold_calls_total{{door="{door}",call="try_lock",result="given_up"}}"#);
+    let line = format!(r#"leasehold_calls_total{{door="{door}",call="try_lock",result="given_up",api="{door}"}}"#);
     get(server.http, "/metrics").await.body.contains(&line)
 }
 
