@@ -14,6 +14,8 @@ pub struct StatusJson<'a> {
     cluster_id: &'a str,
     version: &'a str,
     /// Why the cluster takes no commands now.
+    unavailable_reason: Option<&'a str>,
+    /// Legacy alias for `unavailable_reason`.
     trouble: Option<&'a str>,
     /// How many more nodes may fail. Absent if the cluster takes no commands.
     failures_tolerated: Option<u32>,
@@ -98,6 +100,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             level: status.level,
             cluster_id: &status.cluster_id,
             version: &status.version,
+            unavailable_reason: some_text(&status.trouble),
             trouble: some_text(&status.trouble),
             failures_tolerated: status.failures_tolerated,
             secret_round: SecretRound::of(&status.nodes),
@@ -158,5 +161,13 @@ mod tests {
         assert_eq!(round(&["a b", "a b", "?"]), Some(SecretRound::Open));
         assert_eq!(round(&["a b", "b a"]), Some(SecretRound::Open));
         assert_eq!(round(&["a b", "a b"]), Some(SecretRound::Done));
+    }
+
+    #[test]
+    fn unavailable_reason_keeps_its_legacy_alias() {
+        let status = StatusResponse { trouble: "no quorum".to_owned(), ..Default::default() };
+        let json = serde_json::to_value(StatusJson::from(&status)).unwrap();
+        assert_eq!(json["unavailable_reason"], "no quorum");
+        assert_eq!(json["trouble"], "no quorum");
     }
 }

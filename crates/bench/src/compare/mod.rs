@@ -44,7 +44,8 @@ pub(super) enum Peer {
     DaprHttp,
     /// The same Leasehold nodes, through JSON holds over HTTP
     Hold,
-    /// The same Leasehold nodes, through the Redis protocol
+    /// The same Leasehold nodes, through the Redis protocol (legacy name, still used in reports: redis-door)
+    #[value(name = "leasehold-redis", alias = "redis-door")]
     RedisDoor,
     /// Three writers that append to files and sync them: the disk's upper bound for one client
     Disk,
@@ -193,7 +194,7 @@ impl Peer {
                 if work != Work::Uncontended =>
             {
                 Err(Failure::usage(
-                    "--peers: dapr-grpc, dapr-http, hold, redis-door and disk require --workload uncontended",
+                    "--peers: dapr-grpc, dapr-http, hold, leasehold-redis and disk require --workload uncontended",
                 ))
             }
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),

@@ -177,7 +177,10 @@ pub(crate) fn status(error: &CallError) -> Status {
         metadata.insert("revision_index".to_owned(), revision.index.to_string());
         metadata.insert("revision_ordinal".to_owned(), revision.ordinal.to_string());
     }
-    metadata.extend(trouble_of(error).map(|trouble| ("trouble".to_owned(), trouble.to_owned())));
+    // `trouble` is the legacy alias.
+    for key in ["cause", "trouble"] {
+        metadata.extend(trouble_of(error).map(|cause| (key.to_owned(), cause.to_owned())));
+    }
     details.set_error_info(reason, DOMAIN, metadata);
     if code == Code::InvalidArgument {
         details.add_bad_request_violation(field, message.clone());

@@ -19,6 +19,7 @@ fn check<T: std::fmt::Debug>(result: Result<T, Status>) {
     let status = result.unwrap_err();
     assert!(status.get_details_retry_info().is_some(), "it says when to try again: {status:?}");
     let trouble = &status.get_details_error_info().unwrap().metadata["trouble"];
+    assert_eq!(&status.get_details_error_info().unwrap().metadata["cause"], trouble);
     assert!(trouble.contains("unreachable: node 2 at 127.0.0.1:1"), "it names what is missing: {trouble}");
     assert!(status.message().contains(trouble), "{status:?}");
     assert_eq!(verdict::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));

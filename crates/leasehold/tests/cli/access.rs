@@ -152,7 +152,10 @@ fn who_has_no_token_is_told_before_it_is_required_and_keeps_what_it_has() {
     let rehearsed = shop.server.run(["access", "require", "on", "--dry-run", "-o", "json"]);
     assert_eq!(rehearsed.code, 0, "{rehearsed:?}");
     let told = rehearsed.json();
-    assert_eq!((told["possible"].as_bool(), told["leases_of_nobody"].as_u64()), (Some(true), Some(1)), "{told}");
+    assert_eq!((told["possible"].as_bool(), told["anonymous_leases"].as_u64()), (Some(true), Some(1)), "{told}");
+    for (current, legacy) in [("anonymous_leases", "leases_of_nobody"), ("unreachable_nodes", "not_asked")] {
+        assert!(!told[current].is_null() && told[current] == told[legacy], "{told}");
+    }
     assert!(told["nodes"][0]["calls"]["connect"].as_u64() >= Some(1), "{told}");
     let summary = shop.server.run(["access", "require", "on", "--dry-run"]);
     assert!(summary.stderr.contains("would have been rejected; nothing was changed"), "{summary:?}");

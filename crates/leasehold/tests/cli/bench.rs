@@ -149,8 +149,8 @@ fn what_cannot_be_compared_is_refused() {
         ("--callers 4 --connections 8,64", "--connections: every value exceeds --callers (4)"),
         ("--peers grpc", "--peers: grpc has no locks"),
         (
-            "--peers redis-door --workload contended",
-            "--peers: dapr-grpc, dapr-http, hold, redis-door and disk require --workload uncontended",
+            "--peers leasehold-redis --workload contended",
+            "--peers: dapr-grpc, dapr-http, hold, leasehold-redis and disk require --workload uncontended",
         ),
         ("--peers consul", "consul"),
         ("--rounds 0", "--rounds"),

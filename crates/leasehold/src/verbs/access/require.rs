@@ -48,9 +48,13 @@ struct RehearsalJson<'a> {
     /// Whether tokens could be required now.
     possible: bool,
     /// Leases and sessions of the whole cluster that belong to nobody.
+    anonymous_leases: u64,
+    /// Legacy alias for `anonymous_leases`.
     leases_of_nobody: u64,
     nodes: Vec<UnnamedJson<'a>>,
     /// Nodes that did not answer.
+    unreachable_nodes: &'a [u64],
+    /// Legacy alias for `unreachable_nodes`.
     not_asked: &'a [u64],
 }
 
@@ -139,7 +143,14 @@ impl Unnamed {
         let leases = self.by_node.values().map(|unnamed| unnamed.leases).max().unwrap_or_default();
         if format == Format::Json {
             let nodes = self.by_node.values().map(UnnamedJson::from).collect();
-            output::json(&RehearsalJson { possible, leases_of_nobody: leases, nodes, not_asked: &self.not_asked })?;
+            output::json(&RehearsalJson {
+                possible,
+                anonymous_leases: leases,
+                leases_of_nobody: leases,
+                nodes,
+                unreachable_nodes: &self.not_asked,
+                not_asked: &self.not_asked,
+            })?;
             return Ok(());
         }
         output::table(["NODE", "UPTIME", "API", "ANONYMOUS CALLS"], self.by_node.values().flat_map(rows));
