@@ -1,12 +1,12 @@
 //! What the integration tests share: a run is a cluster, clients at work, faults, and the verdict of the checker. Pages
 //! are read, and what they show is run.
 
-mod dev;
-pub mod document;
-mod fences;
+mod code_blocks;
+mod dev_node;
 pub mod programs;
 mod run;
+pub mod transcript;
 
-pub use dev::Dev;
-pub use fences::{Fence, fences};
-pub use run::{Run, seed, turn};
+pub use code_blocks::{CodeBlock, code_blocks};
+pub use dev_node::DevNode;
+pub use run::{TestRun, acquire_cluster_permit, test_seed};

@@ -8,27 +8,27 @@ use std::process::Command;
 use anyhow::Result;
 use leasehold_testkit::clients::tools;
 
-const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const REPO_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// A program in Python. None: no Python has these modules.
-pub fn python(program: &str, modules: &[&str], folder: &Path) -> Result<Option<Command>> {
+pub fn python(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Command>> {
     let Some(python) = tools::python(&[&["http.client"], modules].concat())? else { return Ok(None) };
-    fs::create_dir_all(folder)?;
-    let file = folder.join("program.py");
+    fs::create_dir_all(dir)?;
+    let file = dir.join("program.py");
     fs::write(&file, program)?;
     let mut command = python.command();
-    command.arg(file).current_dir(folder).env("PYTHONPATH", format!("{CHECKOUT}/clients/python/src"));
+    command.arg(file).current_dir(dir).env("PYTHONPATH", format!("{REPO_ROOT}/clients/python/src"));
     Ok(Some(command))
 }
 
 /// A program in TypeScript that is JavaScript, too. None: the client is not built.
-pub fn typescript(program: &str, folder: &Path) -> Result<Option<Command>> {
+pub fn typescript(program: &str, dir: &Path) -> Result<Option<Command>> {
     let Some(node) = tools::typescript()? else { return Ok(None) };
-    let (file, packages) = (folder.join("program.mjs"), folder.join("node_modules"));
+    let (file, packages) = (dir.join("program.mjs"), dir.join("node_modules"));
     fs::create_dir_all(&packages)?;
     fs::write(&file, program)?;
-    symlink(format!("{CHECKOUT}/clients/typescript"), packages.join("leasehold"))?;
+    symlink(format!("{REPO_ROOT}/clients/typescript"), packages.join("leasehold"))?;
     let mut command = node.command();
-    command.arg(file).current_dir(folder);
+    command.arg(file).current_dir(dir);
     Ok(Some(command))
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_testkit::dump;
 
-#[path = "../fuzz/src/draw.rs"]
+#[path = "../fuzz/src/choices.rs"]
 mod draw;
 #[path = "../fuzz/src/dumps.rs"]
 mod dumps;
@@ -32,21 +32,21 @@ fn fuzz_dir() -> PathBuf {
 }
 
 #[test]
-fn kept_inputs_of_the_state_machine_do_no_harm() {
+fn state_machine_corpus_replays_without_panic() {
     replay::replay(&fuzz_dir(), state_machine::TARGETS);
 }
 
 #[test]
-fn kept_inputs_of_the_redis_protocol_do_no_harm() {
+fn redis_corpus_replays_without_panic() {
     replay::replay(&fuzz_dir(), redis::TARGETS);
 }
 
 #[test]
-fn kept_dumps_do_no_harm() {
+fn dump_corpus_replays_without_panic() {
     replay::replay(&fuzz_dir(), dumps::TARGETS);
 }
 
-fn names_in(dir: &str) -> BTreeSet<String> {
+fn file_stems(dir: &str) -> BTreeSet<String> {
     let entries = std::fs::read_dir(fuzz_dir().join(dir)).expect("a folder of the fuzz targets");
     let stem = |path: PathBuf| path.file_stem().expect("a name").to_string_lossy().into_owned();
     entries.map(|entry| stem(entry.expect("an entry of it").path())).collect()
@@ -54,7 +54,7 @@ fn names_in(dir: &str) -> BTreeSet<String> {
 
 /// A target whose inputs nobody replays, or a corpus that no target reads, is a mistake.
 #[test]
-fn every_target_has_a_program_a_corpus_and_a_replay() {
+fn every_fuzz_target_has_binary_corpus_and_replay_test() {
     let mut replayed: BTreeSet<String> = BTreeSet::new();
     for targets in [state_machine::TARGETS, redis::TARGETS, dumps::TARGETS] {
         replayed.extend(targets.iter().map(|(name, ..)| (*name).to_owned()));
@@ -66,8 +66,8 @@ fn every_target_has_a_program_a_corpus_and_a_replay() {
         replayed.extend(list.split("(\"").skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned));
     }
     assert!(replayed.len() >= 20, "{replayed:?}");
-    assert_eq!(names_in("targets"), replayed);
-    assert_eq!(names_in("corpus"), replayed);
+    assert_eq!(file_stems("targets"), replayed);
+    assert_eq!(file_stems("corpus"), replayed);
     let manifest = std::fs::read_to_string(fuzz_dir().join("Cargo.toml")).expect("the manifest");
     for name in &replayed {
         assert!(manifest.contains(&format!("path = \"targets/{name}.rs\"")), "{name} is not in Cargo.toml");

@@ -2,8 +2,8 @@
 //! the numbers.
 //!
 //! The load shares the machine with the nodes that it measures, so it must be cheap. It uses the generated gRPC stubs.
-//! One task owns a connection, and all callers of the connection are small state machines in this task (`lane.rs`,
-//! `caller.rs`).
+//! One task owns a connection, and all callers of the connection are small state machines in this task (`client_group.rs`,
+//! `virtual_client.rs`).
 //!
 //! Imports point one way: `compare` uses `drivers`, and both use `load`, the load generator.
 
@@ -11,8 +11,8 @@ use std::future::Future;
 
 use futures_util::future::BoxFuture;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::nodes::{Nodes, Place};
-use leasehold_cli::output::note;
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_cli::output::print_notice;
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::net::Dialer;
@@ -23,117 +23,123 @@ mod load;
 mod options;
 
 pub use drivers::etcd_client as etcd;
-pub use options::BenchVerb;
+pub use options::BenchCommand;
 
-use drivers::hollow;
-use load::schedule::Stop;
-use load::{Plan, Workload, connection, own, report};
+use drivers::noop_server;
+use load::schedule::StopFlag;
+use load::{RunPlan, Workload, connection, local_cluster, report};
 use options::LoadArgs;
 
 /// Runs the verb.
 ///
 /// The future is boxed so that the load is compiled in this crate alone. An `async fn` is compiled again in each crate
 /// that awaits it.
-pub fn run(verb: BenchVerb) -> BoxFuture<'static, Result<Exit, Failure>> {
-    Box::pin(run_verb(verb))
+pub fn run(command: BenchCommand) -> BoxFuture<'static, Result<Exit, Failure>> {
+    Box::pin(run_command(command))
 }
 
-async fn run_verb(verb: BenchVerb) -> Result<Exit, Failure> {
-    let verb = match verb {
-        BenchVerb::Compare(args) => return Box::pin(compare::run(args)).await,
-        BenchVerb::Hollow(args) => return hollow::run(args).await,
-        verb => verb,
+async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
+    let command = match command {
+        BenchCommand::Compare(args) => return Box::pin(compare::run(args)).await,
+        BenchCommand::Hollow(args) => return noop_server::run(args).await,
+        command => command,
     };
-    let Some((workload, load)) = verb.workload() else {
+    let Some((workload, load_args)) = command.workload() else {
         return Err(Failure::internal("unknown workload"));
     };
     let connections = if matches!(workload, Workload::Sessions { .. }) {
-        load.connections
+        load_args.connections
     } else {
-        load.connections.min(load.callers)
+        load_args.connections.min(load_args.callers)
     };
-    options::check(&workload, load, connections)?;
-    let stop = Stop::default();
-    if !load.start {
-        return until_signalled(&stop, measure(workload, load, connections, None, &stop)).await;
+    options::validate(&workload, load_args, connections)?;
+    let stop = StopFlag::default();
+    if !load_args.start {
+        return run_until_signaled(&stop, measure(workload, load_args, connections, None, &stop)).await;
     }
     // The secret may be that of another cluster, so these nodes get their own.
-    let secret = load.client.reach.has_secret().then(TemporarySecret::new).transpose()?;
+    let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
     let flags: Vec<&str> = secret.iter().flat_map(|secret| ["--secret-file", secret.path()]).collect();
     let dialer = secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
-    let mut nodes = Nodes::prepare(own::NODES, Place { flags: &flags, ..own::place(None) })?;
-    let ended = until_signalled(&stop, async {
-        own::start(&mut nodes, &dialer).await?;
-        measure(workload, load, connections, Some((&nodes, &dialer)), &stop).await
+    let mut nodes = LocalCluster::prepare(
+        local_cluster::NODES,
+        LocalClusterOptions { flags: &flags, ..local_cluster::cluster_options(None) },
+    )?;
+    let result = run_until_signaled(&stop, async {
+        local_cluster::start(&mut nodes, &dialer).await?;
+        measure(workload, load_args, connections, Some((&nodes, &dialer)), &stop).await
     })
     .await;
-    nodes.end().await;
-    ended
+    nodes.kill_all().await;
+    result
 }
 
 /// Measures once and prints the result.
 async fn measure(
     workload: Workload,
-    load: &LoadArgs,
+    load_args: &LoadArgs,
     connections: usize,
-    own: Option<(&Nodes, &Dialer)>,
-    stop: &Stop,
+    local_cluster: Option<(&LocalCluster, &Dialer)>,
+    stop: &StopFlag,
 ) -> Result<Exit, Failure> {
-    let mut options = load.client.options();
+    let mut options = load_args.client.options();
     let mut leader_pid = None;
-    if let Some((nodes, dialer)) = own {
+    if let Some((nodes, dialer)) = local_cluster {
         options.endpoints = nodes.endpoints();
         options.dialer = dialer.clone();
-        leader_pid = own::leader_pid(nodes, dialer).await?;
+        leader_pid = local_cluster::leader_pid(nodes, dialer).await?;
     }
     options.validate()?;
-    let addresses = connection::addresses(&options, load.target).await?;
-    let plan = Plan {
-        ttl: load.ttl(&workload),
+    let addresses = connection::target_addresses(&options, load_args.target).await?;
+    let plan = RunPlan {
+        ttl: load_args.ttl(&workload),
         workload,
-        callers: load.callers,
-        held: load.held,
-        held_for: load.held_for,
+        clients: load_args.callers,
+        extra_locks: load_args.held,
+        extra_locks_ttl: load_args.held_for,
         connections,
         addresses,
         dialer: options.dialer.clone(),
-        unary: load.unary,
-        namespace: load.client.namespace.clone(),
-        warm_up: load.warm_up,
-        length: load.seconds,
-        bound: load.client.reach.timeout(),
+        unary: load_args.unary,
+        namespace: load_args.client.namespace.clone(),
+        warm_up: load_args.warm_up,
+        duration: load_args.seconds,
+        connect_timeout: load_args.client.connection.timeout(),
         leader_pid,
     };
     let outcome = load::run(&plan, stop).await?;
-    if stop.is_asked() {
+    if stop.is_requested() {
         return Ok(Exit::Ok);
     }
-    report::print(&plan, &outcome, load.output.output)?;
-    if let Some(path) = &load.svg {
-        report::plot(&plan, &outcome.record).write(path)?;
-        note(&format!("leasehold: wrote the plot to {}", path.display()));
+    report::print(&plan, &outcome, load_args.output.output)?;
+    if let Some(path) = &load_args.svg {
+        report::build_plot(&plan, &outcome.stats).write(path)?;
+        print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
-    if outcome.record.work() == 0 {
+    if outcome.stats.completed() == 0 {
         return Err(Failure::new(Exit::Unavailable, "unavailable: no operations completed during the measurement"));
     }
     Ok(Exit::Ok)
 }
 
 /// After the first signal the work ends early and cleans up. The second signal drops it.
-async fn until_signalled(stop: &Stop, work: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen()?;
+async fn run_until_signaled(
+    stop: &StopFlag,
+    work: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    let mut signals = Signals::listen_for_termination()?;
     let mut work = Box::pin(work);
-    let first = tokio::select! {
+    let first_signal = tokio::select! {
         ended = &mut work => return ended,
         signal = signals.next() => signal,
     };
-    note("leasehold: stopping early; interrupt again to exit immediately");
-    stop.ask();
-    let code = Exit::Of(signals::exit_code(first));
+    print_notice("leasehold: stopping early; interrupt again to exit immediately");
+    stop.request();
+    let code = Exit::Code(signals::exit_code(first_signal));
     tokio::select! {
         ended = &mut work => {
             if let Err(failure) = ended {
-                note(&format!("leasehold: {}", failure.message));
+                print_notice(&format!("leasehold: {}", failure.message));
             }
             Ok(code)
         }

@@ -4,35 +4,35 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use leasehold_cli::args::{ClientArgs, OutputArgs, duration};
+use leasehold_cli::args::{ClientArgs, OutputArgs, parse_duration};
 use leasehold_cli::exit::Failure;
 
 use super::compare::CompareArgs;
-use super::drivers::hollow::HollowArgs;
+use super::drivers::noop_server::NoopServerArgs;
 use super::load::Workload;
 use super::load::connection::Target;
 
 /// Most callers of one run.
-pub(super) const CALLERS_MAX: usize = 100_000;
+pub(super) const CLIENTS_MAX: usize = 100_000;
 /// Most connections of one run.
 pub(super) const CONNECTIONS_MAX: usize = 1_024;
 /// A node works on so many operations of one stream at once. More callers would only wait.
-const CALLERS_PER_CONNECTION_MAX: usize = 4_096;
+const CLIENTS_PER_CONNECTION_MAX: usize = 4_096;
 /// Most sessions of one run.
 const SESSIONS_MAX: usize = 1_000_000;
 /// Most locks that are held beside the load.
-const HELD_MAX: usize = 2_000_000;
+const EXTRA_LOCKS_MAX: usize = 2_000_000;
 /// Most locks that the callers share.
 const LOCKS_MAX: usize = 1_000;
 /// Longest run.
-const LENGTH_MAX: Duration = Duration::from_secs(12 * 60 * 60);
+const DURATION_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// Longest warm-up. Together with the longest run it is shorter than the longest life of a session.
 const WARM_UP_MAX: Duration = Duration::from_secs(60 * 60);
 /// Shortest run.
-const LENGTH_MIN: Duration = Duration::from_millis(100);
+const DURATION_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
-pub enum BenchVerb {
+pub enum BenchCommand {
     /// Each client acquires and releases its own lock
     Uncontended(LoadArgs),
     /// All clients wait for the same few locks; counts handovers
@@ -49,7 +49,7 @@ pub enum BenchVerb {
     Compare(CompareArgs),
     /// Run a no-op server that responds to acquires and releases immediately, for `compare --peers grpc`
     #[command(hide = true)]
-    Hollow(HollowArgs),
+    Hollow(NoopServerArgs),
 }
 
 /// The flags of every workload.
@@ -65,29 +65,29 @@ pub struct LoadArgs {
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, default_value_t = 64, value_name = "N", value_parser = at_most(CALLERS_MAX))]
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
     pub(super) callers: usize,
     /// Number of connections that the clients share (at most --callers)
-    #[arg(long, default_value_t = 8, value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
     pub(super) connections: usize,
     /// Number of extra locks held throughout the run, each with its own lease (at most 2000000)
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = at_most_or_none(HELD_MAX))]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = non_negative_up_to(EXTRA_LOCKS_MAX))]
     pub(super) held: usize,
     /// Expire all --held locks at once, this long after the first was acquired (default: they outlive the run)
-    #[arg(long, value_parser = duration, value_name = "DUR", requires = "held")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR", requires = "held")]
     pub(super) held_for: Option<Duration>,
     /// Use unary calls instead of streams
     #[arg(long)]
     pub(super) unary: bool,
     /// Length of the measurement, in seconds
-    #[arg(long, default_value = "5", value_name = "S", value_parser = seconds)]
+    #[arg(long, default_value = "5", value_name = "S", value_parser = parse_seconds)]
     pub(super) seconds: Duration,
     /// Warm-up time before the measurement
-    #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
+    #[arg(long, default_value = "1s", value_parser = parse_warm_up, value_name = "DUR")]
     pub(super) warm_up: Duration,
     /// Lease or session TTL (default: 30s, but 10s for the sessions workload and 1s for expiry). In the contended
     /// workload, sessions always outlive the run
-    #[arg(long, value_parser = duration, value_name = "DUR")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(super) ttl: Option<Duration>,
     /// Write an SVG plot of latencies and throughput over time to this file
     #[arg(long, value_name = "FILE")]
@@ -99,7 +99,7 @@ pub struct LoadArgs {
 #[derive(Debug, Clone, Args)]
 pub struct LocksArgs {
     /// Number of locks that the clients share
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = at_most(LOCKS_MAX))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_up_to(LOCKS_MAX))]
     pub(super) locks: usize,
     #[command(flatten)]
     pub(super) load: LoadArgs,
@@ -108,10 +108,10 @@ pub struct LocksArgs {
 #[derive(Debug, Clone, Args)]
 pub struct SessionsArgs {
     /// Number of sessions to keep alive; --callers is ignored, and one message renews up to 500 sessions
-    #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = at_most(SESSIONS_MAX))]
+    #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = positive_up_to(SESSIONS_MAX))]
     pub(super) sessions: usize,
     /// Interval between renewals of a session (default: a third of --ttl)
-    #[arg(long, value_parser = duration, value_name = "DUR")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(super) every: Option<Duration>,
     #[command(flatten)]
     pub(super) load: LoadArgs,
@@ -127,38 +127,38 @@ pub struct ExpiryArgs {
 }
 
 /// Parses a number from 1 up to `max`.
-pub(super) fn at_most(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
+pub(super) fn positive_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
-        let number = whole_number(text)?;
+        let number = parse_whole_number(text)?;
         if (1..=max).contains(&number) { Ok(number) } else { Err(format!("{number} is not between 1 and {max}")) }
     }
 }
 
 /// Parses a number from 0 up to `max`.
-fn at_most_or_none(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
+fn non_negative_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
-        let number = whole_number(text)?;
+        let number = parse_whole_number(text)?;
         if number <= max { Ok(number) } else { Err(format!("{number} is above {max}")) }
     }
 }
 
-fn whole_number(text: &str) -> Result<usize, String> {
+fn parse_whole_number(text: &str) -> Result<usize, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number"))
 }
 
 /// Parses a length in seconds.
-pub(super) fn seconds(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
     let number: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of seconds"))?;
     let length = Duration::try_from_secs_f64(number).unwrap_or_default();
-    if (LENGTH_MIN..=LENGTH_MAX).contains(&length) {
+    if (DURATION_MIN..=DURATION_MAX).contains(&length) {
         return Ok(length);
     }
-    Err(format!("{text} is not between {} and {}", LENGTH_MIN.as_secs_f64(), LENGTH_MAX.as_secs()))
+    Err(format!("{text} is not between {} and {}", DURATION_MIN.as_secs_f64(), DURATION_MAX.as_secs()))
 }
 
 /// Parses the length of a warm-up.
-pub(super) fn warm_up(text: &str) -> Result<Duration, String> {
-    let length = duration(text)?;
+pub(super) fn parse_warm_up(text: &str) -> Result<Duration, String> {
+    let length = parse_duration(text)?;
     if length <= WARM_UP_MAX { Ok(length) } else { Err(format!("{length:?} is above {WARM_UP_MAX:?}")) }
 }
 
@@ -173,7 +173,7 @@ impl LoadArgs {
     }
 }
 
-impl BenchVerb {
+impl BenchCommand {
     /// The workload of a single run, with its flags. None for `compare` and `hollow`.
     pub(super) fn workload(&self) -> Option<(Workload, &LoadArgs)> {
         Some(match self {
@@ -184,8 +184,8 @@ impl BenchVerb {
             Self::Expiry(args) => (Workload::Expiry { background: args.background }, &args.load),
             Self::Sessions(args) => {
                 let ttl = args.load.ttl.unwrap_or(Duration::from_secs(10));
-                let every = args.every.unwrap_or(ttl / 3);
-                (Workload::Sessions { sessions: args.sessions, every }, &args.load)
+                let renew_interval = args.every.unwrap_or(ttl / 3);
+                (Workload::Sessions { sessions: args.sessions, renew_interval }, &args.load)
             }
             Self::Compare(_) | Self::Hollow(_) => return None,
         })
@@ -193,32 +193,32 @@ impl BenchVerb {
 }
 
 /// Refuses flags that do not go together. The parser cannot check that.
-pub(super) fn check(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
+pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
     let ttl = load.ttl(workload);
     let problem = match workload {
-        Workload::Sessions { every, .. } if every.is_zero() || *every >= ttl => {
-            Some(format!("--every: {every:?} must be greater than zero and less than --ttl ({ttl:?})"))
+        Workload::Sessions { renew_interval, .. } if renew_interval.is_zero() || *renew_interval >= ttl => {
+            Some(format!("--every: {renew_interval:?} must be greater than zero and less than --ttl ({ttl:?})"))
         }
         Workload::Expiry { .. } if ttl > Duration::from_secs(20) => {
             Some(format!("--ttl: {ttl:?} exceeds 20s, the maximum for the expiry workload"))
         }
-        Workload::Expiry { background } if *background > CALLERS_MAX => {
-            Some(format!("--background: {background} is above {CALLERS_MAX}"))
+        Workload::Expiry { background } if *background > CLIENTS_MAX => {
+            Some(format!("--background: {background} is above {CLIENTS_MAX}"))
         }
         Workload::Sessions { .. } => None,
-        _ => return check_spread(load.callers, connections),
+        _ => return validate_clients_per_connection(load.callers, connections),
     };
     problem.map_or(Ok(()), |problem| Err(Failure::usage(problem)))
 }
 
 /// Refuses more callers on a stream than a node works on at once.
-pub(super) fn check_spread(callers: usize, connections: usize) -> Result<(), Failure> {
-    if callers.div_ceil(connections.max(1)) <= CALLERS_PER_CONNECTION_MAX {
+pub(super) fn validate_clients_per_connection(clients: usize, connections: usize) -> Result<(), Failure> {
+    if clients.div_ceil(connections.max(1)) <= CLIENTS_PER_CONNECTION_MAX {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--callers: {callers} clients on {connections} connections exceeds the limit of \
-         {CALLERS_PER_CONNECTION_MAX} per connection"
+        "--callers: {clients} clients on {connections} connections exceeds the limit of \
+         {CLIENTS_PER_CONNECTION_MAX} per connection"
     )))
 }
 
@@ -229,28 +229,28 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCli {
         #[command(subcommand)]
-        verb: BenchVerb,
+        command: BenchCommand,
     }
 
-    fn parsed(line: &str) -> Result<BenchVerb, clap::Error> {
-        let words = std::iter::once("bench").chain(line.split_whitespace());
-        Ok(Line::try_parse_from(words)?.verb)
+    fn parse(line: &str) -> Result<BenchCommand, clap::Error> {
+        let args = std::iter::once("bench").chain(line.split_whitespace());
+        Ok(TestCli::try_parse_from(args)?.command)
     }
 
-    fn refusal(line: &str) -> String {
-        let verb = match parsed(line) {
-            Ok(verb) => verb,
+    fn error_message(line: &str) -> String {
+        let command = match parse(line) {
+            Ok(command) => command,
             Err(error) => return error.to_string(),
         };
-        let (workload, load) = verb.workload().unwrap();
-        check(&workload, load, load.connections).expect_err("is refused").message
+        let (workload, load) = command.workload().unwrap();
+        validate(&workload, load, load.connections).expect_err("is refused").message
     }
 
     #[test]
-    fn what_cannot_be_is_refused_by_the_flags_name_and_limit() {
-        for (line, said) in [
+    fn invalid_flags_are_rejected_with_name_and_limit() {
+        for (line, expected) in [
             ("uncontended --callers 0", "'--callers <N>': 0 is not between 1 and 100000"),
             ("uncontended --connections 2000", "'--connections <N>': 2000 is not between 1 and 1024"),
             ("uncontended --seconds 0", "'--seconds <S>': 0 is not between 0.1 and 43200"),
@@ -265,16 +265,16 @@ mod tests {
             ("sessions --ttl 3s --every 3s", "--every: 3s must be greater than zero and less than --ttl (3s)"),
             ("expiry --ttl 1m", "--ttl: 60s exceeds 20s"),
         ] {
-            let told = refusal(line);
-            assert!(told.contains(said), "{line}: {told}");
+            let message = error_message(line);
+            assert!(message.contains(expected), "{line}: {message}");
         }
     }
 
     #[test]
-    fn sessions_are_renewed_three_times_in_their_time_to_live() {
-        let verb = parsed("sessions --ttl 9s").unwrap();
-        let (workload, load) = verb.workload().unwrap();
-        assert_eq!(workload, Workload::Sessions { sessions: 1_000, every: Duration::from_secs(3) });
+    fn default_renew_interval_is_one_third_of_ttl() {
+        let command = parse("sessions --ttl 9s").unwrap();
+        let (workload, load) = command.workload().unwrap();
+        assert_eq!(workload, Workload::Sessions { sessions: 1_000, renew_interval: Duration::from_secs(3) });
         assert_eq!(load.ttl(&workload), Duration::from_secs(9));
     }
 }

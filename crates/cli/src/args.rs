@@ -11,11 +11,11 @@ use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command};
 use leasehold_client::ClientOptions;
-use leasehold_platform::settings::{self, shown_path};
+use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{ClientTls, ClusterSecret, read_secrets};
 use leasehold_platform::token::AccessToken;
 
-use crate::connection::{ConnectionSettings, Tls};
+use crate::connection::{ConnectionSettings, TlsSettings};
 use crate::output::Format;
 
 /// Where a node listens for clients by default, and so where clients connect by default.
@@ -24,7 +24,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// How to reach the cluster.
 #[derive(Debug, Clone, Args)]
-pub struct ReachArgs {
+pub struct ConnectionArgs {
     /// Node addresses, comma-separated
     #[arg(
         long,
@@ -36,7 +36,7 @@ pub struct ReachArgs {
     pub endpoints: Vec<String>,
     /// Timeout for connecting and getting a response, excluding time queued for a lock (default: 10s, or 1s if the
     /// connection is refused)
-    #[arg(long, value_parser = longer_than_nothing, value_name = "DUR")]
+    #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
     timeout: Option<Duration>,
     /// Whether to fail over to other cluster members when the nodes in --endpoints fail
     #[arg(
@@ -57,18 +57,18 @@ pub struct ReachArgs {
         env = "LEASEHOLD_SECRET_FILE",
         hide_env_values = true,
         value_name = "FILE",
-        value_parser = Reader(read_secret_lines)
+        value_parser = FileValueParser(read_secret_lines)
     )]
-    secret_file: Option<Read>,
+    secret_file: Option<FileContents>,
     /// CA certificate for verifying the nodes, such as the output of `leasehold secret ca`; enables TLS
     #[arg(
         id = "trusted_authority",
         long = "tls-ca",
         env = "LEASEHOLD_TLS_CA",
         value_name = "FILE",
-        value_parser = Reader(read_authority)
+        value_parser = FileValueParser(read_ca_certificate)
     )]
-    tls_ca: Option<Read>,
+    tls_ca: Option<FileContents>,
     /// Client certificate issued for a node name such as node-1 by the CA in --tls-ca; grants the same access as the
     /// cluster secret
     #[arg(
@@ -94,40 +94,40 @@ pub struct ReachArgs {
         env = "LEASEHOLD_TOKEN_FILE",
         hide_env_values = true,
         value_name = "FILE",
-        value_parser = Reader(read_token)
+        value_parser = FileValueParser(read_token)
     )]
-    token_file: Option<Read>,
+    token_file: Option<FileContents>,
     #[arg(skip)]
-    tls: OnceLock<Box<Tls>>,
+    tls: OnceLock<Box<TlsSettings>>,
 }
 
 /// What a file says, and the file.
 #[derive(Clone)]
-struct Read {
+struct FileContents {
     path: PathBuf,
     content: String,
 }
 
-impl fmt::Debug for Read {
+impl fmt::Debug for FileContents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Read").field(&shown_path(&self.path)).finish_non_exhaustive()
+        f.debug_tuple("Read").field(&display_path(&self.path)).finish_non_exhaustive()
     }
 }
 
 /// Reads the file that a flag names. The parsers of clap show a value that they refuse, and that may be a secret.
 #[derive(Clone)]
-struct Reader(fn(&Path) -> Result<String, String>);
+struct FileValueParser(fn(&Path) -> Result<String, String>);
 
-impl TypedValueParser for Reader {
-    type Value = Read;
+impl TypedValueParser for FileValueParser {
+    type Value = FileContents;
 
-    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<Read, clap::Error> {
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<FileContents, clap::Error> {
         let path = PathBuf::from(value);
         match self.0(&path) {
-            Ok(content) => Ok(Read { path, content }),
+            Ok(content) => Ok(FileContents { path, content }),
             Err(why) => {
                 let flag = flag.and_then(Arg::get_long).unwrap_or_default();
-                let problem = format!("--{flag}: {} {why}", shown_path(&path));
+                let problem = format!("--{flag}: {} {why}", display_path(&path));
                 Err(command.clone().error(ErrorKind::ValueValidation, problem))
             }
         }
@@ -138,7 +138,7 @@ fn read_secret_lines(path: &Path) -> Result<String, String> {
     Ok(read_secrets(path)?.iter().map(ClusterSecret::line).collect::<Vec<_>>().join("\n"))
 }
 
-fn read_authority(path: &Path) -> Result<String, String> {
+fn read_ca_certificate(path: &Path) -> Result<String, String> {
     let pem = settings::read_text(path)?;
     ClientTls::of_authority_pem(&pem)?;
     Ok(pem)
@@ -148,19 +148,19 @@ fn read_token(path: &Path) -> Result<String, String> {
     Ok(AccessToken::parse(&settings::read_text(path)?)?.text().to_owned())
 }
 
-fn read_certificate(certificate: &Path, key: &Path, authority: &Read) -> Result<Tls, String> {
-    let read = |path| settings::read_bytes(path).map_err(|why| format!("--tls-cert: {} {why}", shown_path(path)));
+fn read_client_certificate(certificate: &Path, key: &Path, authority: &FileContents) -> Result<TlsSettings, String> {
+    let read = |path| settings::read_bytes(path).map_err(|why| format!("--tls-cert: {} {why}", display_path(path)));
     let pem = [read(certificate)?, read(key)?, authority.content.clone().into_bytes()];
-    Ok(Tls::Certificate { paths: [certificate, key, authority.path.as_path()].map(Into::into), pem })
+    Ok(TlsSettings::Certificate { paths: [certificate, key, authority.path.as_path()].map(Into::into), pem })
 }
 
 /// The flags of all verbs on locks.
 #[derive(Debug, Clone, Args)]
 pub struct ClientArgs {
     #[command(flatten)]
-    pub reach: ReachArgs,
+    pub connection: ConnectionArgs,
     /// Namespace of the locks
-    #[arg(long, env = "LEASEHOLD_NAMESPACE", default_value = "default", value_parser = namespace)]
+    #[arg(long, env = "LEASEHOLD_NAMESPACE", default_value = "default", value_parser = parse_namespace)]
     pub namespace: String,
 }
 
@@ -171,30 +171,30 @@ pub struct OutputArgs {
     pub output: Format,
 }
 
-impl ReachArgs {
+impl ConnectionArgs {
     pub fn options(&self) -> ClientOptions {
-        self.connection().options()
+        self.settings().options()
     }
 
     /// Returns the settings. The first call reads the client certificate and its key.
-    pub fn connection(&self) -> ConnectionSettings {
+    pub fn settings(&self) -> ConnectionSettings {
         let tls = self.tls.get_or_init(|| {
             Box::new(match (&self.secret_file, &self.tls_ca, &self.tls_cert, &self.tls_key) {
-                (Some(secret), ..) => Tls::Secrets(secret.content.clone()),
+                (Some(secret), ..) => TlsSettings::Secrets(secret.content.clone()),
                 (None, Some(authority), Some(certificate), Some(key)) => {
-                    read_certificate(certificate, key, authority).unwrap_or_else(Tls::Unusable)
+                    read_client_certificate(certificate, key, authority).unwrap_or_else(TlsSettings::Unusable)
                 }
-                (None, Some(authority), None, None) => Tls::Authority(authority.content.clone()),
-                (None, None, None, None) => Tls::Off,
+                (None, Some(authority), None, None) => TlsSettings::Authority(authority.content.clone()),
+                (None, None, None, None) => TlsSettings::Off,
                 // clap checks this only for flags, not for variables.
-                _ => Tls::Unusable("--tls-cert, --tls-key and --tls-ca must be set together".to_owned()),
+                _ => TlsSettings::Unusable("--tls-cert, --tls-key and --tls-ca must be set together".to_owned()),
             })
         });
         ConnectionSettings {
             endpoints: self.endpoints.clone(),
             timeout: self.timeout(),
             discover: self.discover,
-            tls: Tls::clone(tls),
+            tls: TlsSettings::clone(tls),
             token: self.token_file.clone().map(|token| (token.path.into(), token.content)),
         }
     }
@@ -205,8 +205,8 @@ impl ReachArgs {
     }
 
     /// The variables by which other clients trust the same nodes, and are known to them.
-    pub fn files(&self) -> [(&'static str, Option<PathBuf>); 5] {
-        let path = |trusted: &Option<Read>| trusted.as_ref().map(|trusted| trusted.path.clone());
+    pub fn credential_env_vars(&self) -> [(&'static str, Option<PathBuf>); 5] {
+        let path = |file: &Option<FileContents>| file.as_ref().map(|file| file.path.clone());
         [
             ("LEASEHOLD_SECRET_FILE", path(&self.secret_file)),
             ("LEASEHOLD_TLS_CA", path(&self.tls_ca)),
@@ -221,33 +221,33 @@ impl ReachArgs {
     }
 
     /// The value of --timeout, if it is set.
-    pub fn patience(&self) -> Option<Duration> {
+    pub fn explicit_timeout(&self) -> Option<Duration> {
         self.timeout
     }
 }
 
 impl ClientArgs {
     pub fn options(&self) -> ClientOptions {
-        ClientOptions { namespace: self.namespace.clone(), ..self.reach.options() }
+        ClientOptions { namespace: self.namespace.clone(), ..self.connection.options() }
     }
 }
 
 /// Removes blanks around the name. Quotes stay, because a shell has removed its own.
-fn namespace(text: &str) -> Result<String, Infallible> {
-    Ok(settings::trimmed(text).to_owned())
+fn parse_namespace(text: &str) -> Result<String, Infallible> {
+    Ok(settings::trim_whitespace(text).to_owned())
 }
 
 /// A span of time, in lower or upper case.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     // Quotes around a span are never part of it.
-    let text = settings::clean_address(text);
+    let text = settings::trim_quotes_and_whitespace(text);
     let advice = "use a value such as 500ms, 30s or 2m";
     // Some programs read M as a month, others as a minute.
     if !text.starts_with('P') && text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M") {
         return Err(format!("has an ambiguous unit: M could mean minutes or months; {advice}"));
     }
-    let spelled = text.to_lowercase().replace("milliseconds", "ms").replace("millisecond", "ms");
-    humantime::parse_duration(&spelled).map_err(|error| match error {
+    let normalized = text.to_lowercase().replace("milliseconds", "ms").replace("millisecond", "ms");
+    humantime::parse_duration(&normalized).map_err(|error| match error {
         // This error names the known units, or says that the unit is missing.
         humantime::DurationError::UnknownUnit { .. } => format!("{error}; {advice}"),
         _ => format!("is not a valid duration; {advice}"),
@@ -255,9 +255,9 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// A span above zero. A ttl of zero would end at once.
-pub fn longer_than_nothing(text: &str) -> Result<Duration, String> {
-    let span = duration(text)?;
-    if span.is_zero() { Err("must not be zero: use at least 100ms".to_owned()) } else { Ok(span) }
+pub fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
+    let parsed = parse_duration(text)?;
+    if parsed.is_zero() { Err("must not be zero: use at least 100ms".to_owned()) } else { Ok(parsed) }
 }
 
 #[cfg(test)]
@@ -265,15 +265,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_understood_as_people_write_them() {
-        let millis = |text| duration(text).map(|span| span.as_millis());
+    fn parse_duration_accepts_common_formats_and_rejects_others() {
+        let millis = |text| parse_duration(text).map(|parsed| parsed.as_millis());
         for text in
             ["90s", "90S", "1m30s", "1min 30sec", " 90 s ", "1 Min 30 Sec", "90000MS", "'90s'", "90000 milliseconds"]
         {
             assert_eq!(millis(text), Ok(90_000), "{text}");
         }
         for text in ["5M", "1h 5M", "90", "-1s", "1,5s", "soon", "PT1M30S", ""] {
-            assert!(duration(text).unwrap_err().ends_with("use a value such as 500ms, 30s or 2m"), "{text}");
+            assert!(parse_duration(text).unwrap_err().ends_with("use a value such as 500ms, 30s or 2m"), "{text}");
         }
     }
 }

@@ -15,7 +15,7 @@ use leasehold_platform::token::{AccessToken, TokenSource};
 use serde::{Deserialize, Serialize};
 
 /// Why nodes will not accept `--tls-cert`. They serve such a client as one without a certificate, and report nothing.
-static CERTIFICATE_PROBLEM: OnceLock<String> = OnceLock::new();
+static CLIENT_CERTIFICATE_ERROR: OnceLock<String> = OnceLock::new();
 
 /// Everything that a process needs to connect as the command line specifies. The serialized form contains credentials.
 #[derive(Clone, Serialize, Deserialize)]
@@ -23,13 +23,13 @@ pub struct ConnectionSettings {
     pub(crate) endpoints: Vec<String>,
     pub(crate) timeout: Duration,
     pub(crate) discover: bool,
-    pub(crate) tls: Tls,
+    pub(crate) tls: TlsSettings,
     /// The token file, and the token that it had at startup.
     pub(crate) token: Option<(OsString, String)>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Tls {
+pub(crate) enum TlsSettings {
     Off,
     /// The lines of a secret file.
     Secrets(String),
@@ -44,7 +44,7 @@ pub(crate) enum Tls {
     Unusable(String),
 }
 
-impl fmt::Debug for Tls {
+impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").finish_non_exhaustive()
     }
@@ -67,19 +67,19 @@ impl ConnectionSettings {
 
     fn dialer(&self) -> Result<Dialer, String> {
         let dialer = match &self.tls {
-            Tls::Off => Dialer::tcp(),
-            Tls::Secrets(lines) => Dialer::tcp().encrypted(&ClientTls::of_secrets(&parse_secrets(lines)?)?),
-            Tls::Authority(pem) => Dialer::tcp().encrypted(&ClientTls::of_authority_pem(pem)?),
-            Tls::Certificate { paths, pem } => {
+            TlsSettings::Off => Dialer::tcp(),
+            TlsSettings::Secrets(lines) => Dialer::tcp().encrypted(&ClientTls::of_secrets(&parse_secrets(lines)?)?),
+            TlsSettings::Authority(pem) => Dialer::tcp().encrypted(&ClientTls::of_authority_pem(pem)?),
+            TlsSettings::Certificate { paths, pem } => {
                 let [certificate, key, authority] = paths.clone().map(Into::into);
                 let files = CertificateFiles { certificate, key, authority };
                 let tls = ClientTls::of_pem(&files, pem.clone()).map_err(|why| format!("--tls-cert: {why}"))?;
                 if let Err(why) = files.check_for_client(pem.clone()) {
-                    CERTIFICATE_PROBLEM.get_or_init(|| why);
+                    CLIENT_CERTIFICATE_ERROR.get_or_init(|| why);
                 }
                 Dialer::tcp().encrypted(&tls)
             }
-            Tls::Unusable(why) => return Err(why.clone()),
+            TlsSettings::Unusable(why) => return Err(why.clone()),
         };
         let Some((path, token)) = &self.token else { return Ok(dialer) };
         Ok(dialer.naming(TokenSource::following(Path::new(path), AccessToken::parse(token)?)))
@@ -87,6 +87,6 @@ impl ConnectionSettings {
 }
 
 /// Returns why nodes do not accept the certificate of this process, if it has one.
-pub(crate) fn certificate_problem() -> Option<&'static str> {
-    CERTIFICATE_PROBLEM.get().map(String::as_str)
+pub(crate) fn client_certificate_error() -> Option<&'static str> {
+    CLIENT_CERTIFICATE_ERROR.get().map(String::as_str)
 }

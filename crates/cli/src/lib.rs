@@ -2,11 +2,11 @@
 //! cluster.
 
 pub mod args;
+pub mod broken_pipe;
 pub mod connection;
+pub mod connectivity;
 pub mod exit;
-pub mod nodes;
+pub mod local_cluster;
 pub mod output;
-pub mod reaching;
-pub mod readers;
 pub mod secret;
 pub mod signals;

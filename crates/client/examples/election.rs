@@ -10,26 +10,26 @@ use leasehold_client::{Client, ClientOptions, Error, Token};
 use tokio::sync::watch;
 
 /// The token and version that the observer saw last.
-type Seen = Option<(Token, u64)>;
+type LastObserved = Option<(Token, u64)>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = ClientOptions::from_env()?;
     let observer = Client::connect(options.clone()).await?;
     let mut leaders = observer.election("example/office").observe();
-    let (seen, seeing) = watch::channel(Seen::None);
+    let (observed_tx, observed_rx) = watch::channel(LastObserved::None);
 
     // Each candidate has its own client, and therefore its own session, as if it were a separate process.
-    let run = |name: &'static str| tokio::spawn(run_for_office(name, options.clone(), seeing.clone()));
+    let run = |name: &'static str| tokio::spawn(run_candidate(name, options.clone(), observed_rx.clone()));
     let candidates = ["anna", "ben", "carla"].map(run);
 
-    let mut farewells = 0;
-    while farewells < candidates.len() {
+    let mut goodbyes = 0;
+    while goodbyes < candidates.len() {
         let leader = leaders.next().await.ok_or(Error::Closed)??;
         let value = String::from_utf8_lossy(&leader.value);
         println!("token {}: {} says \"{value}\"", leader.token, leader.owner);
-        farewells += usize::from(value == "goodbye");
-        let before = seen.send_replace(Some((leader.token, leader.version)));
+        goodbyes += usize::from(value == "goodbye");
+        let before = observed_tx.send_replace(Some((leader.token, leader.version)));
         if before > Some((leader.token, leader.version)) {
             return Err("an older leader was reported after a newer one".into());
         }
@@ -41,14 +41,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-async fn run_for_office(name: &str, options: ClientOptions, mut seeing: watch::Receiver<Seen>) -> Result<(), Error> {
+async fn run_candidate(
+    name: &str,
+    options: ClientOptions,
+    mut observed_rx: watch::Receiver<LastObserved>,
+) -> Result<(), Error> {
     let client = Client::connect(ClientOptions { owner: name.to_owned(), ..options }).await?;
     let mut leadership = client.election("example/office").campaign("hello").await?;
     leadership.proclaim("goodbye").await?;
     // A real leader works here until `leadership.lost()` resolves. This one waits until the observer has seen it.
     let goodbye = Some((leadership.token(), leadership.version()));
-    let heard = seeing.wait_for(|seen| *seen >= goodbye).await;
-    drop(heard);
+    let wait_result = observed_rx.wait_for(|observed| *observed >= goodbye).await;
+    drop(wait_result);
     leadership.resign().await?;
     client.shutdown(Duration::from_secs(5)).await;
     Ok(())

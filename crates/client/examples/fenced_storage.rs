@@ -26,50 +26,54 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 /// Short, so that the lease expires quickly.
 const TTL: Duration = Duration::from_secs(2);
 /// Longer than any step takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.as_slice() {
-        [] => tokio::time::timeout(PATIENCE * 2, tell_both_stories()).await?,
-        [role, storage, lock] if role == "--holder" => be_the_paused_holder(storage, lock).await,
+        [] => tokio::time::timeout(STEP_TIMEOUT * 2, run_with_and_without_fencing()).await?,
+        [role, storage, lock] if role == "--holder" => run_paused_holder(storage, lock).await,
         _ => Err("usage: fenced_storage".into()),
     }
 }
 
-async fn tell_both_stories() -> Result<()> {
-    let lost_with = attack(Storage::start(true).await?).await?;
-    let lost_without = attack(Storage::start(false).await?).await?;
+async fn run_with_and_without_fencing() -> Result<()> {
+    let lost_with = run_scenario(Storage::start(true).await?).await?;
+    let lost_without = run_scenario(Storage::start(false).await?).await?;
     println!("updates lost: {lost_with} with fencing, {lost_without} without");
     if lost_with == 0 && lost_without > 0 { Ok(()) } else { Err("expected lost updates only without fencing".into()) }
 }
 
 /// Makes a paused holder write late. Returns how many accepted increments are missing from the counter.
-async fn attack(storage: Storage) -> Result<u64> {
+async fn run_scenario(storage: Storage) -> Result<u64> {
     println!("Storage {} fencing:", if storage.fenced { "with" } else { "without" });
     let client = connect("the other process").await?;
     // No earlier run can still hold a lock with this name.
     let lock = format!("example/storage-{}-{}", std::process::id(), storage.address);
 
-    let mut holder = Holder::start(&storage.address, &lock)?;
-    println!("  the holder: {}", holder.hear("holding").await?);
+    let mut holder = HolderProcess::start(&storage.address, &lock)?;
+    println!("  the holder: {}", holder.expect_line("holding").await?);
     holder.pause()?;
     println!("  the holder is stopped, between checking the lock and writing");
 
     // Granted once the paused holder's session expires, because that process cannot renew it.
     let guard = client.lock(&lock).acquire().await?;
-    let value = storage.ask("read").await?.parse::<u64>()?;
-    let answer = storage.ask(&format!("write {} {}", value + 1, guard.token())).await?;
-    println!("  the other process: holding under token {}, read {value}, wrote {}: {answer}", guard.token(), value + 1);
+    let value = storage.send("read").await?.parse::<u64>()?;
+    let response = storage.send(&format!("write {} {}", value + 1, guard.token())).await?;
+    println!(
+        "  the other process: holding under token {}, read {value}, wrote {}: {response}",
+        guard.token(),
+        value + 1
+    );
     guard.release().await?;
 
-    holder.wake().await?;
-    println!("  the holder resumes: {}", holder.hear("wrote").await?);
-    println!("  its guard, too late: {}", holder.hear("guard").await?);
-    holder.end().await?;
+    holder.resume().await?;
+    println!("  the holder resumes: {}", holder.expect_line("wrote").await?);
+    println!("  its guard, too late: {}", holder.expect_line("guard").await?);
+    holder.wait_for_exit().await?;
     client.shutdown(Duration::from_secs(5)).await;
-    let lost = storage.lost();
+    let lost = storage.lost_updates();
     println!("  accepted increments missing from the counter: {lost}");
     Ok(lost)
 }
@@ -81,33 +85,33 @@ async fn connect(owner: &str) -> Result<Client> {
 
 // ---- The holder: a child process, which the parent stops ----
 
-async fn be_the_paused_holder(storage: &str, lock: &str) -> Result<()> {
+async fn run_paused_holder(storage: &str, lock: &str) -> Result<()> {
     let client = connect("the holder").await?;
     let guard: Guard = client.lock(lock).acquire().await?;
-    let value = ask(storage, "read").await?.parse::<u64>()?;
+    let value = send_request(storage, "read").await?.parse::<u64>()?;
     // The holder checks its lock, but the result can be out of date a moment later.
     if !guard.is_held() {
         return Err("the lock was lost before the pause".into());
     }
     println!("holding under token {}, read {value}", guard.token());
     // The process is stopped here. The parent writes the line that it waits for, and resumes it.
-    let mut woken = String::new();
-    BufReader::new(tokio::io::stdin()).read_line(&mut woken).await?;
-    let answer = ask(storage, &format!("write {} {}", value + 1, guard.token())).await?;
-    println!("wrote {} under token {}: {answer}", value + 1, guard.token());
+    let mut resume_line = String::new();
+    BufReader::new(tokio::io::stdin()).read_line(&mut resume_line).await?;
+    let response = send_request(storage, &format!("write {} {}", value + 1, guard.token())).await?;
+    println!("wrote {} under token {}: {response}", value + 1, guard.token());
     println!("guard reports a loss: {}", guard.lost().await);
     Ok(())
 }
 
 /// The parent's handle to the holder process.
-struct Holder {
+struct HolderProcess {
     child: Child,
     pid: Pid,
     stdin: ChildStdin,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Holder {
+impl HolderProcess {
     fn start(storage: &str, lock: &str) -> Result<Self> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["--holder", storage, lock])
@@ -122,9 +126,9 @@ impl Holder {
     }
 
     /// Returns the holder's next line, which must begin with this text.
-    async fn hear(&mut self, beginning: &str) -> Result<String> {
-        let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await??.ok_or("the holder has exited")?;
-        if line.starts_with(beginning) {
+    async fn expect_line(&mut self, prefix: &str) -> Result<String> {
+        let line = tokio::time::timeout(STEP_TIMEOUT, self.lines.next_line()).await??.ok_or("the holder has exited")?;
+        if line.starts_with(prefix) {
             Ok(line)
         } else {
             Err(format!("unexpected output from the holder: {line}").into())
@@ -135,12 +139,12 @@ impl Holder {
         Ok(kill_process(self.pid, Signal::STOP)?)
     }
 
-    async fn wake(&mut self) -> Result<()> {
+    async fn resume(&mut self) -> Result<()> {
         self.stdin.write_all(b"go on\n").await?;
         Ok(kill_process(self.pid, Signal::CONT)?)
     }
 
-    async fn end(mut self) -> Result<()> {
+    async fn wait_for_exit(mut self) -> Result<()> {
         let status = self.child.wait().await?;
         if status.success() { Ok(()) } else { Err(format!("the holder exited with {status}").into()) }
     }
@@ -160,8 +164,8 @@ struct Counter {
     fenced: bool,
     value: u64,
     /// The number of accepted writes. Each adds one to the value that its writer had read.
-    taken: u64,
-    greatest_token: u64,
+    accepted_writes: u64,
+    highest_token: u64,
 }
 
 impl Storage {
@@ -173,19 +177,19 @@ impl Storage {
         Ok(Self { address, fenced, counter })
     }
 
-    async fn ask(&self, question: &str) -> Result<String> {
-        ask(&self.address, question).await
+    async fn send(&self, request: &str) -> Result<String> {
+        send_request(&self.address, request).await
     }
 
-    fn lost(&self) -> u64 {
+    fn lost_updates(&self) -> u64 {
         let counter = self.counter.lock().unwrap_or_else(PoisonError::into_inner);
-        counter.taken - counter.value
+        counter.accepted_writes - counter.value
     }
 }
 
 impl Counter {
-    fn answer(&mut self, question: &str) -> String {
-        let words: Vec<&str> = question.split_whitespace().collect();
+    fn handle(&mut self, request: &str) -> String {
+        let words: Vec<&str> = request.split_whitespace().collect();
         match words.as_slice() {
             ["read"] => self.value.to_string(),
             ["write", value, token] => match (value.parse(), token.parse()) {
@@ -198,12 +202,12 @@ impl Counter {
 
     fn write(&mut self, value: u64, token: u64) -> &'static str {
         // This check is all that fencing needs: every later holder has a higher token.
-        if self.fenced && token < self.greatest_token {
+        if self.fenced && token < self.highest_token {
             return "rejected, the token is too old";
         }
-        self.greatest_token = self.greatest_token.max(token);
+        self.highest_token = self.highest_token.max(token);
         self.value = value;
-        self.taken += 1;
+        self.accepted_writes += 1;
         "accepted"
     }
 }
@@ -214,10 +218,10 @@ async fn serve(listener: TcpListener, counter: Arc<Mutex<Counter>>) -> Result<()
         let counter = counter.clone();
         tokio::spawn(async move {
             let (reader, mut writer) = connection.split();
-            let mut questions = BufReader::new(reader).lines();
-            while let Ok(Some(question)) = questions.next_line().await {
-                let answer = counter.lock().unwrap_or_else(PoisonError::into_inner).answer(&question);
-                if writer.write_all(format!("{answer}\n").as_bytes()).await.is_err() {
+            let mut requests = BufReader::new(reader).lines();
+            while let Ok(Some(request)) = requests.next_line().await {
+                let response = counter.lock().unwrap_or_else(PoisonError::into_inner).handle(&request);
+                if writer.write_all(format!("{response}\n").as_bytes()).await.is_err() {
                     return;
                 }
             }
@@ -225,10 +229,10 @@ async fn serve(listener: TcpListener, counter: Arc<Mutex<Counter>>) -> Result<()
     }
 }
 
-async fn ask(storage: &str, question: &str) -> Result<String> {
+async fn send_request(storage: &str, request: &str) -> Result<String> {
     let mut connection = TcpStream::connect(storage).await?;
-    connection.write_all(format!("{question}\n").as_bytes()).await?;
-    let mut answer = String::new();
-    BufReader::new(connection).read_line(&mut answer).await?;
-    Ok(answer.trim_end().to_owned())
+    connection.write_all(format!("{request}\n").as_bytes()).await?;
+    let mut response = String::new();
+    BufReader::new(connection).read_line(&mut response).await?;
+    Ok(response.trim_end().to_owned())
 }

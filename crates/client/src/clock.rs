@@ -22,7 +22,7 @@ impl Clock {
     /// Returns the clock of the operating system.
     #[must_use]
     pub fn system() -> Self {
-        Self(Arc::new(SystemTime))
+        Self(Arc::new(SystemTimeSource))
     }
 
     /// Returns a clock with a custom time source.
@@ -57,8 +57,8 @@ pub struct Moment(Duration);
 impl Moment {
     /// Returns the moment that is this much later, saturating at the maximum.
     #[must_use]
-    pub fn after(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(span))
+    pub fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(duration))
     }
 
     /// Returns the time from `earlier` to this moment, or zero if `earlier` is later.
@@ -68,17 +68,17 @@ impl Moment {
     }
 }
 
-struct SystemTime;
+struct SystemTimeSource;
 
 #[cfg(all(unix, not(target_vendor = "apple")))]
-const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+const CLOCK_ID: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(target_vendor = "apple")]
-const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+const CLOCK_ID: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
-impl TimeSource for SystemTime {
+impl TimeSource for SystemTimeSource {
     #[cfg(unix)]
     fn boottime(&self) -> Duration {
-        let now = rustix::time::clock_gettime(CLOCK);
+        let now = rustix::time::clock_gettime(CLOCK_ID);
         Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
     }
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_clock_does_not_go_back() {
+    fn system_clock_is_monotonic() {
         let clock = Clock::system();
         let first = clock.now();
         assert!(clock.now() >= first);

@@ -5,7 +5,7 @@ use std::fmt;
 use leasehold_proto::v1;
 use tonic::Code;
 
-use crate::loss::{Loss, in_words};
+use crate::loss::{Loss, describe_reason};
 
 /// The errors of the client. A lock that is held by another client is a normal result, not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ pub enum Error {
         loss: Loss,
     },
     /// The grant that the call refers to has ended.
-    #[error("no longer held{}", reason.map(|reason| format!(": {}", in_words(reason))).unwrap_or_default())]
+    #[error("no longer held{}", reason.map(|reason| format!(": {}", describe_reason(reason))).unwrap_or_default())]
     NotHeld {
         /// Why it ended, if known.
         reason: Option<v1::LossReason>,
@@ -103,11 +103,11 @@ impl Error {
     }
 
     /// Returns whether a node said that the lease or session does not exist, or no longer.
-    pub(crate) fn is_no_session(&self) -> bool {
-        matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION)
+    pub(crate) fn is_session_not_found(&self) -> bool {
+        matches!(self, Self::Refused { reason, .. } if reason == NO_SESSION_REASON)
     }
 
-    pub(crate) fn unexpected(answer: &v1::answer::Answer) -> Self {
+    pub(crate) fn unexpected_response(answer: &v1::answer::Answer) -> Self {
         Self::Server { message: format!("unexpected response {answer:?}") }
     }
 }
@@ -130,9 +130,9 @@ impl From<v1::Deadlock> for Deadlock {
 
 impl fmt::Display for Deadlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, step) in self.cycle.iter().enumerate() {
-            let who = if step.actor.is_empty() { &step.owner } else { &step.actor };
-            write!(f, "{}{who} waits for {}", if at == 0 { "" } else { ", " }, step.name)?;
+        for (index, step) in self.cycle.iter().enumerate() {
+            let waiter = if step.actor.is_empty() { &step.owner } else { &step.actor };
+            write!(f, "{}{waiter} waits for {}", if index == 0 { "" } else { ", " }, step.name)?;
         }
         if self.more > 0 {
             write!(f, ", and {} more", self.more)?;
@@ -142,9 +142,9 @@ impl fmt::Display for Deadlock {
 }
 
 /// The reason that a node gives if a session is not open.
-const NO_SESSION: &str = "NO_SESSION";
+const NO_SESSION_REASON: &str = "NO_SESSION";
 
 /// Returns whether a node has refused an operation because its caller has no right to it. Nothing was done.
-pub(crate) fn is_denial(error: &v1::Error) -> bool {
+pub(crate) fn is_access_denied(error: &v1::Error) -> bool {
     matches!(Code::from(error.code), Code::PermissionDenied | Code::Unauthenticated)
 }

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
 use crate::lease::inner::Inner;
 use crate::options::ClientOptions;
-use crate::runtime::within;
+use crate::runtime::with_timeout;
 use crate::types::Convert;
 use crate::wire::connection::Connection;
 use crate::wire::endpoints::Endpoints;
@@ -25,13 +25,13 @@ use crate::{Wait, WatchTarget};
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// The targets of this crate.
-pub const TARGETS: &[Target] = &[("answers", answers, seeds_of_answers)];
+pub const TARGETS: &[Target] = &[("answers", answers, response_seeds)];
 
 /// A call that takes longer than this waits for something that no answer brings.
-const CALL_MAX: Duration = Duration::from_millis(if cfg!(fuzzing) { 2 } else { 500 });
-const SESSION: &str = "00112233445566778899aabbccddeeff";
+const CALL_TIMEOUT: Duration = Duration::from_millis(if cfg!(fuzzing) { 2 } else { 500 });
+const SESSION_ID: &str = "00112233445566778899aabbccddeeff";
 /// An answer with this id goes to the open watch. Any other goes to the operation that was sent last.
-const TO_WATCH: u64 = 1;
+const WATCH_RESPONSE_ID: u64 = 1;
 
 /// Runs one call and answers what it sends. The first byte selects the call, and the rest has the answers in their
 /// order.
@@ -47,32 +47,36 @@ fn answers(data: &[u8]) -> bool {
     runtime.block_on(async {
         let (stream, sent) = Stream::new(0, None);
         let stream = Arc::new(stream);
-        let options = ClientOptions { call_timeout: CALL_MAX, ..ClientOptions::new(["127.0.0.1:1"]) };
-        let client = Client::of(Inner::new(Connection::over(options, |_, _, _| Endpoints::of_one(stream.clone()))));
-        let answering = answer(&stream, sent, message.answers);
+        let options = ClientOptions { call_timeout: CALL_TIMEOUT, ..ClientOptions::new(["127.0.0.1:1"]) };
+        let client = Client::from_inner(Inner::new(Connection::with_endpoints(options, |_, _, _| {
+            Endpoints::from_stream(stream.clone())
+        })));
+        let responding = deliver_responses(&stream, sent, message.answers);
         let called = async {
             tokio::select! {
-                result = call(&client, *kind) => result.is_ok(),
-                () = answering => false,
+                result = run_call(&client, *kind) => result.is_ok(),
+                () = responding => false,
             }
         };
-        within(CALL_MAX, called).await.unwrap_or(false)
+        with_timeout(CALL_TIMEOUT, called).await.unwrap_or(false)
     })
 }
 
-async fn answer(stream: &Stream, mut sent: mpsc::Receiver<v1::Operation>, answers: Vec<v1::Answer>) {
+async fn deliver_responses(stream: &Stream, mut sent: mpsc::Receiver<v1::Operation>, answers: Vec<v1::Answer>) {
     let (mut watch, mut last) = (None, None);
     for v1::Answer { id, answer } in answers {
-        if last.is_none() || id != TO_WATCH {
+        if last.is_none() || id != WATCH_RESPONSE_ID {
             let Some(operation) = sent.recv().await else { return };
             if matches!(operation.operation, Some(Operation::Watch(_))) {
                 watch = Some(operation.id);
             }
             last = Some(operation.id);
         }
-        let to = if id == TO_WATCH { watch } else { last };
-        stream
-            .deliver(v1::ConnectResponse { answers: vec![v1::Answer { id: to.unwrap_or(id), answer }], leader: None });
+        let target_id = if id == WATCH_RESPONSE_ID { watch } else { last };
+        stream.deliver(v1::ConnectResponse {
+            answers: vec![v1::Answer { id: target_id.unwrap_or(id), answer }],
+            leader: None,
+        });
         // The task that gets the answer runs first.
         tokio::task::yield_now().await;
     }
@@ -80,12 +84,12 @@ async fn answer(stream: &Stream, mut sent: mpsc::Receiver<v1::Operation>, answer
     while sent.recv().await.is_some() {}
 }
 
-async fn call(client: &Client, kind: u8) -> Result<(), Error> {
-    let session: SessionId = SESSION.parse()?;
+async fn run_call(client: &Client, kind: u8) -> Result<(), Error> {
+    let session: SessionId = SESSION_ID.parse()?;
     let (token, lease) = (Token(5), LeaseId::from("0000000000000009"));
     match kind % 18 {
         0 => drop(client.raw(["a"]).run(Wait::Try).await?),
-        1 => drop(client.raw(["a", "b"]).session(session).run(Wait::For(CALL_MAX)).await?),
+        1 => drop(client.raw(["a", "b"]).session(session).run(Wait::For(CALL_TIMEOUT)).await?),
         2 => {
             let guard = client.lock("a").acquire().await?;
             let _ = (guard.token(), guard.loss());
@@ -125,7 +129,7 @@ async fn call(client: &Client, kind: u8) -> Result<(), Error> {
     Ok(())
 }
 
-fn seeds_of_answers() -> Vec<Vec<u8>> {
+fn response_seeds() -> Vec<Vec<u8>> {
     let grant =
         |name: &str, mode: v1::Mode| v1::Grant { name: name.into(), mode: mode.into(), token: 5, ..Default::default() };
     let granted = |lease: &str, confirm, grants| {
@@ -140,8 +144,8 @@ fn seeds_of_answers() -> Vec<Vec<u8>> {
     let held = Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Held(held)) });
     let info = v1::LockInfo { name: "a".into(), holders: vec![holder], revision: 4, ..Default::default() };
     let event = v1::WatchEvent { revision, name: "a".into(), token: 5, ..Default::default() };
-    let watched = v1::WatchResponse { from: revision, events: vec![event.clone(), event], progress: revision };
-    let again = v1::Error { code: 14, reason: "NO_LEADER".into(), retry_after_ms: 1, ..Default::default() };
+    let watch_response = v1::WatchResponse { from: revision, events: vec![event.clone(), event], progress: revision };
+    let retryable_error = v1::Error { code: 14, reason: "NO_LEADER".into(), retry_after_ms: 1, ..Default::default() };
     let calls: [(u8, Vec<(u64, Answer)>); 15] = [
         (0, vec![(0, granted("9", false, vec![grant("a", v1::Mode::Exclusive)]))]),
         (0, vec![(0, held)]),
@@ -152,18 +156,24 @@ fn seeds_of_answers() -> Vec<Vec<u8>> {
                 (0, Answer::Renew(v1::RenewResponse { leases: vec![renewed.clone()] })),
             ],
         ),
-        (1, vec![(0, granted(SESSION, false, vec![grant("a", v1::Mode::Exclusive), grant("b", v1::Mode::Exclusive)]))]),
+        (
+            1,
+            vec![(
+                0,
+                granted(SESSION_ID, false, vec![grant("a", v1::Mode::Exclusive), grant("b", v1::Mode::Exclusive)]),
+            )],
+        ),
         (4, vec![(0, Answer::Release(v1::ReleaseResponse { released: true, ..Default::default() }))]),
         (5, vec![(0, Answer::Release(v1::ReleaseResponse { locks: vec![released; 2], ..Default::default() }))]),
         (6, vec![(0, Answer::Renew(v1::RenewResponse { leases: vec![renewed] }))]),
         (7, vec![(0, Answer::CloseLease(v1::CloseLeaseResponse { closed: true, ..Default::default() }))]),
         (10, vec![(0, Answer::SetValue(v1::SetValueResponse { set: true, version: 1, ..Default::default() }))]),
         (11, vec![(0, Answer::ForceRelease(v1::ForceReleaseResponse { released: true, ..Default::default() }))]),
-        (12, vec![(0, Answer::Error(again)), (0, Answer::Get(v1::GetResponse { lock: Some(info.clone()) }))]),
+        (12, vec![(0, Answer::Error(retryable_error)), (0, Answer::Get(v1::GetResponse { lock: Some(info.clone()) }))]),
         (13, vec![(0, Answer::CheckToken(v1::CheckTokenResponse::default()))]),
         (14, vec![(0, Answer::List(v1::ListResponse { locks: vec![info], ..Default::default() }))]),
         (15, vec![(0, Answer::GetSession(v1::GetSessionResponse::default()))]),
-        (17, vec![(TO_WATCH, Answer::Watch(watched))]),
+        (17, vec![(WATCH_RESPONSE_ID, Answer::Watch(watch_response))]),
     ];
     let seed = |(kind, answers): (u8, Vec<(u64, Answer)>)| {
         let answers = answers.into_iter().map(|(id, answer)| v1::Answer { id, answer: Some(answer) });
@@ -177,7 +187,7 @@ fn seeds_of_answers() -> Vec<Vec<u8>> {
 mod replay;
 
 #[test]
-fn kept_inputs_of_the_fuzz_targets_do_no_harm() {
+fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     replay::replay(&fuzz_dir, TARGETS);
 }

@@ -55,13 +55,13 @@ impl From<SessionId> for LeaseId {
 pub struct SessionId(u128);
 
 /// Lower ids belong to leases that the cluster made.
-const SESSION_FIRST: u128 = 1 << 64;
+const SESSION_ID_MIN: u128 = 1 << 64;
 
 impl SessionId {
     /// Returns a new random id.
     #[must_use]
     pub fn random() -> Self {
-        Self(random::rng().random_range(SESSION_FIRST..=u128::MAX))
+        Self(random::rng().random_range(SESSION_ID_MIN..=u128::MAX))
     }
 }
 
@@ -82,14 +82,14 @@ impl FromStr for SessionId {
 
     /// Parses 32 hexadecimal digits. The first 16 must not all be zero.
     fn from_str(text: &str) -> Result<Self, Error> {
-        let refuse = |problem: String| Err(Error::Options { field: "session", problem });
+        let reject = |problem: String| Err(Error::Options { field: "session", problem });
         if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return refuse(format!("{text:?} is not a valid session id: expected 32 hexadecimal digits"));
+            return reject(format!("{text:?} is not a valid session id: expected 32 hexadecimal digits"));
         }
         match u128::from_str_radix(text, 16) {
-            Ok(id) if id >= SESSION_FIRST => Ok(Self(id)),
-            Ok(_) => refuse(format!("{text} is not a valid session id: its first 16 digits are zero")),
-            Err(error) => refuse(format!("{text:?}: {error}")),
+            Ok(id) if id >= SESSION_ID_MIN => Ok(Self(id)),
+            Ok(_) => reject(format!("{text} is not a valid session id: its first 16 digits are zero")),
+            Err(error) => reject(format!("{text:?}: {error}")),
         }
     }
 }
@@ -99,14 +99,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_ids_are_read_as_they_are_printed() {
+    fn session_id_round_trips_through_string() {
         let id = SessionId::random();
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(LeaseId::from(id).as_str().len(), 32);
     }
 
     #[test]
-    fn what_is_no_session_id_is_refused() {
+    fn invalid_session_id_is_rejected() {
         for text in ["", "7", "+0000000000000010000000000000000", "0000000000000000ffffffffffffffff"] {
             assert!(matches!(text.parse::<SessionId>(), Err(Error::Options { field: "session", .. })), "{text}");
         }

@@ -29,38 +29,38 @@ pub enum Loss {
 
 impl Loss {
     /// The end of a grant, as the cluster tells it.
-    pub(crate) fn of_grant(reason: LossReason, note: &str) -> Self {
-        Self::Ended { reason: remembered(reason), note: note.to_owned() }
+    pub(crate) fn from_reason(reason: LossReason, note: &str) -> Self {
+        Self::Ended { reason: known_reason(reason), note: note.to_owned() }
     }
 
     /// Returns whether the cluster itself has said so. Then nothing is left to release.
-    pub(crate) fn is_told(&self) -> bool {
+    pub(crate) fn is_reported_by_cluster(&self) -> bool {
         matches!(self, Self::Ended { .. } | Self::SessionEnded { .. })
     }
 }
 
 /// Returns `None` if the cluster does not remember the reason.
-pub(crate) fn remembered(reason: LossReason) -> Option<LossReason> {
+pub(crate) fn known_reason(reason: LossReason) -> Option<LossReason> {
     (reason != LossReason::Unspecified).then_some(reason)
 }
 
 /// Returns `lease closed` for `LOSS_REASON_LEASE_CLOSED`.
-pub(crate) fn in_words(reason: LossReason) -> String {
+pub(crate) fn describe_reason(reason: LossReason) -> String {
     reason.as_str_name().trim_start_matches("LOSS_REASON_").to_lowercase().replace('_', " ")
 }
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (what, reason, note) = match self {
+        let (summary, reason, note) = match self {
             Self::Expired => return f.write_str("its lease was not renewed in time"),
             Self::Closed => return f.write_str("the client was closed"),
             Self::Ended { reason: Some(LossReason::Forced), note } => ("force-released", None, note.as_str()),
             Self::Ended { reason, note } => ("the grant has ended", *reason, note.as_str()),
             Self::SessionEnded { reason } => ("its session has ended", *reason, ""),
         };
-        f.write_str(what)?;
+        f.write_str(summary)?;
         if let Some(reason) = reason {
-            write!(f, ": {}", in_words(reason))?;
+            write!(f, ": {}", describe_reason(reason))?;
         }
         if note.is_empty() { Ok(()) } else { write!(f, " ({note})") }
     }
@@ -71,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_what_was_lost_and_why() {
-        let forced = Loss::of_grant(LossReason::Forced, "host is gone");
+    fn display_includes_loss_kind_and_reason() {
+        let forced = Loss::from_reason(LossReason::Forced, "host is gone");
         assert_eq!(forced.to_string(), "force-released (host is gone)");
         let closed = Loss::SessionEnded { reason: Some(LossReason::LeaseClosed) };
         assert_eq!(closed.to_string(), "its session has ended: lease closed");
-        assert_eq!(Loss::of_grant(LossReason::Unspecified, ""), Loss::Ended { reason: None, note: String::new() });
+        assert_eq!(Loss::from_reason(LossReason::Unspecified, ""), Loss::Ended { reason: None, note: String::new() });
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_platform::settings::{self, shown_path};
+use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{CertificateFiles, ClientTls, read_secrets};
 use leasehold_platform::token::{AccessToken, TokenSource};
 use tracing::warn;
@@ -26,7 +26,7 @@ const ENDPOINT_DEFAULT: &str = "127.0.0.1:7400";
 const NAMESPACE_VARIABLE: &str = "LEASEHOLD_NAMESPACE";
 const DISCOVER_VARIABLE: &str = "LEASEHOLD_DISCOVER";
 const SECRET_VARIABLE: &str = "LEASEHOLD_SECRET_FILE";
-const AUTHORITY_VARIABLE: &str = "LEASEHOLD_TLS_CA";
+const CA_VARIABLE: &str = "LEASEHOLD_TLS_CA";
 const CERTIFICATE_VARIABLE: &str = "LEASEHOLD_TLS_CERT";
 const KEY_VARIABLE: &str = "LEASEHOLD_TLS_KEY";
 const TOKEN_VARIABLE: &str = "LEASEHOLD_TOKEN_FILE";
@@ -81,22 +81,22 @@ impl ClientOptions {
         if options.endpoints.is_empty() {
             options.endpoints.push(ENDPOINT_DEFAULT.to_owned());
         }
-        let namespace = settings::variable(NAMESPACE_VARIABLE);
-        let refuse = |flaw| Error::Options { field: "namespace", problem: format!("{NAMESPACE_VARIABLE}: {flaw}") };
-        if let Some(namespace) = namespace.map_err(refuse)? {
+        let namespace = settings::read_env_var(NAMESPACE_VARIABLE);
+        let reject = |error| Error::Options { field: "namespace", problem: format!("{NAMESPACE_VARIABLE}: {error}") };
+        if let Some(namespace) = namespace.map_err(reject)? {
             if let Some(removed) = namespace.removed {
                 warn!(namespace = namespace.text, "ignoring the {removed} around the value of {NAMESPACE_VARIABLE}");
             }
             options.namespace = namespace.text;
         }
-        let refuse = |problem| Error::Options { field: "discover", problem: format!("{DISCOVER_VARIABLE}: {problem}") };
-        if let Some(said) = settings::variable(DISCOVER_VARIABLE).map_err(|flaw| refuse(flaw.to_string()))? {
-            let discovers = yes_or_no(&said.text);
-            if !discovers.ok_or_else(|| refuse(format!("must be true or false, not {:?}", said.text)))? {
+        let reject = |problem| Error::Options { field: "discover", problem: format!("{DISCOVER_VARIABLE}: {problem}") };
+        if let Some(setting) = settings::read_env_var(DISCOVER_VARIABLE).map_err(|error| reject(error.to_string()))? {
+            let discover = parse_bool(&setting.text);
+            if !discover.ok_or_else(|| reject(format!("must be true or false, not {:?}", setting.text)))? {
                 options = options.without_discovery();
             }
         }
-        let path = |name| match settings::variable(name) {
+        let path = |name| match settings::read_env_var(name) {
             Ok(path) => path.map(|path| path.text.into()),
             // The file may be called so. If not, opening it fails, and that error shows no secret.
             Err(_) => std::env::var_os(name),
@@ -107,15 +107,14 @@ impl ClientOptions {
         if let Some(secret) = path(SECRET_VARIABLE) {
             return options.with_secret_file(secret);
         }
-        match (path(AUTHORITY_VARIABLE), path(CERTIFICATE_VARIABLE), path(KEY_VARIABLE)) {
+        match (path(CA_VARIABLE), path(CERTIFICATE_VARIABLE), path(KEY_VARIABLE)) {
             (None, None, None) => Ok(options),
             (Some(authority), None, None) => options.with_authority_file(authority),
             (Some(authority), Some(certificate), Some(key)) => {
                 options.with_certificate_files(certificate, key, authority)
             }
             _ => {
-                let problem =
-                    format!("{CERTIFICATE_VARIABLE}, {KEY_VARIABLE} and {AUTHORITY_VARIABLE} must be set together");
+                let problem = format!("{CERTIFICATE_VARIABLE}, {KEY_VARIABLE} and {CA_VARIABLE} must be set together");
                 Err(Error::Options { field: "tls-cert", problem })
             }
         }
@@ -126,7 +125,7 @@ impl ClientOptions {
     pub fn with_secret_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let tls = read_secrets(path).and_then(|secrets| ClientTls::of_secrets(&secrets));
-        self.encrypted("secret-file", path, tls)
+        self.with_tls("secret-file", path, tls)
     }
 
     /// Enables TLS, and connects only to nodes whose certificates are signed by a CA in this file.
@@ -134,7 +133,7 @@ impl ClientOptions {
     /// you set `dialer`, do so first.
     pub fn with_authority_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
-        self.encrypted("tls-ca", path, ClientTls::of_authority_file(path))
+        self.with_tls("tls-ca", path, ClientTls::of_authority_file(path))
     }
 
     /// Like [`Self::with_authority_file`], but also presents a client certificate (PEM). If the certificate names a
@@ -153,8 +152,8 @@ impl ClientOptions {
         Ok(self)
     }
 
-    fn encrypted(mut self, field: &'static str, path: &Path, tls: Result<ClientTls, String>) -> Result<Self, Error> {
-        let tls = tls.map_err(|why| Error::Options { field, problem: format!("{} {why}", shown_path(path)) })?;
+    fn with_tls(mut self, field: &'static str, path: &Path, tls: Result<ClientTls, String>) -> Result<Self, Error> {
+        let tls = tls.map_err(|why| Error::Options { field, problem: format!("{} {why}", display_path(path)) })?;
         // A field of its own would break programs that name all fields.
         self.dialer = self.dialer.encrypted(&tls);
         Ok(self)
@@ -166,17 +165,17 @@ impl ClientOptions {
     /// Tokens are sent only over encrypted connections, or to local addresses.
     pub fn with_token_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
-        let refuse = |why| Error::Options { field: TOKEN_FIELD, problem: format!("{} {why}", shown_path(path)) };
-        Ok(self.named(TokenSource::of_file(path).map_err(refuse)?))
+        let reject = |why| Error::Options { field: TOKEN_FIELD, problem: format!("{} {why}", display_path(path)) };
+        Ok(self.with_token_source(TokenSource::of_file(path).map_err(reject)?))
     }
 
     /// Authenticates with a fixed access token instead of a file.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let token = AccessToken::parse(token).map_err(|problem| Error::Options { field: "token", problem })?;
-        Ok(self.named(token.into()))
+        Ok(self.with_token_source(token.into()))
     }
 
-    fn named(mut self, token: TokenSource) -> Self {
+    fn with_token_source(mut self, token: TokenSource) -> Self {
         // A field of its own would break programs that name all fields.
         self.dialer = self.dialer.naming(token);
         self
@@ -207,7 +206,7 @@ impl ClientOptions {
         S: Into<String>,
     {
         Self {
-            endpoints: endpoints.into_iter().flat_map(|listed| addresses(&listed.into())).collect(),
+            endpoints: endpoints.into_iter().flat_map(|list| parse_addresses(&list.into())).collect(),
             namespace: "default".to_owned(),
             owner: default_owner(),
             connect_timeout: Duration::from_secs(5),
@@ -223,57 +222,58 @@ impl ClientOptions {
 
     /// Checks the options.
     pub fn validate(&self) -> Result<(), Error> {
-        let refuse = |field, problem: String| Err(Error::Options { field, problem });
+        let reject = |field, problem: String| Err(Error::Options { field, problem });
         if self.endpoints.is_empty() {
-            return refuse("endpoints", "at least one HOST:PORT is required".into());
+            return reject("endpoints", "at least one HOST:PORT is required".into());
         }
         if self.endpoints.len() > ENDPOINTS_MAX {
-            return refuse("endpoints", format!("{} given, but the limit is {ENDPOINTS_MAX}", self.endpoints.len()));
+            return reject("endpoints", format!("{} given, but the limit is {ENDPOINTS_MAX}", self.endpoints.len()));
         }
         for endpoint in &self.endpoints {
             if !is_host_and_port(endpoint) {
-                return refuse("endpoints", flaw_of(endpoint));
+                return reject("endpoints", describe_invalid_endpoint(endpoint));
             }
             if let Err(why) = self.dialer.check_token_for(endpoint) {
-                return refuse(TOKEN_FIELD, why);
+                return reject(TOKEN_FIELD, why);
             }
         }
-        let spans = [
+        let durations = [
             ("connect-timeout", self.connect_timeout),
             ("call-timeout", self.call_timeout),
             ("session-ttl", self.session_ttl),
         ];
-        for (field, span) in spans {
-            if span.is_zero() {
-                return refuse(field, "must be greater than zero".into());
+        for (field, duration) in durations {
+            if duration.is_zero() {
+                return reject(field, "must be greater than zero".into());
             }
         }
         if self.drift_max_ppm > 100_000 {
-            return refuse("drift-max-ppm", format!("{} is above 100000 (10 %)", self.drift_max_ppm));
+            return reject("drift-max-ppm", format!("{} is above 100000 (10 %)", self.drift_max_ppm));
         }
         Ok(())
     }
 
     /// Returns whether the endpoints are the default.
-    pub(crate) fn is_default(&self) -> bool {
+    pub(crate) fn has_default_endpoints(&self) -> bool {
         self.endpoints == [ENDPOINT_DEFAULT]
     }
 
     /// Returns how much of a span the client can count on.
-    pub(crate) fn safe_span(&self, span: Duration) -> Duration {
-        span.mul_f64(1.0 - f64::from(self.drift_max_ppm) / 1e6)
+    pub(crate) fn minus_drift(&self, duration: Duration) -> Duration {
+        duration.mul_f64(1.0 - f64::from(self.drift_max_ppm) / 1e6)
     }
 }
 
 /// Returns the addresses in a list as people write it.
-fn addresses(listed: &str) -> Vec<String> {
-    let items = listed.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).map(settings::clean_address);
-    let plain = |item: &str| item.strip_prefix("http://").unwrap_or(item).trim_end_matches('/').to_owned();
-    items.map(plain).filter(|item| !item.is_empty()).collect()
+fn parse_addresses(list: &str) -> Vec<String> {
+    let items =
+        list.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).map(settings::trim_quotes_and_whitespace);
+    let strip_url_parts = |item: &str| item.strip_prefix("http://").unwrap_or(item).trim_end_matches('/').to_owned();
+    items.map(strip_url_parts).filter(|item| !item.is_empty()).collect()
 }
 
 /// Reads the words that the program `leasehold` takes, too.
-fn yes_or_no(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     match text.to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
         "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
@@ -282,7 +282,7 @@ fn yes_or_no(text: &str) -> Option<bool> {
 }
 
 /// Returns why this is no address, with the right form if it is known.
-fn flaw_of(endpoint: &str) -> String {
+fn describe_invalid_endpoint(endpoint: &str) -> String {
     if let Some(rest) = endpoint.strip_prefix("https://") {
         format!("{endpoint:?} is a URL: use {rest}, and enable TLS with the cluster's secret or CA certificate")
     } else if is_host_and_port(&format!("{endpoint}:7400")) {
@@ -294,12 +294,12 @@ fn flaw_of(endpoint: &str) -> String {
 
 pub(crate) fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
-    let host_is_sound = if let Some(inner) = host.strip_prefix('[') {
+    let host_is_valid = if let Some(inner) = host.strip_prefix('[') {
         inner.strip_suffix(']').is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok())
     } else {
         !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
     };
-    host_is_sound && port.parse::<u16>().is_ok_and(|port| port > 0)
+    host_is_valid && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
 #[cfg(test)]
@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_options_name_their_field() {
+    fn validation_error_names_invalid_field() {
         let check = |change: fn(&mut ClientOptions)| {
             let mut options = ClientOptions::new(["127.0.0.1:7400"]);
             change(&mut options);
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_cut_from_a_variable_as_it_is() {
+    fn endpoint_list_tolerates_quotes_separators_and_urls() {
         let endpoints = |raw: &str| ClientOptions::new(raw.split(',')).endpoints;
         for raw in [
             "\"a:1,b:2\"",
@@ -342,27 +342,27 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_is_read_in_the_usual_words() {
-        for (text, meaning) in [("false", Some(false)), ("OFF", Some(false)), ("1", Some(true)), ("maybe", None)] {
-            assert_eq!(yes_or_no(text), meaning, "{text}");
+    fn parse_bool_accepts_common_spellings() {
+        for (text, expected) in [("false", Some(false)), ("OFF", Some(false)), ("1", Some(true)), ("maybe", None)] {
+            assert_eq!(parse_bool(text), expected, "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_address_is_told_the_right_form() {
+    fn invalid_endpoint_error_suggests_correct_form() {
         for (endpoint, advice) in [
             ("node-1", "has no port: use node-1:7400"),
             ("[::1]", "has no port: use [::1]:7400"),
             ("https://node-1:7400", "use node-1:7400, and enable TLS with the cluster's secret or CA certificate"),
             ("node-1:seven", "is not HOST:PORT: use an address such as 10.0.0.1:7400 or [::1]:7400"),
         ] {
-            let refusal = ClientOptions::new([endpoint]).validate().unwrap_err().to_string();
-            assert!(refusal.ends_with(advice), "{refusal}");
+            let error = ClientOptions::new([endpoint]).validate().unwrap_err().to_string();
+            assert!(error.ends_with(advice), "{error}");
         }
     }
 
     #[test]
-    fn names_and_both_families_of_addresses_are_endpoints() {
+    fn host_names_ipv4_and_ipv6_are_valid_endpoints() {
         for endpoint in ["localhost:7400", "10.0.0.1:1", "[::1]:7400", "node-1.example.org:65535"] {
             ClientOptions::new([endpoint]).validate().unwrap();
         }

@@ -8,7 +8,7 @@ const USER_VARIABLE: &str = if cfg!(windows) { "USERNAME" } else { "USER" };
 /// Returns `user@host:pid` for this process.
 #[must_use]
 pub fn default_owner() -> String {
-    let user = variable(USER_VARIABLE).unwrap_or_else(process_user);
+    let user = env_var(USER_VARIABLE).unwrap_or_else(process_user);
     format!("{user}@{}:{}", host_name(), process_id())
 }
 
@@ -36,7 +36,7 @@ fn system_host_name() -> Option<String> {
 
 #[cfg(windows)]
 fn system_host_name() -> Option<String> {
-    variable("COMPUTERNAME")
+    env_var("COMPUTERNAME")
 }
 
 /// Returns the user that this process runs as. Services and containers run without the variable.
@@ -55,16 +55,16 @@ fn process_user() -> String {
 #[cfg(unix)]
 fn user_name(uid: u32) -> Option<String> {
     let users = std::fs::read_to_string("/etc/passwd").ok()?;
-    let named = users.lines().find_map(|line| {
+    let found = users.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
         (fields.nth(1)?.parse() == Ok(uid)).then_some(name)
     });
-    named.map(str::to_owned)
+    found.map(str::to_owned)
 }
 
-fn variable(name: &str) -> Option<String> {
-    settings::variable(name).ok().flatten().map(|said| said.text)
+fn env_var(name: &str) -> Option<String> {
+    settings::read_env_var(name).ok().flatten().map(|setting| setting.text)
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owner_names_user_host_and_process() {
+    fn default_owner_contains_user_host_and_pid() {
         let owner = default_owner();
         assert!(owner.contains('@'), "{owner}");
         assert!(owner.ends_with(&format!(":{}", std::process::id())), "{owner}");

@@ -7,7 +7,7 @@ use leasehold_proto::v1;
 use crate::clock::Moment;
 use crate::error::Deadlock;
 use crate::ids::{LeaseId, Token};
-use crate::loss::remembered;
+use crate::loss::known_reason;
 use crate::mode::GrantInfo;
 
 /// Why a lock could not be acquired.
@@ -62,14 +62,14 @@ pub struct Acquired {
     /// All locks, in the order requested.
     pub grants: Vec<GrantInfo>,
     /// The number of grants under the lease or session that had been force-released at that point.
-    pub(crate) forced: u64,
+    pub(crate) force_release_count: u64,
 }
 
 impl Acquired {
     /// `grants` must not be empty.
     pub(crate) fn new(grants: Vec<GrantInfo>, lease: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let GrantInfo { name, token, .. } = grants[0].clone();
-        Self { name, token, lease, ttl, deadline, grants, forced: 0 }
+        Self { name, token, lease, ttl, deadline, grants, force_release_count: 0 }
     }
 }
 
@@ -142,11 +142,11 @@ pub enum ValueSet {
 }
 
 impl From<v1::SetValueResponse> for ValueSet {
-    fn from(answer: v1::SetValueResponse) -> Self {
-        let version = answer.version;
-        match (answer.set, answer.not_held) {
+    fn from(response: v1::SetValueResponse) -> Self {
+        let version = response.version;
+        match (response.set, response.not_held) {
             (true, _) => Self::Set { version },
-            (false, true) => Self::NotHeld { reason: remembered(answer.reason()) },
+            (false, true) => Self::NotHeld { reason: known_reason(response.reason()) },
             (false, false) => Self::Conflict { version },
         }
     }

@@ -10,57 +10,65 @@ use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime, Outcome, codec};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::leader::forward::{self, Forwarded, Owed};
-use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, Waiting};
-use crate::leader::queue::{Fate, Proposal, ProposerHandle, Reply};
+use crate::leader::forward::{self, ForwardedProposal, PendingReplies};
+use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, PendingProposals};
+use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 
 /// The leader's part: a proposer's queue, and the answers to one other node.
-pub struct Leader {
+pub struct LeaderHarness {
     handle: ProposerHandle,
     proposals: mpsc::Receiver<Proposal>,
-    waiting: Waiting,
-    in_entry: Vec<Reply>,
-    callers: Vec<oneshot::Receiver<Fate>>,
-    to: mpsc::UnboundedSender<(u64, Fate)>,
-    fates: mpsc::UnboundedReceiver<(u64, Fate)>,
+    pending: PendingProposals,
+    in_last_entry: Vec<Reply>,
+    receivers: Vec<oneshot::Receiver<ProposalResult>>,
+    result_sender: mpsc::UnboundedSender<(u64, ProposalResult)>,
+    results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
 }
 
-impl Default for Leader {
+impl Default for LeaderHarness {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Leader {
+impl LeaderHarness {
     /// Nothing waits.
     #[must_use]
     pub fn new() -> Self {
         let (handle, proposals) = ProposerHandle::new();
-        let (to, fates) = mpsc::unbounded_channel();
-        Self { handle, proposals, waiting: Waiting::default(), in_entry: Vec::new(), callers: Vec::new(), to, fates }
+        let (result_sender, results) = mpsc::unbounded_channel();
+        Self {
+            handle,
+            proposals,
+            pending: PendingProposals::default(),
+            in_last_entry: Vec::new(),
+            receivers: Vec::new(),
+            result_sender,
+            results,
+        }
     }
 
     /// As calls on this node do: each queues its command, and waits.
     pub fn propose(&mut self, commands: &[Bytes]) {
         for command in commands {
-            let (reply, caller) = oneshot::channel();
-            self.callers.push(caller);
+            let (reply, receiver) = oneshot::channel();
+            self.receivers.push(receiver);
             self.handle.propose(Proposal { command: command.clone(), reply: Reply::Local(reply) });
         }
     }
 
     /// As the proposer does: what is queued becomes the bytes of an entry.
-    pub fn entry(&mut self, at: LogTime, leader: LeaderStamp) -> Bytes {
+    pub fn build_entry(&mut self, at: LogTime, leader: LeaderStamp) -> Bytes {
         self.take_queued();
-        let taken = self.waiting.take(true, |_| 0);
-        self.in_entry = taken.replies;
+        let taken = self.pending.take_batch(true, |_| 0);
+        self.in_last_entry = taken.replies;
         codec::encode_batch(at, leader, &taken.commands)
     }
 
     /// How many commands are in the last entry. After this call no caller waits for them.
-    pub fn in_entry(&mut self) -> usize {
-        self.callers.clear();
-        std::mem::take(&mut self.in_entry).len()
+    pub fn in_last_entry(&mut self) -> usize {
+        self.receivers.clear();
+        std::mem::take(&mut self.in_last_entry).len()
     }
 
     /// What another node forwarded, from bytes into the queue.
@@ -69,41 +77,42 @@ impl Leader {
     /// When the message is malformed.
     pub fn receive(&mut self, message: Vec<u8>) {
         let message = pb::ForwardRequest::decode(Bytes::from(message)).expect("a message that was just encoded");
-        forward::receive(message, || LEVEL_MAX, &self.handle, &self.to).expect("commands that were just encoded");
+        forward::propose_forwarded(message, || LEVEL_MAX, &self.handle, &self.result_sender)
+            .expect("commands that were just encoded");
     }
 
     /// What is queued comes to these outcomes.
-    pub fn outcomes(&mut self, outcomes: Vec<Outcome>) {
+    pub fn complete(&mut self, outcomes: Vec<Outcome>) {
         self.take_queued();
-        for (proposal, outcome) in self.waiting.drain().zip(outcomes) {
-            proposal.reply.send(Fate::Outcome(outcome));
+        for (proposal, outcome) in self.pending.drain().zip(outcomes) {
+            proposal.reply.send(ProposalResult::Applied(outcome));
         }
     }
 
     /// The outcomes of what was forwarded, as bytes.
-    pub fn answer(&mut self) -> Vec<u8> {
-        let mut settled = Vec::new();
-        let _ = self.fates.recv_many(&mut settled, COMMANDS_PER_ENTRY_MAX).now_or_never();
-        let messages = forward::pack_fates(&mut settled);
+    pub fn encode_response(&mut self) -> Vec<u8> {
+        let mut completed = Vec::new();
+        let _ = self.results.recv_many(&mut completed, COMMANDS_PER_ENTRY_MAX).now_or_never();
+        let messages = forward::pack_results(&mut completed);
         assert_eq!(messages.len(), 1, "so few fit into one message");
         messages[0].encode_to_vec()
     }
 
     fn take_queued(&mut self) {
-        let _ = self.proposals.recv_many(&mut self.waiting.ready, COMMANDS_PER_ENTRY_MAX).now_or_never();
+        let _ = self.proposals.recv_many(&mut self.pending.ready, COMMANDS_PER_ENTRY_MAX).now_or_never();
     }
 }
 
 /// The part of the node that forwards.
 #[derive(Default)]
-pub struct Follower {
-    buffer: Vec<Forwarded>,
-    owed: Owed,
+pub struct FollowerHarness {
+    buffer: Vec<ForwardedProposal>,
+    in_flight: PendingReplies,
     next_id: u64,
-    callers: Vec<oneshot::Receiver<Fate>>,
+    receivers: Vec<oneshot::Receiver<ProposalResult>>,
 }
 
-impl Follower {
+impl FollowerHarness {
     /// Nothing was sent.
     #[must_use]
     pub fn new() -> Self {
@@ -111,11 +120,11 @@ impl Follower {
     }
 
     /// Calls on this node wait with these commands.
-    pub fn wait(&mut self, commands: &[Bytes]) {
+    pub fn enqueue(&mut self, commands: &[Bytes]) {
         for command in commands {
-            let (reply, caller) = oneshot::channel();
-            self.callers.push(caller);
-            self.buffer.push(Forwarded { command: command.clone(), reply: Reply::Local(reply) });
+            let (reply, receiver) = oneshot::channel();
+            self.receivers.push(receiver);
+            self.buffer.push(ForwardedProposal { command: command.clone(), reply: Reply::Local(reply) });
         }
     }
 
@@ -123,8 +132,8 @@ impl Follower {
     ///
     /// # Panics
     /// When it does not fit into one message.
-    pub fn send(&mut self) -> Vec<u8> {
-        let mut messages = forward::pack(&mut self.buffer, &mut self.owed, &mut self.next_id);
+    pub fn encode_request(&mut self) -> Vec<u8> {
+        let mut messages = forward::pack_commands(&mut self.buffer, &mut self.in_flight, &mut self.next_id);
         assert_eq!(messages.len(), 1, "one message was expected");
         messages.pop().unwrap_or_default().encode_to_vec()
     }
@@ -133,9 +142,9 @@ impl Follower {
     ///
     /// # Panics
     /// When the message is malformed.
-    pub fn settle(&mut self, answer: Vec<u8>) {
-        let message = pb::ForwardResponse::decode(Bytes::from(answer)).expect("a message that was just encoded");
-        forward::settle(message, &mut self.owed);
+    pub fn handle_response(&mut self, response: Vec<u8>) {
+        let message = pb::ForwardResponse::decode(Bytes::from(response)).expect("a message that was just encoded");
+        forward::deliver_results(message, &mut self.in_flight);
     }
 
     /// What the calls were told.
@@ -143,10 +152,10 @@ impl Follower {
     /// # Panics
     /// When one of them was not told an outcome.
     pub fn take_outcomes(&mut self) -> Vec<Outcome> {
-        let told = |mut caller: oneshot::Receiver<Fate>| match caller.try_recv() {
-            Ok(Fate::Outcome(outcome)) => outcome,
+        let take_outcome = |mut receiver: oneshot::Receiver<ProposalResult>| match receiver.try_recv() {
+            Ok(ProposalResult::Applied(outcome)) => outcome,
             other => panic!("an outcome was expected, not {other:?}"),
         };
-        self.callers.drain(..).map(told).collect()
+        self.receivers.drain(..).map(take_outcome).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_FIRST, LEVEL_MAX, LEVEL_REFOUND};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
@@ -30,7 +30,7 @@ pub struct NodeOptions {
     /// Join a formed cluster that does not know this node yet.
     pub join: bool,
     /// Form the new cluster alone, in the place of a lost one. Does nothing on a data folder of a formed cluster.
-    pub anew: Option<Anew>,
+    pub restore: Option<RestoreOptions>,
     /// The highest format level that this node claims to support, at most [`LEVEL_MAX`]. Lower ones are for tests and
     /// for rehearsing an upgrade.
     pub level_max: u32,
@@ -48,12 +48,12 @@ pub struct NodeOptions {
 
 /// How a cluster takes the place of a lost one. One node forms it, and the others join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Anew {
+pub struct RestoreOptions {
     /// What was saved of the lost cluster.
     pub backup: Option<Backup>,
     /// For how long nothing is granted, because holders may still believe in their locks. None: for as long as a lease
     /// of the lost cluster can last.
-    pub quiet: Option<Duration>,
+    pub grace_period: Option<Duration>,
 }
 
 /// Timing and sizes of a node. The heartbeat and election timeouts are minimums: they grow with the round trip.
@@ -89,7 +89,7 @@ impl Default for Tuning {
             // Heartbeats are most of what an idle cluster does. A longer interval would need longer election time-outs.
             heartbeat: Duration::from_millis(100),
             // These decide how long a frozen leader goes unnoticed. A leader whose process has ended is replaced sooner
-            // (`lead::leader_loss`). An hour under full load has no false election with these values.
+            // (`lead::failover`). An hour under full load has no false election with these values.
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(400),
             snapshot_entries: 50_000,
@@ -110,28 +110,31 @@ const LEADER_WAIT_MIN: Duration = Duration::from_millis(100);
 impl NodeOptions {
     /// Checks the options against each other.
     pub fn validate(&self) -> Result<(), OptionsError> {
-        let refuse = |field, problem: String| Err(OptionsError { field, problem });
+        let reject = |field, problem: String| Err(OptionsError { field, problem });
         if self.node_id == 0 {
-            return refuse("node-id", "must be at least 1".into());
+            return reject("node-id", "must be at least 1".into());
         }
         match self.peers.get(&self.node_id) {
-            None => return refuse("peers", format!("does not list this node (ID {})", self.node_id)),
-            Some(own) if *own != self.peer_address => {
-                return refuse("peers", format!("lists this node at {own}, but peer-listen is {}", self.peer_address));
+            None => return reject("peers", format!("does not list this node (ID {})", self.node_id)),
+            Some(listed) if *listed != self.peer_address => {
+                return reject(
+                    "peers",
+                    format!("lists this node at {listed}, but peer-listen is {}", self.peer_address),
+                );
             }
             Some(_) => {}
         }
-        if !(LEVEL_FIRST..=LEVEL_MAX).contains(&self.level_max) {
-            return refuse("level-max", format!("{} is not between {LEVEL_FIRST} and {LEVEL_MAX}", self.level_max));
+        if !(LEVEL_MIN..=LEVEL_MAX).contains(&self.level_max) {
+            return reject("level-max", format!("{} is not between {LEVEL_MIN} and {LEVEL_MAX}", self.level_max));
         }
-        if let Some(anew) = &self.anew {
-            let field = if anew.backup.is_some() { "restore" } else { "grace-period" };
+        if let Some(restore) = &self.restore {
+            let field = if restore.backup.is_some() { "restore" } else { "grace-period" };
             if !self.bootstrap {
-                return refuse(field, "requires --bootstrap on the node that restores the cluster".into());
+                return reject(field, "requires --bootstrap on the node that restores the cluster".into());
             }
-            let needed = anew.backup.as_ref().map_or(LEVEL_REFOUND, |backup| backup.level.max(LEVEL_REFOUND));
+            let needed = restore.backup.as_ref().map_or(LEVEL_RESTORE, |backup| backup.level.max(LEVEL_RESTORE));
             if self.level_max < needed {
-                return refuse(
+                return reject(
                     field,
                     format!("needs format level {needed}, but this node supports level {}", self.level_max),
                 );
@@ -139,27 +142,27 @@ impl NodeOptions {
         }
         let tuning = &self.tuning;
         if tuning.heartbeat < Duration::from_millis(5) {
-            return refuse("heartbeat", format!("{:?} is below the minimum of 5 ms", tuning.heartbeat));
+            return reject("heartbeat", format!("{:?} is below the minimum of 5 ms", tuning.heartbeat));
         }
         if tuning.election_min < tuning.heartbeat * 2 {
             let (min, heartbeat) = (tuning.election_min, tuning.heartbeat);
-            return refuse("election-min", format!("{min:?} is below {:?} (two heartbeats)", heartbeat * 2));
+            return reject("election-min", format!("{min:?} is below {:?} (two heartbeats)", heartbeat * 2));
         }
         if tuning.election_max <= tuning.election_min {
-            return refuse("election-max", format!("{:?} must be greater than election-min", tuning.election_max));
+            return reject("election-max", format!("{:?} must be greater than election-min", tuning.election_max));
         }
         if tuning.snapshot_entries == 0 {
-            return refuse("snapshot-entries", "must be at least 1".into());
+            return reject("snapshot-entries", "must be at least 1".into());
         }
         if tuning.leader_wait_max < LEADER_WAIT_MIN {
             let problem = format!(
                 "{:?} is below the minimum of {LEADER_WAIT_MIN:?}: it is also the timeout for reads",
                 tuning.leader_wait_max
             );
-            return refuse("leader-wait-max", problem);
+            return reject("leader-wait-max", problem);
         }
         if tuning.drift_max_ppm > 100_000 {
-            return refuse("drift-max-ppm", format!("{} is above 100000 (10 %)", tuning.drift_max_ppm));
+            return reject("drift-max-ppm", format!("{} is above 100000 (10 %)", tuning.drift_max_ppm));
         }
         Ok(())
     }

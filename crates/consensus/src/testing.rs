@@ -17,33 +17,33 @@ use crate::storage::identity::IdentityFile;
 use crate::types::Member;
 use crate::types::clock::Clock;
 
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) struct Deaf;
+pub(crate) struct NoopObserver;
 
-impl ApplyObserver for Deaf {
-    fn applied(&self, _: Vec<Event>, _: &StateMachine) {}
+impl ApplyObserver for NoopObserver {
+    fn on_applied(&self, _: Vec<Event>, _: &StateMachine) {}
     fn reset(&self, _: &StateMachine) {}
 }
 
 /// Starts node 1 in this folder. Returns once the cluster is founded, with what the membership says about the node.
-pub(crate) async fn start(folder: &Path) -> (Node, Member) {
-    start_with(folder, Tuning::default(), Storage::files()).await
+pub(crate) async fn start(data_dir: &Path) -> (Node, Member) {
+    start_with(data_dir, Tuning::default(), Storage::files()).await
 }
 
-pub(crate) async fn start_with(folder: &Path, tuning: Tuning, storage: Storage) -> (Node, Member) {
+pub(crate) async fn start_with(data_dir: &Path, tuning: Tuning, storage: Storage) -> (Node, Member) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let incarnation = IdentityFile::open(folder, 1).unwrap().get().incarnation;
+    let incarnation = IdentityFile::open(data_dir, 1).unwrap().get().incarnation;
     let options = NodeOptions {
         node_id: 1,
-        data_dir: folder.to_path_buf(),
+        data_dir: data_dir.to_path_buf(),
         peer_address: address.clone(),
         client_address: String::new(),
         peers: BTreeMap::from([(1, address.clone())]),
         bootstrap: true,
         join: false,
-        anew: None,
+        restore: None,
         level_max: LEVEL_MAX,
         leader_priority: 0,
         tuning,
@@ -51,9 +51,9 @@ pub(crate) async fn start_with(folder: &Path, tuning: Tuning, storage: Storage) 
         storage,
         dialer: Dialer::tcp(),
     };
-    let node = Node::start(options, listener, Arc::new(Deaf)).await.unwrap();
+    let node = Node::start(options, listener, Arc::new(NoopObserver)).await.unwrap();
     let mut ready = node.applied();
-    let founded = ready.wait_for(|_| node.state().cluster().is_some());
-    tokio::time::timeout(SOON, founded).await.expect("it is founded").unwrap();
+    let bootstrapped = ready.wait_for(|_| node.state().cluster().is_some());
+    tokio::time::timeout(TEST_TIMEOUT, bootstrapped).await.expect("it is founded").unwrap();
     (node, Member { peer_address: address, incarnation, ..Member::default() })
 }

@@ -27,11 +27,11 @@ pub(crate) enum Action {
 
 impl Action {
     /// Whether it can happen at such a place.
-    pub(crate) fn suits(self, kind: Kind) -> bool {
+    pub(crate) fn is_allowed_for(self, kind: Kind) -> bool {
         match self {
             Self::Abort | Self::Delay(_) | Self::Pause => true,
-            Self::Error(_) => matches!(kind, Kind::Fails | Kind::Steps),
-            Self::Skip => matches!(kind, Kind::Skips | Kind::Steps),
+            Self::Error(_) => matches!(kind, Kind::Fallible | Kind::FallibleSkippable),
+            Self::Skip => matches!(kind, Kind::Skippable | Kind::FallibleSkippable),
         }
     }
 }
@@ -51,7 +51,7 @@ impl Plan {
     pub(crate) fn parse(text: &str) -> Result<Option<Self>, String> {
         let mut words = text.trim().split(',');
         let word = words.next().unwrap_or_default();
-        let Some(action) = action(word)? else { return Ok(None) };
+        let Some(action) = parse_action(word)? else { return Ok(None) };
         let mut plan = Self { action, after: 0, times: None };
         for word in words {
             let number = |text: &str| text.parse().map_err(|_| format!("{word}: that is no number"));
@@ -65,7 +65,7 @@ impl Plan {
     }
 }
 
-fn action(word: &str) -> Result<Option<Action>, String> {
+fn parse_action(word: &str) -> Result<Option<Action>, String> {
     let (name, argument) = match word.split_once('(') {
         Some((name, rest)) => (name, rest.strip_suffix(')').ok_or_else(|| format!("{word}: a ) is missing"))?),
         None => (word, ""),
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plans_are_written_as_they_are_read() {
+    fn plan_round_trips_through_parse_and_display() {
         let texts =
             ["abort", "error(EIO)", "error(ENOSPC),times=3", "delay(250ms),after=7,times=1", "pause", "skip,after=2"];
         for text in texts {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn malformed_plan_is_rejected() {
         for text in [
             "",
             "abort()x",

@@ -13,7 +13,7 @@ mod points;
 #[cfg(feature = "failpoints")]
 pub mod registry;
 
-pub use points::{Kind, POINTS, Point, index_of};
+pub use points::{Failpoint, Kind, POINTS, index_of};
 
 /// Marks a place. How it is written depends on what can go wrong there:
 ///
@@ -27,20 +27,20 @@ pub use points::{Kind, POINTS, Point, index_of};
 #[macro_export]
 macro_rules! failpoint {
     ($name:literal) => {{
-        const AT: usize = $crate::index_of($name, $crate::Kind::Fails);
-        $crate::registry::fail(AT)
+        const AT: usize = $crate::index_of($name, $crate::Kind::Fallible);
+        $crate::registry::hit_fallible(AT)
     }};
     ($name:literal, step) => {{
-        const AT: usize = $crate::index_of($name, $crate::Kind::Steps);
-        $crate::registry::step(AT)
+        const AT: usize = $crate::index_of($name, $crate::Kind::FallibleSkippable);
+        $crate::registry::hit_fallible_skippable(AT)
     }};
     ($name:literal, skip) => {{
-        const AT: usize = $crate::index_of($name, $crate::Kind::Skips);
-        $crate::registry::skip(AT)
+        const AT: usize = $crate::index_of($name, $crate::Kind::Skippable);
+        $crate::registry::hit_skippable(AT)
     }};
     ($name:literal, pass) => {{
-        const AT: usize = $crate::index_of($name, $crate::Kind::Passes);
-        $crate::registry::pass(AT);
+        const AT: usize = $crate::index_of($name, $crate::Kind::Plain);
+        $crate::registry::hit_plain(AT);
     }};
 }
 
@@ -49,18 +49,18 @@ macro_rules! failpoint {
 #[macro_export]
 macro_rules! failpoint {
     ($name:literal) => {{
-        const _: usize = $crate::index_of($name, $crate::Kind::Fails);
+        const _: usize = $crate::index_of($name, $crate::Kind::Fallible);
         ::std::io::Result::Ok(())
     }};
     ($name:literal, step) => {{
-        const _: usize = $crate::index_of($name, $crate::Kind::Steps);
+        const _: usize = $crate::index_of($name, $crate::Kind::FallibleSkippable);
         ::std::io::Result::Ok(true)
     }};
     ($name:literal, skip) => {{
-        const _: usize = $crate::index_of($name, $crate::Kind::Skips);
+        const _: usize = $crate::index_of($name, $crate::Kind::Skippable);
         true
     }};
     ($name:literal, pass) => {{
-        const _: usize = $crate::index_of($name, $crate::Kind::Passes);
+        const _: usize = $crate::index_of($name, $crate::Kind::Plain);
     }};
 }

@@ -4,197 +4,197 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Nothing else.
-    Passes,
+    Plain,
     /// An error.
-    Fails,
+    Fallible,
     /// The step may be left out.
-    Skips,
+    Skippable,
     /// An error, or the step may be left out.
-    Steps,
+    FallibleSkippable,
 }
 
 /// One place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Point {
+pub struct Failpoint {
     /// `area::step::before` or `area::step::after`.
     pub name: &'static str,
     /// What can happen there.
     pub kind: Kind,
 }
 
-const fn passes(name: &'static str) -> Point {
-    Point { name, kind: Kind::Passes }
+const fn plain(name: &'static str) -> Failpoint {
+    Failpoint { name, kind: Kind::Plain }
 }
 
-const fn fails(name: &'static str) -> Point {
-    Point { name, kind: Kind::Fails }
+const fn fallible(name: &'static str) -> Failpoint {
+    Failpoint { name, kind: Kind::Fallible }
 }
 
-const fn skips(name: &'static str) -> Point {
-    Point { name, kind: Kind::Skips }
+const fn skippable(name: &'static str) -> Failpoint {
+    Failpoint { name, kind: Kind::Skippable }
 }
 
-const fn steps(name: &'static str) -> Point {
-    Point { name, kind: Kind::Steps }
+const fn fallible_skippable(name: &'static str) -> Failpoint {
+    Failpoint { name, kind: Kind::FallibleSkippable }
 }
 
 /// All failpoints.
 #[rustfmt::skip]
-pub const POINTS: &[Point] = &[
+pub const POINTS: &[Failpoint] = &[
     // Small files that are replaced as a whole: the identity, the log's format.
-    fails("record::create::before"),
-    fails("record::write::before"),
-    fails("record::write::after"),
-    steps("record::sync::before"),
-    fails("record::sync::after"),
-    fails("record::rename::before"),
-    fails("record::rename::after"),
-    steps("folder::sync::before"),
-    fails("folder::sync::after"),
+    fallible("record::create::before"),
+    fallible("record::write::before"),
+    fallible("record::write::after"),
+    fallible_skippable("record::sync::before"),
+    fallible("record::sync::after"),
+    fallible("record::rename::before"),
+    fallible("record::rename::after"),
+    fallible_skippable("folder::sync::before"),
+    fallible("folder::sync::after"),
     // What this node is, and how a cluster begins.
-    fails("identity::create::before"),
-    fails("identity::create::after"),
-    fails("identity::join::before"),
-    fails("identity::join::after"),
-    fails("identity::rename::before"),
-    fails("identity::rename::after"),
+    fallible("identity::create::before"),
+    fallible("identity::create::after"),
+    fallible("identity::join::before"),
+    fallible("identity::join::after"),
+    fallible("identity::rename::before"),
+    fallible("identity::rename::after"),
     // How the members of a formed cluster change.
-    passes("membership::learner::after"),
-    passes("membership::joint::after"),
-    passes("formation::ask::before"),
-    passes("formation::initialize::before"),
-    passes("formation::initialize::after"),
+    plain("membership::learner::after"),
+    plain("membership::joint::after"),
+    plain("formation::ask::before"),
+    plain("formation::initialize::before"),
+    plain("formation::initialize::after"),
     // The Raft log and the vote.
-    fails("log::create::before"),
-    fails("log::create::after"),
-    fails("log::open::before"),
-    fails("log::open::after"),
-    fails("vote::save::before"),
-    fails("vote::sync::before"),
-    fails("vote::save::after"),
-    fails("log::append::before"),
-    fails("log::append::after"),
-    skips("log::flush::before"),
-    steps("log::sync::before"),
-    fails("log::sync::after"),
-    fails("log::mark::before"),
-    fails("log::mark::after"),
-    fails("mark::write::before"),
-    steps("mark::sync::before"),
-    fails("mark::sync::after"),
-    fails("log::commit::before"),
-    fails("log::commit::after"),
-    fails("log::truncate::before"),
-    fails("log::cut::after"),
-    fails("log::truncate::after"),
-    fails("log::purge::before"),
-    fails("log::purge::after"),
+    fallible("log::create::before"),
+    fallible("log::create::after"),
+    fallible("log::open::before"),
+    fallible("log::open::after"),
+    fallible("vote::save::before"),
+    fallible("vote::sync::before"),
+    fallible("vote::save::after"),
+    fallible("log::append::before"),
+    fallible("log::append::after"),
+    skippable("log::flush::before"),
+    fallible_skippable("log::sync::before"),
+    fallible("log::sync::after"),
+    fallible("log::mark::before"),
+    fallible("log::mark::after"),
+    fallible("mark::write::before"),
+    fallible_skippable("mark::sync::before"),
+    fallible("mark::sync::after"),
+    fallible("log::commit::before"),
+    fallible("log::commit::after"),
+    fallible("log::truncate::before"),
+    fallible("log::cut::after"),
+    fallible("log::truncate::after"),
+    fallible("log::purge::before"),
+    fallible("log::purge::after"),
     // Entries and their outcomes.
-    passes("propose::entry::before"),
-    passes("propose::entry::after"),
-    fails("apply::entry::before"),
-    fails("apply::entry::after"),
-    passes("apply::answer::after"),
-    passes("acquire::submit::before"),
-    passes("grant::answer::before"),
+    plain("propose::entry::before"),
+    plain("propose::entry::after"),
+    fallible("apply::entry::before"),
+    fallible("apply::entry::after"),
+    plain("apply::answer::after"),
+    plain("acquire::submit::before"),
+    plain("grant::answer::before"),
     // The checkpoint.
-    fails("checkpoint::open::before"),
-    fails("checkpoint::open::after"),
-    fails("checkpoint::take::before"),
-    fails("checkpoint::take::after"),
-    fails("checkpoint::batch::before"),
-    fails("checkpoint::batch::after"),
-    steps("checkpoint::flush::before"),
-    fails("checkpoint::flush::after"),
-    fails("checkpoint::replace::before"),
-    fails("checkpoint::replacing::after"),
-    fails("checkpoint::replaced::before"),
-    fails("checkpoint::replace::after"),
-    fails("checkpoint::discard::before"),
-    fails("checkpoint::discard::after"),
-    fails("checkpoint::swap::before"),
-    fails("checkpoint::set_aside::after"),
-    fails("checkpoint::swap::after"),
+    fallible("checkpoint::open::before"),
+    fallible("checkpoint::open::after"),
+    fallible("checkpoint::take::before"),
+    fallible("checkpoint::take::after"),
+    fallible("checkpoint::batch::before"),
+    fallible("checkpoint::batch::after"),
+    fallible_skippable("checkpoint::flush::before"),
+    fallible("checkpoint::flush::after"),
+    fallible("checkpoint::replace::before"),
+    fallible("checkpoint::replacing::after"),
+    fallible("checkpoint::replaced::before"),
+    fallible("checkpoint::replace::after"),
+    fallible("checkpoint::discard::before"),
+    fallible("checkpoint::discard::after"),
+    fallible("checkpoint::swap::before"),
+    fallible("checkpoint::set_aside::after"),
+    fallible("checkpoint::swap::after"),
     // Snapshots: made, received, installed.
-    fails("snapshot::build::before"),
-    fails("snapshot::build::after"),
-    fails("snapshot::create::before"),
-    fails("snapshot::create::after"),
-    fails("snapshot::row::before"),
-    fails("snapshot::end::before"),
-    steps("snapshot::sync::before"),
-    fails("snapshot::sync::after"),
-    fails("snapshot::rename::before"),
-    fails("snapshot::rename::after"),
-    fails("snapshot::remove::before"),
-    fails("snapshot::remove::after"),
-    fails("snapshot::left_over::before"),
-    fails("snapshot::load::before"),
-    fails("receive::chunk::before"),
-    fails("receive::chunk::after"),
-    fails("receive::check::before"),
-    fails("receive::check::after"),
-    fails("install::snapshot::before"),
-    fails("install::load::before"),
-    fails("install::load::after"),
-    fails("install::checkpoint::after"),
-    passes("install::tables::before"),
-    passes("install::tables::after"),
-    fails("install::snapshot::after"),
+    fallible("snapshot::build::before"),
+    fallible("snapshot::build::after"),
+    fallible("snapshot::create::before"),
+    fallible("snapshot::create::after"),
+    fallible("snapshot::row::before"),
+    fallible("snapshot::end::before"),
+    fallible_skippable("snapshot::sync::before"),
+    fallible("snapshot::sync::after"),
+    fallible("snapshot::rename::before"),
+    fallible("snapshot::rename::after"),
+    fallible("snapshot::remove::before"),
+    fallible("snapshot::remove::after"),
+    fallible("snapshot::left_over::before"),
+    fallible("snapshot::load::before"),
+    fallible("receive::chunk::before"),
+    fallible("receive::chunk::after"),
+    fallible("receive::check::before"),
+    fallible("receive::check::after"),
+    fallible("install::snapshot::before"),
+    fallible("install::load::before"),
+    fallible("install::load::after"),
+    fallible("install::checkpoint::after"),
+    plain("install::tables::before"),
+    plain("install::tables::after"),
+    fallible("install::snapshot::after"),
     // What a node finds when it starts, and its orderly end.
-    fails("recovery::lock::after"),
-    fails("recovery::log::after"),
-    fails("recovery::snapshot::after"),
-    fails("recovery::checkpoint::after"),
-    fails("recovery::install::before"),
-    fails("recovery::install::after"),
-    fails("recovery::purge::before"),
-    fails("recovery::purge::after"),
-    passes("stop::checkpoint::before"),
-    passes("stop::log::before"),
-    passes("stop::log::after"),
+    fallible("recovery::lock::after"),
+    fallible("recovery::log::after"),
+    fallible("recovery::snapshot::after"),
+    fallible("recovery::checkpoint::after"),
+    fallible("recovery::install::before"),
+    fallible("recovery::install::after"),
+    fallible("recovery::purge::before"),
+    fallible("recovery::purge::after"),
+    plain("stop::checkpoint::before"),
+    plain("stop::log::before"),
+    plain("stop::log::after"),
     // What peers tell each other.
-    passes("peer_append::send::before"),
-    passes("peer_append::answer::before"),
-    passes("peer_append::answer::after"),
-    passes("peer_vote::send::before"),
-    passes("peer_vote::answer::before"),
-    passes("peer_vote::answer::after"),
-    passes("peer_forward::send::before"),
-    passes("peer_forward::answer::before"),
-    passes("peer_forward::answer::after"),
-    passes("peer_snapshot::send::before"),
-    passes("peer_snapshot::chunk::before"),
-    passes("peer_snapshot::answer::before"),
-    passes("peer_snapshot::answer::after"),
-    passes("peer_read_index::answer::before"),
+    plain("peer_append::send::before"),
+    plain("peer_append::answer::before"),
+    plain("peer_append::answer::after"),
+    plain("peer_vote::send::before"),
+    plain("peer_vote::answer::before"),
+    plain("peer_vote::answer::after"),
+    plain("peer_forward::send::before"),
+    plain("peer_forward::answer::before"),
+    plain("peer_forward::answer::after"),
+    plain("peer_snapshot::send::before"),
+    plain("peer_snapshot::chunk::before"),
+    plain("peer_snapshot::answer::before"),
+    plain("peer_snapshot::answer::after"),
+    plain("peer_read_index::answer::before"),
 ];
 
 /// The index of a failpoint in [`POINTS`]. The macro calls this at compile time. A name that is not listed, or is
 /// listed as another kind, does not compile.
 #[must_use]
 pub const fn index_of(name: &str, kind: Kind) -> usize {
-    let mut at = 0;
-    while at < POINTS.len() {
-        if is_same(POINTS[at].name.as_bytes(), name.as_bytes()) {
-            assert!(POINTS[at].kind as u8 == kind as u8, "POINTS lists this failpoint as another kind");
-            return at;
+    let mut index = 0;
+    while index < POINTS.len() {
+        if bytes_equal(POINTS[index].name.as_bytes(), name.as_bytes()) {
+            assert!(POINTS[index].kind as u8 == kind as u8, "POINTS lists this failpoint as another kind");
+            return index;
         }
-        at += 1;
+        index += 1;
     }
     panic!("POINTS does not list this failpoint")
 }
 
-const fn is_same(a: &[u8], b: &[u8]) -> bool {
+const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
-    let mut at = 0;
-    while at < a.len() {
-        if a[at] != b[at] {
+    let mut index = 0;
+    while index < a.len() {
+        if a[index] != b[index] {
             return false;
         }
-        at += 1;
+        index += 1;
     }
     true
 }

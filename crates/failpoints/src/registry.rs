@@ -12,20 +12,20 @@ use crate::action::{Action, Plan};
 use crate::{Kind, POINTS};
 
 /// Arms failpoints from the start of a process: `NAME=ACTION;NAME=ACTION`.
-pub const VARIABLE: &str = "LEASEHOLD_FAILPOINTS";
+pub const ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
 
 /// Why a failpoint cannot be set.
 #[derive(Debug, thiserror::Error)]
 pub enum SetError {
     /// There is no failpoint of that name.
     #[error("there is no failpoint {0}")]
-    Unknown(String),
+    UnknownFailpoint(String),
     /// The text is no action.
     #[error("{0}")]
-    Action(String),
+    InvalidAction(String),
     /// The action cannot happen at that place.
     #[error("failpoint {name} cannot do {action}: the code there is of the kind {kind:?}")]
-    Unsuited {
+    UnsupportedAction {
         /// The failpoint.
         name: &'static str,
         /// What was asked for.
@@ -51,143 +51,151 @@ pub struct Status {
 }
 
 #[derive(Debug)]
-struct State {
+struct FailpointState {
     hits: AtomicU64,
-    armed: AtomicBool,
-    plan: Mutex<Armed>,
-    changed: Condvar,
+    is_armed: AtomicBool,
+    plan_state: Mutex<PlanState>,
+    plan_changed: Condvar,
 }
 
 #[derive(Debug)]
-struct Armed {
+struct PlanState {
     plan: Option<Plan>,
-    seen: u64,
+    hits_since_set: u64,
     fired: u64,
     paused: u64,
     /// Counts how often the plan was set. A thread that waits goes on when this has changed.
     version: u64,
 }
 
-static STATES: [State; POINTS.len()] = [const { State::new() }; POINTS.len()];
+static STATES: [FailpointState; POINTS.len()] = [const { FailpointState::new() }; POINTS.len()];
 
-enum Verdict {
-    GoOn,
+enum HitOutcome {
+    Continue,
     Fail(Errno),
-    LeaveOut,
+    Skip,
 }
 
-impl State {
+impl FailpointState {
     const fn new() -> Self {
-        let armed = Armed { plan: None, seen: 0, fired: 0, paused: 0, version: 0 };
+        let armed = PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 };
         Self {
             hits: AtomicU64::new(0),
-            armed: AtomicBool::new(false),
-            plan: Mutex::new(armed),
-            changed: Condvar::new(),
+            is_armed: AtomicBool::new(false),
+            plan_state: Mutex::new(armed),
+            plan_changed: Condvar::new(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Armed> {
-        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, PlanState> {
+        self.plan_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, plan: Option<Plan>) {
         let mut armed = self.lock();
-        *armed = Armed { plan, seen: 0, fired: 0, paused: armed.paused, version: armed.version + 1 };
-        self.armed.store(plan.is_some(), Ordering::Release);
-        self.changed.notify_all();
+        *armed = PlanState { plan, hits_since_set: 0, fired: 0, paused: armed.paused, version: armed.version + 1 };
+        self.is_armed.store(plan.is_some(), Ordering::Release);
+        self.plan_changed.notify_all();
     }
 
     /// Waits until another plan is set, or for a time.
-    fn wait(&self, version: u64, time: Option<Duration>) {
-        let same = |armed: &mut Armed| armed.version == version;
+    fn wait_for_plan_change(&self, version: u64, time: Option<Duration>) {
+        let is_unchanged = |armed: &mut PlanState| armed.version == version;
         let mut armed = self.lock();
         armed.paused += 1;
         let mut armed = match time {
-            Some(time) => self.changed.wait_timeout_while(armed, time, same).unwrap_or_else(PoisonError::into_inner).0,
-            None => self.changed.wait_while(armed, same).unwrap_or_else(PoisonError::into_inner),
+            Some(time) => {
+                self.plan_changed
+                    .wait_timeout_while(armed, time, is_unchanged)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0
+            }
+            None => self.plan_changed.wait_while(armed, is_unchanged).unwrap_or_else(PoisonError::into_inner),
         };
         armed.paused -= 1;
     }
 }
 
-fn hit(at: usize) -> Verdict {
-    let state = &STATES[at];
+fn hit(index: usize) -> HitOutcome {
+    let state = &STATES[index];
     state.hits.fetch_add(1, Ordering::Relaxed);
-    if !state.armed.load(Ordering::Acquire) {
-        return Verdict::GoOn;
+    if !state.is_armed.load(Ordering::Acquire) {
+        return HitOutcome::Continue;
     }
     let (plan, version) = {
         let mut armed = state.lock();
-        let Some(plan) = armed.plan else { return Verdict::GoOn };
-        armed.seen += 1;
-        if armed.seen <= plan.after || plan.times.is_some_and(|times| armed.fired >= times) {
-            return Verdict::GoOn;
+        let Some(plan) = armed.plan else { return HitOutcome::Continue };
+        armed.hits_since_set += 1;
+        if armed.hits_since_set <= plan.after || plan.times.is_some_and(|times| armed.fired >= times) {
+            return HitOutcome::Continue;
         }
         armed.fired += 1;
         (plan, armed.version)
     };
     // These happen often and do no harm. They would only fill the log.
     if !matches!(plan.action, Action::Skip | Action::Delay(_)) {
-        tracing::warn!(failpoint = POINTS[at].name, action = %plan, "a failpoint fires");
+        tracing::warn!(failpoint = POINTS[index].name, action = %plan, "a failpoint fires");
     }
     match plan.action {
-        Action::Abort => end_process(),
-        Action::Error(errno) => return Verdict::Fail(errno),
-        Action::Skip => return Verdict::LeaveOut,
-        Action::Delay(time) => blocking(|| state.wait(version, Some(time))),
-        Action::Pause => blocking(|| state.wait(version, None)),
+        Action::Abort => kill_self(),
+        Action::Error(errno) => return HitOutcome::Fail(errno),
+        Action::Skip => return HitOutcome::Skip,
+        Action::Delay(time) => run_blocking(|| state.wait_for_plan_change(version, Some(time))),
+        Action::Pause => run_blocking(|| state.wait_for_plan_change(version, None)),
     }
-    Verdict::GoOn
+    HitOutcome::Continue
 }
 
 /// Ends the process as kill -9 does: nothing is flushed, nothing unwinds, and no peer is told.
-fn end_process() -> ! {
+fn kill_self() -> ! {
     // A process may always end itself.
     let _sent = kill_process(getpid(), Signal::KILL);
     std::process::abort()
 }
 
 /// Waits without keeping the other tasks of an async thread from going on.
-fn blocking(wait: impl FnOnce()) {
+fn run_blocking(wait: impl FnOnce()) {
     use tokio::runtime::{Handle, RuntimeFlavor};
-    let many_threads = Handle::try_current().is_ok_and(|h| h.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if many_threads { tokio::task::block_in_place(wait) } else { wait() }
+    let is_multi_threaded = Handle::try_current().is_ok_and(|h| h.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if is_multi_threaded { tokio::task::block_in_place(wait) } else { wait() }
 }
 
 /// What `failpoint!(NAME)` comes to.
-pub fn fail(at: usize) -> io::Result<()> {
-    step(at).map(drop)
+pub fn hit_fallible(index: usize) -> io::Result<()> {
+    hit_fallible_skippable(index).map(drop)
 }
 
 /// What `failpoint!(NAME, step)` comes to: whether the step is to be done.
-pub fn step(at: usize) -> io::Result<bool> {
-    match hit(at) {
-        Verdict::GoOn => Ok(true),
-        Verdict::LeaveOut => Ok(false),
-        Verdict::Fail(errno) => Err(errno.into()),
+pub fn hit_fallible_skippable(index: usize) -> io::Result<bool> {
+    match hit(index) {
+        HitOutcome::Continue => Ok(true),
+        HitOutcome::Skip => Ok(false),
+        HitOutcome::Fail(errno) => Err(errno.into()),
     }
 }
 
 /// What `failpoint!(NAME, skip)` comes to: whether the step is to be done.
-pub fn skip(at: usize) -> bool {
-    !matches!(hit(at), Verdict::LeaveOut)
+pub fn hit_skippable(index: usize) -> bool {
+    !matches!(hit(index), HitOutcome::Skip)
 }
 
 /// What `failpoint!(NAME, pass)` comes to.
-pub fn pass(at: usize) {
-    hit(at);
+pub fn hit_plain(index: usize) {
+    hit(index);
 }
 
 /// Sets what happens at a failpoint from now on. Its hits go on counting; how often it fired counts from 0 again.
 pub fn set(name: &str, action: &str) -> Result<(), SetError> {
-    let at = POINTS.iter().position(|point| point.name == name).ok_or_else(|| SetError::Unknown(name.to_owned()))?;
-    let plan = Plan::parse(action).map_err(SetError::Action)?;
-    let point = &POINTS[at];
-    if plan.is_some_and(|plan| !plan.action.suits(point.kind)) {
-        return Err(SetError::Unsuited { name: point.name, action: action.to_owned(), kind: point.kind });
+    let index = POINTS
+        .iter()
+        .position(|point| point.name == name)
+        .ok_or_else(|| SetError::UnknownFailpoint(name.to_owned()))?;
+    let plan = Plan::parse(action).map_err(SetError::InvalidAction)?;
+    let point = &POINTS[index];
+    if plan.is_some_and(|plan| !plan.action.is_allowed_for(point.kind)) {
+        return Err(SetError::UnsupportedAction { name: point.name, action: action.to_owned(), kind: point.kind });
     }
-    STATES[at].set(plan);
+    STATES[index].set(plan);
     Ok(())
 }
 
@@ -199,7 +207,7 @@ pub fn clear() {
 /// All failpoints, in the order of [`POINTS`].
 #[must_use]
 pub fn list() -> Vec<Status> {
-    let status = |(state, name): (&State, &'static str)| {
+    let status = |(state, name): (&FailpointState, &'static str)| {
         let armed = state.lock();
         Status {
             name,
@@ -212,13 +220,13 @@ pub fn list() -> Vec<Status> {
     STATES.iter().zip(POINTS.iter().map(|point| point.name)).map(status).collect()
 }
 
-/// Sets what [`VARIABLE`] says, if it is there.
+/// Sets what [`ENV_VAR`] says, if it is there.
 pub fn arm_from_environment() -> Result<(), SetError> {
-    let Ok(text) = std::env::var(VARIABLE) else { return Ok(()) };
+    let Ok(text) = std::env::var(ENV_VAR) else { return Ok(()) };
     for part in text.split(';').filter(|part| !part.is_empty()) {
         let (name, action) = part
             .split_once('=')
-            .ok_or_else(|| SetError::Action(format!("{VARIABLE}: {part}: NAME=ACTION is what is needed")))?;
+            .ok_or_else(|| SetError::InvalidAction(format!("{ENV_VAR}: {part}: NAME=ACTION is what is needed")))?;
         set(name.trim(), action)?;
     }
     Ok(())

@@ -8,17 +8,17 @@ use std::io::ErrorKind;
 use tokio::sync::Mutex;
 
 /// The failpoints of a process are shared by its tests.
-static ALONE: Mutex<()> = Mutex::const_new(());
+static TEST_LOCK: Mutex<()> = Mutex::const_new(());
 /// Looks at a condition, at most.
-const LOOKS_MAX: usize = 10_000_000;
+const POLLS_MAX: usize = 10_000_000;
 
 fn status(name: &str) -> Status {
     registry::list().into_iter().find(|status| status.name == name).unwrap()
 }
 
 #[test]
-fn errors_are_returned_after_so_many_hits_and_so_many_times() {
-    let _alone = ALONE.blocking_lock();
+fn error_action_respects_after_and_times() {
+    let _guard = TEST_LOCK.blocking_lock();
     let before = status("log::append::before").hits;
     registry::set("log::append::before", "error(ENOSPC),after=1,times=2").unwrap();
     let results: Vec<_> = (0..4).map(|_| failpoint!("log::append::before").map_err(|error| error.kind())).collect();
@@ -31,8 +31,8 @@ fn errors_are_returned_after_so_many_hits_and_so_many_times() {
 }
 
 #[test]
-fn a_step_is_left_out() {
-    let _alone = ALONE.blocking_lock();
+fn skip_action_skips_step() {
+    let _guard = TEST_LOCK.blocking_lock();
     registry::set("log::sync::before", "skip").unwrap();
     assert!(!failpoint!("log::sync::before", step).unwrap());
     registry::clear();
@@ -40,14 +40,14 @@ fn a_step_is_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_pause_lasts_until_it_is_released_and_leaves_other_tasks_alone() {
-    let _alone = ALONE.lock().await;
+async fn pause_lasts_until_disabled_without_blocking_other_tasks() {
+    let _guard = TEST_LOCK.lock().await;
     registry::set("grant::answer::before", "pause").unwrap();
     let task = tokio::spawn(async { failpoint!("grant::answer::before", pass) });
-    let mut looks = 0;
+    let mut polls = 0;
     while status("grant::answer::before").paused == 0 {
-        looks += 1;
-        assert!(looks < LOOKS_MAX, "the task does not come to the failpoint");
+        polls += 1;
+        assert!(polls < POLLS_MAX, "the task does not come to the failpoint");
         tokio::task::yield_now().await;
     }
     // The one async thread goes on with others.
@@ -59,8 +59,8 @@ async fn a_pause_lasts_until_it_is_released_and_leaves_other_tasks_alone() {
 }
 
 #[test]
-fn what_a_place_cannot_do_is_refused() {
-    let _alone = ALONE.blocking_lock();
+fn unsupported_action_or_unknown_failpoint_is_rejected() {
+    let _guard = TEST_LOCK.blocking_lock();
     assert!(registry::set("grant::answer::before", "error(EIO)").unwrap_err().to_string().contains("cannot do"));
     assert!(registry::set("log::append::before", "skip").is_err());
     assert!(registry::set("no::such::point", "abort").unwrap_err().to_string().contains("no failpoint"));

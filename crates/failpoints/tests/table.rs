@@ -10,11 +10,11 @@ use leasehold_failpoints::{Kind, POINTS};
 
 const CRATES: [&str; 4] = ["state-machine", "consensus", "frontend", "leasehold"];
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("the sources are readable") {
+fn collect_source_files(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).expect("the sources are readable") {
         let path = entry.expect("the sources are readable").path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_source_files(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push(path);
         }
@@ -22,10 +22,10 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Names and kinds in the sources, and how often each is used.
-fn used() -> BTreeMap<(String, String), usize> {
+fn count_uses_in_sources() -> BTreeMap<(String, String), usize> {
     let mut files = Vec::new();
     for name in CRATES {
-        sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src"), &mut files);
+        collect_source_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src"), &mut files);
     }
     let mut used = BTreeMap::new();
     for file in files {
@@ -40,30 +40,30 @@ fn used() -> BTreeMap<(String, String), usize> {
     used
 }
 
-fn word(kind: Kind) -> &'static str {
+fn macro_argument(kind: Kind) -> &'static str {
     match kind {
-        Kind::Fails => "",
-        Kind::Steps => "step",
-        Kind::Skips => "skip",
-        Kind::Passes => "pass",
+        Kind::Fallible => "",
+        Kind::FallibleSkippable => "step",
+        Kind::Skippable => "skip",
+        Kind::Plain => "pass",
     }
 }
 
 #[test]
-fn every_failpoint_is_listed_and_stands_in_the_sources_once() {
-    let used = used();
+fn every_failpoint_is_listed_and_used_exactly_once() {
+    let used = count_uses_in_sources();
     let listed: BTreeMap<(String, String), usize> =
-        POINTS.iter().map(|point| ((point.name.to_owned(), word(point.kind).to_owned()), 1)).collect();
+        POINTS.iter().map(|point| ((point.name.to_owned(), macro_argument(point.kind).to_owned()), 1)).collect();
     assert_eq!(listed.len(), POINTS.len(), "a name is listed twice");
     let unused: Vec<_> = listed.keys().filter(|name| !used.contains_key(*name)).collect();
     assert!(unused.is_empty(), "listed and not in the sources: {unused:?}");
-    let more: Vec<_> = used.iter().filter(|(name, count)| listed.get(*name) != Some(count)).collect();
-    assert!(more.is_empty(), "not listed, or used more than once: {more:?}");
+    let mismatched: Vec<_> = used.iter().filter(|(name, count)| listed.get(*name) != Some(count)).collect();
+    assert!(mismatched.is_empty(), "not listed, or used more than once: {mismatched:?}");
     assert!(POINTS.len() >= 45, "{} failpoints", POINTS.len());
 }
 
 #[test]
-fn names_have_an_area_a_step_and_a_side() {
+fn names_consist_of_area_step_and_before_or_after() {
     for point in POINTS {
         let parts: Vec<&str> = point.name.split("::").collect();
         let ok = matches!(parts[..], [area, step, "before" | "after"] if !area.is_empty() && !step.is_empty());

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use leasehold_proto::v1;
 use leasehold_proto::v1::operation::Operation as Request;
 use leasehold_state_machine::{
-    Batch, CancelAcquire, CloseLease, ClusterId, Command, EntryId, ForceRelease, Found, LEVEL_MAX, LeaderStamp,
-    LeaseRequest, Limits, LogTime, Operation, Outcome, Refusal, Release, Renew, SetValue, StateMachine,
+    Batch, BootstrapCluster, CancelAcquire, CloseLease, ClusterId, Command, EntryId, ForceRelease, LEVEL_MAX,
+    LeaderStamp, LeaseRequest, Limits, LogTime, Operation, Outcome, Rejection, Release, Renew, SetValue, StateMachine,
 };
 use prost::Message;
 
@@ -22,9 +22,9 @@ pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// The targets of this crate.
 pub const TARGETS: &[Target] = &[
-    ("requests", requests, seeds_of_requests),
-    ("texts", texts, seeds_of_texts),
-    ("dapr_bodies", dapr::run_bodies, dapr::seeds_of_bodies),
+    ("requests", requests, request_seeds),
+    ("texts", texts, text_seeds),
+    ("dapr_bodies", dapr::run_bodies, dapr::body_seeds),
     ("websocket", websocket::run, websocket::seeds),
 ];
 
@@ -36,34 +36,35 @@ const MS_PER_ENTRY: u64 = 100;
 fn requests(data: &[u8]) -> bool {
     let Ok(message) = v1::ConnectRequest::decode(data) else { return false };
     let mut machine = StateMachine::new();
-    let found = Found { cluster: ClusterId(7), counter_start: 1 << 40, limits: Limits::default(), level: LEVEL_MAX };
-    apply(&mut machine, Operation::Found(found));
-    let mut understood = false;
+    let bootstrap =
+        BootstrapCluster { cluster: ClusterId(7), counter_start: 1 << 40, limits: Limits::default(), level: LEVEL_MAX };
+    apply(&mut machine, Operation::Found(bootstrap));
+    let mut is_parsed = false;
     for operation in message.operations {
         let Some(request) = operation.operation else { continue };
-        match checked(&machine, request) {
+        match validate_request(&machine, request) {
             Ok(Some(operation)) => {
                 let text = format!("{operation:?}");
-                let known_by_tables = known_by_tables(&operation);
+                let known_by_tables = state_dependent_fields(&operation);
                 let outcome = apply(&mut machine, operation);
                 let malformed = match &outcome {
-                    Outcome::Refused(Refusal::Invalid { field, .. }) => !known_by_tables.contains(&field.as_str()),
+                    Outcome::Refused(Rejection::Invalid { field, .. }) => !known_by_tables.contains(&field.as_str()),
                     _ => false,
                 };
                 assert!(!malformed, "{text} passed the checks, but comes to {outcome:?}");
-                tell(outcome);
-                understood = true;
+                encode_outcome(outcome);
+                is_parsed = true;
             }
-            Ok(None) => understood = true,
+            Ok(None) => is_parsed = true,
             // Each error has a text for the caller.
-            Err(error) => assert!(!crate::error::status::answer(&error).message.is_empty()),
+            Err(error) => assert!(!crate::error::status::to_stream_error(&error).message.is_empty()),
         }
     }
-    understood
+    is_parsed
 }
 
 /// Fields that only the tables can check: they must fit the grant of a convert, or the namespace of a session.
-fn known_by_tables(operation: &Operation) -> &'static [&'static str] {
+fn state_dependent_fields(operation: &Operation) -> &'static [&'static str] {
     let Operation::Acquire(acquire) = operation else { return &[] };
     match acquire.lease {
         LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => &[],
@@ -81,20 +82,20 @@ fn apply(machine: &mut StateMachine, operation: Operation) -> Outcome {
     for event in &effects.events {
         convert::push_watch_events(event, |_| true, &mut events);
     }
-    let watched = v1::WatchResponse { events, ..Default::default() }.encode_to_vec();
-    assert!(v1::WatchResponse::decode(&*watched).is_ok());
+    let encoded = v1::WatchResponse { events, ..Default::default() }.encode_to_vec();
+    assert!(v1::WatchResponse::decode(&*encoded).is_ok());
     effects.outcomes.remove(0)
 }
 
 /// The command of a call, checked as in its handler. None: it is a read.
-fn checked(machine: &StateMachine, request: Request) -> Result<Option<Operation>, CallError> {
+fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<Operation>, CallError> {
     let limits = |namespace: &str| machine.limits(namespace).into_owned();
     let command = match request {
         Request::Acquire(mut message) => {
             let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
             let request = validate::request_id(message.request_id.unwrap_or(v1::RequestId { client: 1, counter: 1 }))?;
-            let (lowest, limits) = (message.lowest_unanswered, limits(&namespace));
-            Operation::Acquire(validate::acquire(message, namespace, request, lowest, &limits)?)
+            let (lowest_unanswered, limits) = (message.lowest_unanswered, limits(&namespace));
+            Operation::Acquire(validate::acquire(message, namespace, request, lowest_unanswered, &limits)?)
         }
         Request::Cancel(message) => {
             let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "is missing"))?;
@@ -137,12 +138,12 @@ fn checked(machine: &StateMachine, request: Request) -> Result<Option<Operation>
             validate::reason(&message.reason, &limits)?;
             Operation::ForceRelease(ForceRelease { namespace, name: message.name, token, reason: message.reason })
         }
-        read => return reads(machine, read).map(|()| None),
+        read => return run_read(machine, read).map(|()| None),
     };
     Ok(Some(command))
 }
 
-fn reads(machine: &StateMachine, request: Request) -> Result<(), CallError> {
+fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
     match request {
         Request::Get(message) => {
             let namespace = validate::namespace(message.namespace)?;
@@ -155,7 +156,7 @@ fn reads(machine: &StateMachine, request: Request) -> Result<(), CallError> {
             let namespace = validate::namespace(message.namespace)?;
             validate::prefix(&message.prefix)?;
             let size = validate::page_size(message.page_size)?;
-            let after = calls::fuzzing::page_start(&message.page_token)?;
+            let after = calls::fuzzing::decode_page_token(&message.page_token)?;
             for view in machine.locks(&namespace, &message.prefix, after.as_deref(), size) {
                 let _ = convert::lock(view, 1).encode_to_vec();
             }
@@ -164,7 +165,8 @@ fn reads(machine: &StateMachine, request: Request) -> Result<(), CallError> {
             let namespace = validate::namespace(message.namespace)?;
             validate::lock_name("name", &message.name)?;
             let token = validate::token("token", message.token)?;
-            let _ = convert::token(machine.check_token(&namespace, &message.name, token), 1).encode_to_vec();
+            let _ =
+                convert::check_token_response(machine.check_token(&namespace, &message.name, token), 1).encode_to_vec();
         }
         Request::GetSession(message) => {
             let session = machine.session(validate::session_id("session", &message.session)?);
@@ -173,7 +175,7 @@ fn reads(machine: &StateMachine, request: Request) -> Result<(), CallError> {
         Request::ListSessions(message) => {
             let namespace = validate::namespace(message.namespace)?;
             let size = validate::page_size(message.page_size)?;
-            let after = calls::fuzzing::page_start(&message.page_token)?;
+            let after = calls::fuzzing::decode_page_token(&message.page_token)?;
             let after = after.map(|id| validate::session_id("page_token", &id)).transpose()?;
             let _ = machine.sessions(&namespace, after, size).into_iter().map(convert::session).count();
         }
@@ -183,7 +185,7 @@ fn reads(machine: &StateMachine, request: Request) -> Result<(), CallError> {
     Ok(())
 }
 
-fn tell(outcome: Outcome) {
+fn encode_outcome(outcome: Outcome) {
     let bytes = match outcome {
         Outcome::Granted(granted) => convert::granted(granted).encode_to_vec(),
         Outcome::Held(held) => convert::held(held).encode_to_vec(),
@@ -193,13 +195,15 @@ fn tell(outcome: Outcome) {
         Outcome::Released(released) => convert::released(&released, true).encode_to_vec(),
         Outcome::ForceReleased(released) => convert::force_released(released).encode_to_vec(),
         Outcome::ValueSet(set) => convert::value_set(set).encode_to_vec(),
-        Outcome::Refused(refusal) => crate::error::status::answer(&CallError::from(refusal)).encode_to_vec(),
+        Outcome::Refused(rejection) => {
+            crate::error::status::to_stream_error(&CallError::from(rejection)).encode_to_vec()
+        }
         _ => Vec::new(),
     };
     drop(bytes);
 }
 
-fn seeds_of_requests() -> Vec<Vec<u8>> {
+fn request_seeds() -> Vec<Vec<u8>> {
     const SESSION: &str = "00112233445566778899aabbccddeeff";
     let lock = |name: &str| v1::LockRequest { name: name.into(), ..Default::default() };
     let acquire = v1::AcquireRequest {
@@ -215,7 +219,7 @@ fn seeds_of_requests() -> Vec<Vec<u8>> {
         value: vec![1, 2],
         ..Default::default()
     };
-    let under = v1::AcquireRequest {
+    let session_acquire = v1::AcquireRequest {
         request_id: Some(v1::RequestId { client: 7, counter: 4 }),
         locks: vec![v1::LockRequest { mode: v1::Mode::Shared.into(), ..lock("c") }],
         session: SESSION.into(),
@@ -237,7 +241,7 @@ fn seeds_of_requests() -> Vec<Vec<u8>> {
     let operations = [
         Request::OpenSession(open),
         Request::Acquire(acquire),
-        Request::Acquire(under),
+        Request::Acquire(session_acquire),
         Request::Acquire(convert),
         Request::Get(v1::GetRequest { name: name.clone(), ..Default::default() }),
         Request::List(v1::ListRequest { prefix: "a".into(), page_token: "161".into(), ..Default::default() }),
@@ -274,13 +278,13 @@ fn texts(data: &[u8]) -> bool {
             assert_eq!(validate::lease_id("lease", &id.to_string()).ok(), Some(id));
             true
         }),
-        1 => calls::fuzzing::page_token(text),
-        2 => calls::fuzzing::timeout(text),
+        1 => calls::fuzzing::check_page_token(text),
+        2 => calls::fuzzing::check_grpc_timeout(text),
         _ => dapr::lock_names(text),
     }
 }
 
-fn seeds_of_texts() -> Vec<Vec<u8>> {
+fn text_seeds() -> Vec<Vec<u8>> {
     let texts: [(u8, &str); 7] = [
         (0, "00112233445566778899aabbccddeeff"),
         (0, "0000000000000001"),
@@ -298,7 +302,7 @@ fn seeds_of_texts() -> Vec<Vec<u8>> {
 mod replay;
 
 #[test]
-fn kept_inputs_of_the_fuzz_targets_do_no_harm() {
+fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     replay::replay(&fuzz_dir, TARGETS);
 }

@@ -14,11 +14,11 @@
 
 mod accept;
 mod auth;
-mod calls;
-mod convert;
 #[cfg(feature = "counted")]
 #[doc(hidden)]
-pub mod counted;
+pub mod bench_support;
+mod calls;
+mod convert;
 mod dapr;
 mod error;
 #[cfg(any(test, fuzzing))]
@@ -36,7 +36,7 @@ mod watch;
 
 pub use error::CallError;
 pub use options::{
-    AppIdFrom, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
+    AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
     FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,
 };
 pub use server::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, Listeners};

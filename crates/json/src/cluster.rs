@@ -3,7 +3,7 @@
 use leasehold_proto::v1::{NodeStatus, StatusResponse};
 use serde::Serialize;
 
-use crate::{role_name, some_text};
+use crate::{non_empty, role_name};
 
 /// The status of a cluster.
 #[derive(Debug, Serialize)]
@@ -20,7 +20,7 @@ pub struct StatusJson<'a> {
     /// How many more nodes may fail. Absent if the cluster takes no commands.
     failures_tolerated: Option<u32>,
     /// While the secret is changed: whether all nodes have the same file, so that the next round may begin.
-    secret_round: Option<SecretRound>,
+    secret_round: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
 }
 
@@ -72,18 +72,18 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
         Self {
             id: node.id,
             address: &node.address,
-            peer_address: some_text(&node.peer_address),
+            peer_address: non_empty(&node.peer_address),
             role: role_name(node.role()),
             applied: node.applied,
             up: node.up,
             level_max: (node.level_max != 0).then_some(node.level_max),
             agreed_at: node.agreed_at,
             differs_at: node.differs_at,
-            version: some_text(version),
-            build: some_text(build),
+            version: non_empty(version),
+            build: non_empty(build),
             member_id: (node.member_id != 0).then_some(node.member_id),
             catching_up: node.catching_up,
-            encryption: some_text(&node.encryption),
+            encryption: non_empty(&node.encryption),
             secrets: (!node.secrets.is_empty()).then_some(&node.secrets),
             round_trips: node.round_trips.iter().map(|to| RoundTripJson { node: to.node, micros: to.micros }).collect(),
             clock_skew_ms: node.clock_skew_ms,
@@ -100,10 +100,10 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             level: status.level,
             cluster_id: &status.cluster_id,
             version: &status.version,
-            unavailable_reason: some_text(&status.trouble),
-            trouble: some_text(&status.trouble),
+            unavailable_reason: non_empty(&status.trouble),
+            trouble: non_empty(&status.trouble),
             failures_tolerated: status.failures_tolerated,
-            secret_round: SecretRound::of(&status.nodes),
+            secret_round: SecretRotation::from_nodes(&status.nodes),
             nodes: status.nodes.iter().map(Into::into).collect(),
         }
     }
@@ -112,17 +112,17 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
 /// How far a round is in which the nodes get another file with secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum SecretRound {
+pub enum SecretRotation {
     /// Some nodes have the old file, or cannot be asked.
     Open,
     /// All nodes have the same two secrets.
     Done,
 }
 
-impl SecretRound {
+impl SecretRotation {
     /// Returns `None` if all nodes that are up have one secret, or none: then nobody changes it.
     #[must_use]
-    pub fn of(nodes: &[NodeStatus]) -> Option<Self> {
+    pub fn from_nodes(nodes: &[NodeStatus]) -> Option<Self> {
         let up = || nodes.iter().filter(|node| node.up);
         let mut known = up().map(|node| &node.secrets).filter(|secrets| !secrets.is_empty());
         let first = known.next()?;
@@ -149,18 +149,18 @@ mod tests {
     }
 
     #[test]
-    fn a_round_is_done_when_all_nodes_have_the_same_two_secrets() {
-        let round = |secrets: &[&str]| SecretRound::of(&nodes(secrets));
+    fn rotation_step_is_done_when_all_nodes_have_same_two_secrets() {
+        let round = |secrets: &[&str]| SecretRotation::from_nodes(&nodes(secrets));
         assert_eq!(round(&["a", "a", "a"]), None);
         assert_eq!(round(&["a", "a", "-"]), None);
         assert_eq!(round(&["a", "a", "?"]), None);
         assert_eq!(round(&["own", "own"]), None);
         assert_eq!(round(&["?", "?"]), None);
-        assert_eq!(round(&["a b", "a", "a"]), Some(SecretRound::Open));
-        assert_eq!(round(&["a b", "a b", "-"]), Some(SecretRound::Open));
-        assert_eq!(round(&["a b", "a b", "?"]), Some(SecretRound::Open));
-        assert_eq!(round(&["a b", "b a"]), Some(SecretRound::Open));
-        assert_eq!(round(&["a b", "a b"]), Some(SecretRound::Done));
+        assert_eq!(round(&["a b", "a", "a"]), Some(SecretRotation::Open));
+        assert_eq!(round(&["a b", "a b", "-"]), Some(SecretRotation::Open));
+        assert_eq!(round(&["a b", "a b", "?"]), Some(SecretRotation::Open));
+        assert_eq!(round(&["a b", "b a"]), Some(SecretRotation::Open));
+        assert_eq!(round(&["a b", "a b"]), Some(SecretRotation::Done));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use leasehold_proto::v1::{EventType, Mode, Revision, WatchEvent};
 use serde::Serialize;
 
-use crate::{ModeJson, RevisionText, ValueJson, event_name, reason_name, some_text};
+use crate::{ModeJson, RevisionText, ValueJson, event_name, non_empty, reason_name};
 
 /// An event of a lock or a session.
 #[derive(Debug, Serialize)]
@@ -37,14 +37,14 @@ impl<'a> From<&'a WatchEvent> for EventJson<'a> {
             revision: RevisionText(event.revision.unwrap_or_default()).to_string(),
             at_ms: event.at_ms,
             namespace: &event.namespace,
-            name: some_text(&event.name),
+            name: non_empty(&event.name),
             token: token(event.token),
             replaced: token(event.replaced),
-            mode: has_mode.then(|| ModeJson::of(event.mode(), event.permits, event.limit)),
-            lease: some_text(&event.lease),
-            owner: some_text(&event.owner),
+            mode: has_mode.then(|| ModeJson::new(event.mode(), event.permits, event.limit)),
+            lease: non_empty(&event.lease),
+            owner: non_empty(&event.owner),
             reason: reason_name(event.reason()),
-            note: some_text(&event.note),
+            note: non_empty(&event.note),
             value: sets_value.then(|| event.value.as_slice().into()),
             version: sets_value.then_some(event.version),
         }
@@ -53,14 +53,14 @@ impl<'a> From<&'a WatchEvent> for EventJson<'a> {
 
 /// A message about the watch itself.
 #[derive(Debug, Serialize)]
-pub struct WatchJson {
+pub struct WatchControlJson {
     r#type: &'static str,
     revision: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     after: Option<String>,
 }
 
-impl WatchJson {
+impl WatchControlJson {
     /// All events after this revision follow.
     #[must_use]
     pub fn started(from: Revision) -> Self {

@@ -3,12 +3,12 @@
 use leasehold_proto::v1::{HistoryEntry, HistoryResponse, Mode};
 use serde::Serialize;
 
-use crate::{ModeJson, reason_name, some_text};
+use crate::{ModeJson, non_empty, reason_name};
 
 /// The current and recent holders of a lock.
 #[derive(Debug, Serialize)]
 pub struct HistoryJson<'a> {
-    entries: Vec<EntryJson<'a>>,
+    entries: Vec<HistoryEntryJson<'a>>,
     since_unix_ms: u64,
     now_unix_ms: u64,
     truncated: bool,
@@ -22,7 +22,7 @@ impl<'a> From<&'a HistoryResponse> for HistoryJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct EntryJson<'a> {
+struct HistoryEntryJson<'a> {
     token: Option<String>,
     owner: &'a str,
     #[serde(flatten)]
@@ -35,18 +35,18 @@ struct EntryJson<'a> {
     note: Option<&'a str>,
 }
 
-impl<'a> From<&'a HistoryEntry> for EntryJson<'a> {
+impl<'a> From<&'a HistoryEntry> for HistoryEntryJson<'a> {
     fn from(entry: &'a HistoryEntry) -> Self {
         Self {
             token: (entry.token != 0).then(|| entry.token.to_string()),
             owner: &entry.owner,
-            mode: (entry.mode() != Mode::Unspecified).then(|| ModeJson::of(entry.mode(), entry.permits, entry.limit)),
+            mode: (entry.mode() != Mode::Unspecified).then(|| ModeJson::new(entry.mode(), entry.permits, entry.limit)),
             waited_ms: entry.waited_ms,
             acquired_unix_ms: entry.acquired_unix_ms,
             held_ms: entry.held_ms,
             ended_unix_ms: entry.ended_unix_ms,
             reason: reason_name(entry.reason()),
-            note: some_text(&entry.note),
+            note: non_empty(&entry.note),
         }
     }
 }

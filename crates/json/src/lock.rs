@@ -3,7 +3,7 @@
 use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Waiter};
 use serde::Serialize;
 
-use crate::{ValueJson, mode_name, reason_name, some_text};
+use crate::{ValueJson, mode_name, non_empty, reason_name};
 
 /// A holder.
 #[derive(Debug, Serialize)]
@@ -30,12 +30,12 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
             token: holder.token.to_string(),
             owner: &holder.owner,
             lease: &holder.lease,
-            mode: ModeJson::of(holder.mode(), holder.permits, holder.limit),
+            mode: ModeJson::new(holder.mode(), holder.permits, holder.limit),
             held_ms: holder.held_ms,
             left_ms: holder.left_ms,
             metadata: &holder.metadata,
-            actor: some_text(&holder.actor),
-            principal: some_text(&holder.principal),
+            actor: non_empty(&holder.actor),
+            principal: non_empty(&holder.principal),
             version: holder.version,
             value: holder.value.as_slice().into(),
         }
@@ -55,7 +55,7 @@ pub struct ModeJson {
 impl ModeJson {
     /// Returns a mode. `permits` and `limit` count only for [`Mode::Permits`].
     #[must_use]
-    pub fn of(mode: Mode, permits: u32, limit: u32) -> Self {
+    pub fn new(mode: Mode, permits: u32, limit: u32) -> Self {
         let (permits, limit) = if mode == Mode::Permits { (Some(permits), Some(limit)) } else { (None, None) };
         Self { mode: mode_name(mode), permits, limit }
     }
@@ -81,7 +81,7 @@ impl<'a> GrantJson<'a> {
 impl<'a> From<&'a Grant> for GrantJson<'a> {
     fn from(grant: &'a Grant) -> Self {
         let mode = if grant.mode() == Mode::Unspecified { Mode::Exclusive } else { grant.mode() };
-        Self::new(&grant.name, ModeJson::of(mode, grant.permits, grant.limit), grant.token)
+        Self::new(&grant.name, ModeJson::new(mode, grant.permits, grant.limit), grant.token)
     }
 }
 
@@ -104,11 +104,11 @@ impl<'a> From<&'a Waiter> for WaiterJson<'a> {
         Self {
             position: waiter.position,
             owner: &waiter.owner,
-            mode: ModeJson::of(waiter.mode(), waiter.permits, waiter.limit),
+            mode: ModeJson::new(waiter.mode(), waiter.permits, waiter.limit),
             waited_ms: waiter.waited_ms,
             left_ms: waiter.left_ms,
-            lease: some_text(&waiter.lease),
-            actor: some_text(&waiter.actor),
+            lease: non_empty(&waiter.lease),
+            actor: non_empty(&waiter.actor),
             metadata: &waiter.metadata,
             converts: (waiter.converts != 0).then(|| waiter.converts.to_string()),
         }

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revisions_are_read_as_they_are_printed() {
+    fn revision_round_trips_through_string() {
         for text in ["12.0", "12.7", "12"] {
             assert_eq!(text.parse::<RevisionText>().unwrap().to_string(), text);
         }

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_text_where_they_can_be() {
+    fn value_is_serialized_as_text_if_utf8_else_as_hex() {
         let json = |value: &[u8]| serde_json::to_string(&ValueJson::from(value)).unwrap();
         assert_eq!(json(b"10.0.0.7"), r#"{"value":"10.0.0.7"}"#);
         assert_eq!(json(&[0xff, 0x01]), r#"{"value":null,"value_hex":"ff01"}"#);

@@ -8,12 +8,12 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_consensus::AUDIT;
+use leasehold_consensus::AUDIT_TARGET;
 
 /// Lines that wait to be written, at most.
-const QUEUED_MAX: usize = 1_024;
+const QUEUED_LINES_MAX: usize = 1_024;
 /// How long a process that ends waits for its last lines.
-const FINISH_MAX: Duration = Duration::from_secs(1);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The queue of the process.
 static QUEUE: OnceLock<AuditLog> = OnceLock::new();
@@ -28,7 +28,7 @@ enum Message {
 #[derive(Clone)]
 pub(crate) struct AuditLog {
     queue: SyncSender<Message>,
-    lost: Arc<AtomicU64>,
+    lost_lines: Arc<AtomicU64>,
 }
 
 impl AuditLog {
@@ -39,10 +39,10 @@ impl AuditLog {
     }
 
     fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
-        let (queue, lines) = sync_channel(QUEUED_MAX);
-        let log = Self { queue, lost: Arc::default() };
-        let lost = Arc::clone(&log.lost);
-        std::thread::Builder::new().name("audit".to_owned()).spawn(move || write_all(out, &lines, &lost))?;
+        let (queue, lines) = sync_channel(QUEUED_LINES_MAX);
+        let log = Self { queue, lost_lines: Arc::default() };
+        let lost = Arc::clone(&log.lost_lines);
+        std::thread::Builder::new().name("audit".to_owned()).spawn(move || run_writer(out, &lines, &lost))?;
         Ok(log)
     }
 
@@ -50,7 +50,7 @@ impl AuditLog {
         let (done, written) = sync_channel(1);
         if self.queue.try_send(Message::Finish(done)).is_ok() {
             // Late or not, the process ends.
-            let _written = written.recv_timeout(FINISH_MAX);
+            let _written = written.recv_timeout(FINISH_TIMEOUT);
         }
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn finish() {
 impl Write for AuditLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Err(TrySendError::Full(_)) = self.queue.try_send(Message::Line(line.to_vec())) {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.lost_lines.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
     }
@@ -76,7 +76,7 @@ impl Write for AuditLog {
     }
 }
 
-fn write_all(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) {
+fn run_writer(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) {
     for message in lines {
         match message {
             Message::Line(line) => {
@@ -84,11 +84,11 @@ fn write_all(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) {
                 let _written = out.write_all(&line);
                 let lost = lost.swap(0, Ordering::Relaxed);
                 if lost > 0 {
-                    let _written = writeln!(out, r#"{{"act":"lose_lines","lost":{lost},"target":"{AUDIT}"}}"#);
+                    let _written = writeln!(out, r#"{{"act":"lose_lines","lost":{lost},"target":"{AUDIT_TARGET}"}}"#);
                 }
             }
             Message::Finish(done) => {
-                let _gone = done.send(());
+                let _sent = done.send(());
             }
         }
     }
@@ -101,15 +101,15 @@ mod tests {
     use super::*;
 
     /// Writes nothing before the test lets it.
-    struct Stuck {
-        free: Receiver<()>,
+    struct BlockedWriter {
+        unblock: Receiver<()>,
         lines: Sender<String>,
     }
 
-    impl Write for Stuck {
+    impl Write for BlockedWriter {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             // The first call waits for the test. Then the sender is gone.
-            let _freed = self.free.recv();
+            let _unblocked = self.unblock.recv();
             self.lines.send(String::from_utf8_lossy(line).into_owned()).unwrap();
             Ok(line.len())
         }
@@ -120,19 +120,19 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_reader_and_lost_lines_are_counted() {
-        let ((hold, free), (lines, written)) = (channel(), channel());
-        let mut log = AuditLog::start(Stuck { free, lines }).unwrap();
-        let count = QUEUED_MAX + 100;
+    fn blocked_output_drops_and_counts_lines_without_blocking_logger() {
+        let ((unblock_sender, unblock), (lines, written)) = (channel(), channel());
+        let mut log = AuditLog::start(BlockedWriter { unblock, lines }).unwrap();
+        let count = QUEUED_LINES_MAX + 100;
         for number in 0..count {
             log.write_all(format!("{number}\n").as_bytes()).unwrap();
         }
-        drop((hold, log));
+        drop((unblock_sender, log));
         let written: String = written.iter().collect();
-        let (kept, told): (Vec<&str>, Vec<&str>) = written.lines().partition(|line| !line.contains("lost"));
-        let [told] = told[..] else { panic!("one line tells of the lost ones: {told:?}") };
-        assert!(kept.len() >= QUEUED_MAX && kept[0] == "0", "{}", kept.len());
+        let (kept, loss_report): (Vec<&str>, Vec<&str>) = written.lines().partition(|line| !line.contains("lost"));
+        let [loss_report] = loss_report[..] else { panic!("one line tells of the lost ones: {loss_report:?}") };
+        assert!(kept.len() >= QUEUED_LINES_MAX && kept[0] == "0", "{}", kept.len());
         let lost = count - kept.len();
-        assert_eq!(told, format!(r#"{{"act":"lose_lines","lost":{lost},"target":"audit"}}"#));
+        assert_eq!(loss_report, format!(r#"{{"act":"lose_lines","lost":{lost},"target":"audit"}}"#));
     }
 }

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
-use leasehold_bench::BenchVerb;
-use leasehold_cli::args::{duration, longer_than_nothing};
+use leasehold_bench::BenchCommand;
+use leasehold_cli::args::{parse_duration, parse_nonzero_duration};
 use leasehold_client::{SessionId, TTL_DEFAULT};
 use leasehold_platform::settings;
 
-use crate::dev::DevArgs;
-use crate::reaper::{LaunchArgs, ReaperArgs};
-use crate::serve::ServeArgs;
-use crate::verbs::{
+use crate::commands::{
     AccessLocksArgs, AccessLsArgs, AcquireArgs, BUNDLE_HELP, BackupArgs, BundleArgs, CAN_STOP_HELP, CanStopArgs,
     CheckArgs, CompletionsArgs, ConvertArgs, DebugLogArgs, DemoArgs, ElectArgs, ForceReleaseArgs, GetArgs, GrantArgs,
     HEALTH_HELP, HealthArgs, HistoryArgs, KeepAliveArgs, LimitsGetArgs, LimitsSetArgs, LockArgs, LsArgs, ManArgs,
     ObserveArgs, RaiseLevelArgs, ReleaseArgs, RemoveArgs, RenewArgs, RequireArgs, RevokeArgs, RotateArgs, SecretArgs,
     SessionArgs, SessionLsArgs, SessionOpenArgs, SetValueArgs, StatusArgs, TransferLeaderArgs, WatchArgs,
 };
+use crate::dev::DevArgs;
+use crate::reaper::{LaunchArgs, ReaperArgs};
+use crate::serve::ServeArgs;
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
 #[derive(Debug, Parser)]
@@ -30,11 +30,11 @@ use crate::verbs::{
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: CliCommand,
 }
 
 /// The help that the author of CMD needs.
-const COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
+const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
  LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per lock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
  any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET messages are \
@@ -44,7 +44,7 @@ const COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK
  that leasehold also received, leasehold terminates with the same signal.";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum CliCommand {
     /// Run a development node on loopback, with temporary data
     Dev(DevArgs),
     /// Run a node, standalone or as part of a cluster
@@ -54,13 +54,13 @@ pub(crate) enum Verb {
     Demo(DemoArgs),
     /// Inspect and manage the cluster
     #[command(subcommand)]
-    Cluster(ClusterVerb),
+    Cluster(ClusterCommand),
     /// Show and change limits
     #[command(subcommand)]
-    Limits(LimitsVerb),
+    Limits(LimitsCommand),
     /// Manage access tokens and roles
     #[command(subcommand)]
-    Access(AccessVerb),
+    Access(AccessCommand),
     /// Acquire one or more locks; waits indefinitely unless --try or --wait is set
     Acquire(AcquireArgs),
     /// Upgrade or downgrade a held lock without releasing it
@@ -86,24 +86,24 @@ pub(crate) enum Verb {
     /// Stream lock and session events, one per line
     Watch(WatchArgs),
     /// Run a command while holding one or more locks
-    #[command(after_help = COMMAND_HELP)]
+    #[command(after_help = CHILD_COMMAND_HELP)]
     Lock(LockArgs),
     /// Wait to be elected leader, run a command, then resign
-    #[command(after_help = COMMAND_HELP)]
+    #[command(after_help = CHILD_COMMAND_HELP)]
     Elect(ElectArgs),
     /// Print an election's current leader and every change of leader
     Observe(ObserveArgs),
     /// Manage sessions: keep many locks alive with a single lease
     #[command(subcommand)]
-    Session(SessionVerb),
+    Session(SessionCommand),
     /// Generate a cluster secret for TLS, or print its CA certificate
     Secret(SecretArgs),
     /// Benchmark a cluster, or compare it with other systems
     #[command(subcommand)]
-    Bench(BenchVerb),
+    Bench(BenchCommand),
     /// Collect data for a bug report, or inspect the data of a stopped node
     #[command(subcommand)]
-    Debug(DebugVerb),
+    Debug(DebugCommand),
     /// Print a shell completion script
     Completions(CompletionsArgs),
     /// Print the man pages, or write them to a directory
@@ -120,7 +120,7 @@ pub(crate) enum Verb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClusterVerb {
+pub(crate) enum ClusterCommand {
     /// Show the members, the leader and each member's applied index
     Status(StatusArgs),
     /// Check that all nodes are up and have caught up; the exit code is the result
@@ -140,7 +140,7 @@ pub(crate) enum ClusterVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum LimitsVerb {
+pub(crate) enum LimitsCommand {
     /// Show limits and current usage
     Get(LimitsGetArgs),
     /// Change the given limits; all others keep their values
@@ -148,7 +148,7 @@ pub(crate) enum LimitsVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum AccessVerb {
+pub(crate) enum AccessCommand {
     /// Create an access token and print it
     Grant(GrantArgs),
     /// List the principals that have a token or a configured password
@@ -165,7 +165,7 @@ pub(crate) enum AccessVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum SessionVerb {
+pub(crate) enum SessionCommand {
     /// Open a session and print its id; it expires unless renewed with `keep-alive` or `renew`
     Open(SessionOpenArgs),
     /// Keep a session alive until it is lost or this process exits; with --once, renew it once
@@ -179,7 +179,7 @@ pub(crate) enum SessionVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DebugVerb {
+pub(crate) enum DebugCommand {
     /// Create a support bundle with versions, settings, status, metrics and logs, but no secrets
     #[command(after_help = BUNDLE_HELP)]
     Bundle(Box<BundleArgs>),
@@ -194,7 +194,7 @@ pub(crate) struct WaitArgs {
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) try_once: bool,
     /// Wait at most this long, then exit 75; 0s is the same as --try
-    #[arg(long, value_parser = duration, value_name = "DUR")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(crate) wait: Option<Duration>,
     /// Do not print a message if the lock is held by another client; check the exit code instead
     #[arg(short, long)]
@@ -203,7 +203,7 @@ pub(crate) struct WaitArgs {
 
 /// What others see of the holder.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct SelfArgs {
+pub(crate) struct HolderArgs {
     /// Holder name shown to other clients (default: user@host:pid, or the session's owner)
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) owner: Option<String>,
@@ -217,7 +217,7 @@ pub(crate) struct SelfArgs {
 
 /// How a lock is acquired.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct TakeArgs {
+pub(crate) struct LockRequestArgs {
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
     /// Acquire in shared mode, alongside other --shared holders (readers)
@@ -230,19 +230,19 @@ pub(crate) struct TakeArgs {
     #[arg(long, requires = "permits", value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Lease TTL: the lock expires unless renewed within this time (default: 30s)
-    #[arg(long, value_parser = longer_than_nothing, value_name = "DUR", conflicts_with = "session")]
+    #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR", conflicts_with = "session")]
     ttl: Option<Duration>,
     /// Attach the lock to this session (an id from `session open`)
-    #[arg(long, value_parser = session_id, value_name = "ID")]
+    #[arg(long, value_parser = parse_session_id, value_name = "ID")]
     pub(crate) session: Option<SessionId>,
     /// Thread or task that makes the request, for deadlock detection
     #[arg(long, requires = "session", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) actor: Option<String>,
     /// How long the lock stays unavailable after it expires or is force-released
-    #[arg(long, value_parser = duration, value_name = "DUR")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(crate) lock_delay: Option<Duration>,
     #[command(flatten)]
-    pub(crate) who: SelfArgs,
+    pub(crate) who: HolderArgs,
 }
 
 impl WaitArgs {
@@ -250,19 +250,19 @@ impl WaitArgs {
         use leasehold_client::Wait;
         match (self.try_once, self.wait) {
             (true, _) | (false, Some(Duration::ZERO)) => Wait::Try,
-            (false, Some(span)) => Wait::For(span),
+            (false, Some(timeout)) => Wait::For(timeout),
             (false, None) => Wait::Forever,
         }
     }
 }
 
-impl TakeArgs {
+impl LockRequestArgs {
     pub(crate) fn ttl(&self) -> Duration {
         self.ttl.unwrap_or(TTL_DEFAULT)
     }
 
     /// The locks with these names, all in the same mode.
-    pub(crate) fn specs(&self, names: &[String]) -> Vec<leasehold_client::LockSpec> {
+    pub(crate) fn lock_specs(&self, names: &[String]) -> Vec<leasehold_client::LockSpec> {
         use leasehold_client::{LockMode, LockSpec};
         let mode = match (self.shared, self.permits, self.limit) {
             (true, ..) => LockMode::Shared,
@@ -273,8 +273,8 @@ impl TakeArgs {
     }
 }
 
-pub(crate) fn session_id(text: &str) -> Result<SessionId, leasehold_client::Error> {
-    settings::trimmed(text).parse()
+pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, leasehold_client::Error> {
+    settings::trim_whitespace(text).parse()
 }
 
 #[cfg(test)]
@@ -285,41 +285,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn cli_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
-    fn acquire(line: &[&str]) -> TakeArgs {
-        let cli = Cli::try_parse_from(["leasehold", "acquire", "a"].iter().chain(line)).unwrap();
-        let Verb::Acquire(args) = cli.verb else { panic!("acquire") };
+    fn parse_acquire(flags: &[&str]) -> LockRequestArgs {
+        let cli = Cli::try_parse_from(["leasehold", "acquire", "a"].iter().chain(flags)).unwrap();
+        let CliCommand::Acquire(args) = cli.verb else { panic!("acquire") };
         args.take
     }
 
     #[test]
-    fn the_defaults_are_an_exclusive_lock_the_librarys_ttl_and_a_wait_without_end() {
-        let take = acquire(&[]);
-        assert_eq!(take.ttl(), TTL_DEFAULT);
-        assert_eq!(take.wait.wait(), leasehold_client::Wait::Forever);
-        assert_eq!(take.specs(&["a".into()])[0].mode, LockMode::Exclusive);
+    fn acquire_defaults_to_exclusive_mode_default_ttl_and_unlimited_wait() {
+        let request = parse_acquire(&[]);
+        assert_eq!(request.ttl(), TTL_DEFAULT);
+        assert_eq!(request.wait.wait(), leasehold_client::Wait::Forever);
+        assert_eq!(request.lock_specs(&["a".into()])[0].mode, LockMode::Exclusive);
     }
 
     #[test]
-    fn the_mode_is_that_of_all_names() {
-        let specs = acquire(&["--permits", "2", "--limit", "5"]).specs(&["a".into(), "b".into()]);
+    fn mode_flags_apply_to_all_lock_names() {
+        let specs = parse_acquire(&["--permits", "2", "--limit", "5"]).lock_specs(&["a".into(), "b".into()]);
         assert!(specs.iter().all(|spec| spec.mode == LockMode::Permits { permits: 2, limit: 5 }), "{specs:?}");
-        assert_eq!(acquire(&["--shared"]).specs(&["a".into()])[0].mode, LockMode::Shared);
+        assert_eq!(parse_acquire(&["--shared"]).lock_specs(&["a".into()])[0].mode, LockMode::Shared);
     }
 
     #[test]
-    fn a_wait_of_nothing_is_a_try() {
-        let none = acquire(&["--wait", "0s"]);
-        assert_eq!(none.wait.wait(), leasehold_client::Wait::Try);
+    fn zero_wait_is_equivalent_to_try() {
+        let request = parse_acquire(&["--wait", "0s"]);
+        assert_eq!(request.wait.wait(), leasehold_client::Wait::Try);
     }
 
     #[test]
-    fn everything_after_the_dashes_belongs_to_the_command() {
+    fn arguments_after_double_dash_go_to_child_command() {
         let cli = Cli::try_parse_from(["leasehold", "lock", "a", "--try", "--", "cmd", "--try", "-o", "json"]).unwrap();
-        let Verb::Lock(args) = cli.verb else { panic!("lock") };
+        let CliCommand::Lock(args) = cli.verb else { panic!("lock") };
         assert_eq!(args.names, ["a"]);
         assert_eq!(args.command, ["cmd", "--try", "-o", "json"]);
     }

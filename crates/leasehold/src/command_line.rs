@@ -11,20 +11,21 @@ use std::ffi::{OsStr, OsString};
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
-use leasehold_cli::args::duration;
+use leasehold_cli::args::parse_duration;
 use leasehold_cli::exit::{self, Failure};
-use leasehold_platform::settings::{self, Cleaned, Removed, VERBATIM};
+use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
-use crate::cli::{Cli, Verb};
+use crate::cli::{Cli, CliCommand};
 
 /// Variables that take any text. No error can tell the user that quotes or blanks around it were removed, so a remark
 /// does.
-const NAMES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
+const NAME_VARIABLES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
 /// Variables that are lists with commas.
-const LISTS: [&str; 4] = ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
+const LIST_VARIABLES: [&str; 4] =
+    ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
 
 /// Variables that are paths. A path may have odd characters in it. If it is wrong, opening it fails.
-const PATHS: [&str; 9] = [
+const PATH_VARIABLES: [&str; 9] = [
     "LEASEHOLD_CONFIG",
     "LEASEHOLD_CONSOLE_PASSWORD_FILE",
     "LEASEHOLD_DATA_DIR",
@@ -37,117 +38,119 @@ const PATHS: [&str; 9] = [
 ];
 
 /// Variables that are passwords. They may have any characters in them, and no error shows them.
-const SECRETS: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
+const SECRET_VARIABLES: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
 
 /// Variables that were renamed, with their former names. The former name counts if the new one is not set.
-const RENAMED: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_QUIET")];
+const RENAMED_VARIABLES: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_QUIET")];
 
-const PREFIX: &str = "LEASEHOLD_";
+const VARIABLE_PREFIX: &str = "LEASEHOLD_";
 /// Variables without a flag: the filter of the log, those that `lock` sets for its command, and the one that names the
 /// program to the scripts in `deploy`.
-const OTHER_VARIABLES: [&str; 6] = ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "BIN"];
+const VARIABLES_WITHOUT_FLAG: [&str; 6] = ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "BIN"];
 
 /// The verb, and remarks for the user on how the command line was read.
 #[derive(Debug)]
 pub(crate) struct CommandLine {
-    pub(crate) verb: Verb,
+    pub(crate) subcommand: CliCommand,
     /// Remarks on the settings of a node are in its arguments instead.
-    pub(crate) remarks: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Why no verb is run.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum CommandLineError {
     /// An error in the command line, or a help text that was asked for.
-    Line(clap::Error),
+    Clap(clap::Error),
     Variable(Failure),
 }
 
 /// Where each setting of a node comes from: a flag or a variable. Names are those of clap, such as `data_dir`.
 #[derive(Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct SettingSources {
     flags: BTreeSet<String>,
     variables: BTreeMap<String, (String, OsString)>,
     /// Remarks that the node logs.
-    pub(crate) remarks: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
-impl Given {
+impl SettingSources {
     /// The variable that a setting comes from.
-    pub(crate) fn variable(&self, setting: &str) -> Option<&str> {
+    pub(crate) fn variable_name(&self, setting: &str) -> Option<&str> {
         self.variables.get(&setting.replace('-', "_")).map(|(name, _)| name.as_str())
     }
 
     /// The text of that variable as it was set, with quotes and blanks.
-    pub(crate) fn raw(&self, setting: &str) -> Option<&OsStr> {
+    pub(crate) fn raw_value(&self, setting: &str) -> Option<&OsStr> {
         self.variables.get(&setting.replace('-', "_")).map(|(_, raw)| raw.as_os_str())
     }
 
-    pub(crate) fn by_flag(&self, setting: &str) -> bool {
+    pub(crate) fn is_set_by_flag(&self, setting: &str) -> bool {
         self.flags.contains(&setting.replace('-', "_"))
     }
 }
 
 /// A variable that is set and that stands in for a flag of some verb.
 #[derive(Debug)]
-struct Variable {
+struct EnvVariable {
     name: String,
     flag: String,
     raw: OsString,
     /// The value for the flag, if there is one. The error says why the variable cannot be used.
-    meaning: Result<Option<Meaning>, String>,
+    value: Result<Option<CleanedValue>, String>,
 }
 
 #[derive(Debug)]
-struct Meaning {
+struct CleanedValue {
     text: OsString,
-    removed: Option<Removed>,
+    removed: Option<RemovedChars>,
 }
 
 /// Reads the command line and the environment of this process.
-pub(crate) fn read() -> Result<CommandLine, Refusal> {
-    let mut line = read_from(std::env::args_os().collect(), &|name| std::env::var_os(name))?;
-    let set = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let misspelt = set.filter_map(|name| misspelt(&name));
-    match &mut line.verb {
-        Verb::Serve(args) => args.given.remarks.extend(misspelt),
-        _ => line.remarks.extend(misspelt),
+pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
+    let mut line = parse_from(std::env::args_os().collect(), &|name| std::env::var_os(name))?;
+    let variable_names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let typo_warnings = variable_names.filter_map(|name| misspelled_variable_warning(&name));
+    match &mut line.subcommand {
+        CliCommand::Serve(args) => args.given.warnings.extend(typo_warnings),
+        _ => line.warnings.extend(typo_warnings),
     }
     Ok(line)
 }
 
 /// A remark on a variable that is not read, but has nearly the name of one that is.
-fn misspelt(name: &str) -> Option<String> {
+fn misspelled_variable_warning(name: &str) -> Option<String> {
     let upper = name.to_uppercase().replace('-', "_");
-    if !upper.starts_with(PREFIX) || upper.ends_with(VERBATIM) {
+    if !upper.starts_with(VARIABLE_PREFIX) || upper.ends_with(VERBATIM_SUFFIX) {
         return None;
     }
-    let mut known: BTreeSet<String> = OTHER_VARIABLES.iter().map(|name| PREFIX.to_owned() + name).collect();
-    known.extend(RENAMED.map(|(_, former)| former.to_owned()));
+    let mut known: BTreeSet<String> =
+        VARIABLES_WITHOUT_FLAG.iter().map(|name| VARIABLE_PREFIX.to_owned() + name).collect();
+    known.extend(RENAMED_VARIABLES.map(|(_, former)| former.to_owned()));
     collect_variables(&Cli::command(), &mut known);
     if known.contains(name) {
         return None;
     }
-    let near = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
-    let right = near.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
-    Some(format!("ignoring unknown variable {name}: did you mean {right}?"))
+    let candidates = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
+    let suggestion = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
+    Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
 }
 
 fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
     known.extend(command.get_arguments().filter_map(|flag| flag.get_env()?.to_str().map(str::to_owned)));
-    command.get_subcommands().for_each(|verb| collect_variables(verb, known));
+    command.get_subcommands().for_each(|subcommand| collect_variables(subcommand, known));
 }
 
 /// Removes empty `--namespace` flags. They come from scripts with an unset variable, and mean the environment's
 /// namespace or the default. Only `limits` and `access` refuse them, because they change something for a namespace.
 fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
-    if line.get(1).is_some_and(|verb| verb == "limits" || verb == "access") {
+    if line.get(1).is_some_and(|subcommand| subcommand == "limits" || subcommand == "access") {
         return line;
     }
     let mut kept: Vec<OsString> = Vec::with_capacity(line.len());
     let mut rest = line.into_iter();
     while let Some(word) = rest.next() {
-        let is_empty = |value: &OsString| value.to_str().is_some_and(|value| settings::trimmed(value).is_empty());
+        let is_empty =
+            |value: &OsString| value.to_str().is_some_and(|value| settings::trim_whitespace(value).is_empty());
         if word == "--" {
             kept.push(word);
             break;
@@ -164,188 +167,201 @@ fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     kept
 }
 
-fn read_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) -> Result<CommandLine, Refusal> {
+fn parse_from(line: Vec<OsString>, lookup: &dyn Fn(&str) -> Option<OsString>) -> Result<CommandLine, CommandLineError> {
     let line = without_empty_namespace(line);
     let mut variables = Vec::new();
-    let mut command = put_in(Cli::command(), lookup, &mut variables);
+    let mut command = apply_env_defaults(Cli::command(), lookup, &mut variables);
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
-        Err(error) if error.use_stderr() => return Err(Refusal::Line(error)),
+        Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(error)),
         // Help shows the variables as they are set, not as defaults.
-        Err(help) => return Err(Refusal::Line(Cli::command().try_get_matches_from(line).err().unwrap_or(help))),
+        Err(help) => {
+            return Err(CommandLineError::Clap(Cli::command().try_get_matches_from(line).err().unwrap_or(help)));
+        }
     };
-    let (mut given, mut remarks) = what_was_given(&command, &matches, &variables)?;
-    let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| Refusal::Line(error.format(&mut command)))?;
-    let mut verb = cli.verb;
-    if let Verb::Serve(args) = &mut verb {
-        given.remarks = std::mem::take(&mut remarks);
-        args.given = given;
+    let (mut sources, mut warnings) = collect_setting_sources(&command, &matches, &variables)?;
+    let cli =
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| CommandLineError::Clap(error.format(&mut command)))?;
+    let mut subcommand = cli.verb;
+    if let CliCommand::Serve(args) = &mut subcommand {
+        sources.warnings = std::mem::take(&mut warnings);
+        args.given = sources;
     }
-    Ok(CommandLine { verb, remarks })
+    Ok(CommandLine { subcommand, warnings })
 }
 
 /// Gives every flag the value of its variable as a default, and collects the variables that are set.
-fn put_in(command: Command, lookup: &dyn Fn(&str) -> Option<OsString>, variables: &mut Vec<Variable>) -> Command {
+fn apply_env_defaults(
+    command: Command,
+    lookup: &dyn Fn(&str) -> Option<OsString>,
+    variables: &mut Vec<EnvVariable>,
+) -> Command {
     let command = command.mut_args(|flag| {
         let Some(name) = flag.get_env().and_then(OsStr::to_str).map(str::to_owned) else { return flag };
         let id = flag.get_id().to_string();
         let flag = flag.env(None);
         let read = |name: &str| {
             let raw = lookup(name)?;
-            let meaning = meaning(&flag, name, &raw, lookup);
-            (!matches!(meaning, Ok(None))).then(|| (name.to_owned(), raw, meaning))
+            let value = parse_variable(&flag, name, &raw, lookup);
+            (!matches!(value, Ok(None))).then(|| (name.to_owned(), raw, value))
         };
-        let former = || read(RENAMED.iter().find(|(new, _)| *new == name)?.1);
-        let Some((name, raw, meaning)) = read(&name).or_else(former) else { return flag };
-        let text = meaning.as_ref().ok().and_then(Option::as_ref).map(|meaning| meaning.text.clone());
-        variables.push(Variable { name, flag: id, raw, meaning });
+        let former = || read(RENAMED_VARIABLES.iter().find(|(new, _)| *new == name)?.1);
+        let Some((name, raw, value)) = read(&name).or_else(former) else { return flag };
+        let text = value.as_ref().ok().and_then(Option::as_ref).map(|value| value.text.clone());
+        variables.push(EnvVariable { name, flag: id, raw, value });
         match text {
             // clap keeps defaults for as long as the program runs.
             Some(text) => flag.default_value(&*Box::leak(text.into_boxed_os_str())),
             None => flag,
         }
     });
-    command.mut_subcommands(|verb| put_in(verb, lookup, variables))
+    command.mut_subcommands(|subcommand| apply_env_defaults(subcommand, lookup, variables))
 }
 
-fn meaning(
+fn parse_variable(
     flag: &Arg,
     name: &str,
     raw: &OsString,
     lookup: &dyn Fn(&str) -> Option<OsString>,
-) -> Result<Option<Meaning>, String> {
+) -> Result<Option<CleanedValue>, String> {
     let cleaned = match raw.to_str() {
         // Paths need not be UTF-8.
-        None => Some(Meaning { text: raw.clone(), removed: None }),
-        Some(text) if SECRETS.contains(&name) => {
-            let is_empty = settings::clean_address(text).is_empty();
-            (!is_empty).then(|| Meaning { text: raw.clone(), removed: None })
+        None => Some(CleanedValue { text: raw.clone(), removed: None }),
+        Some(text) if SECRET_VARIABLES.contains(&name) => {
+            let is_empty = settings::trim_quotes_and_whitespace(text).is_empty();
+            (!is_empty).then(|| CleanedValue { text: raw.clone(), removed: None })
         }
-        Some(text) if LISTS.contains(&name) => {
+        Some(text) if LIST_VARIABLES.contains(&name) => {
             let list = settings::clean_list(text).map_err(|flaw| flaw.to_string())?;
-            Some(list).filter(|list| !list.is_empty()).map(|list| Meaning { text: list.into(), removed: None })
+            Some(list).filter(|list| !list.is_empty()).map(|list| CleanedValue { text: list.into(), removed: None })
         }
         Some(_) => {
-            let verbatim = lookup(&(name.to_owned() + VERBATIM));
-            match settings::variable_text(raw, verbatim.as_ref()) {
-                Err(_) if PATHS.contains(&name) => Some(Meaning { text: raw.clone(), removed: None }),
+            let verbatim = lookup(&(name.to_owned() + VERBATIM_SUFFIX));
+            match settings::clean_env_value(raw, verbatim.as_ref()) {
+                Err(_) if PATH_VARIABLES.contains(&name) => Some(CleanedValue { text: raw.clone(), removed: None }),
                 Err(flaw) => return Err(flaw.to_string()),
-                Ok(cleaned) => cleaned.map(|Cleaned { text, removed }| Meaning { text: text.into(), removed }),
+                Ok(cleaned) => cleaned.map(|CleanedText { text, removed }| CleanedValue { text: text.into(), removed }),
             }
         }
     };
-    if let Some(meaning) = &cleaned {
-        let mut typed = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
-        typed.push(&meaning.text);
+    if let Some(value) = &cleaned {
+        let mut argument = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
+        argument.push(&value.text);
         // clap does not check defaults, so the flag alone parses the value first.
-        let alone = Command::new("flag").no_binary_name(true).arg(flag.clone().requires(Resettable::<Id>::Reset));
-        alone.try_get_matches_from([typed]).map_err(|error| {
-            let told = error.to_string();
-            let told = told.split("\n\n").next().unwrap_or_default();
-            told.strip_prefix("error: ").unwrap_or(told).to_owned()
+        let flag_parser = Command::new("flag").no_binary_name(true).arg(flag.clone().requires(Resettable::<Id>::Reset));
+        flag_parser.try_get_matches_from([argument]).map_err(|error| {
+            let message = error.to_string();
+            let message = message.split("\n\n").next().unwrap_or_default();
+            message.strip_prefix("error: ").unwrap_or(message).to_owned()
         })?;
     }
     Ok(cleaned)
 }
 
 /// Finds the flags and variables that the verb takes its arguments from.
-fn what_was_given(
+fn collect_setting_sources(
     command: &Command,
     matches: &ArgMatches,
-    variables: &[Variable],
-) -> Result<(Given, Vec<String>), Refusal> {
+    variables: &[EnvVariable],
+) -> Result<(SettingSources, Vec<String>), CommandLineError> {
     let (mut command, mut matches) = (command, matches);
     while let Some((name, inner)) = matches.subcommand()
-        && let Some(verb) = command.find_subcommand(name)
+        && let Some(subcommand) = command.find_subcommand(name)
     {
-        (command, matches) = (verb, inner);
+        (command, matches) = (subcommand, inner);
     }
-    let typed: BTreeSet<String> = matches
+    let explicit_flags: BTreeSet<String> = matches
         .ids()
         .map(ToString::to_string)
         .filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine))
         .collect();
-    let (mut given, mut remarks) = (Given::default(), Vec::new());
-    for flag in command.get_arguments().map(|flag| flag.get_id().as_str()).filter(|flag| !typed.contains(*flag)) {
+    let (mut sources, mut warnings) = (SettingSources::default(), Vec::new());
+    for flag in
+        command.get_arguments().map(|flag| flag.get_id().as_str()).filter(|flag| !explicit_flags.contains(*flag))
+    {
         let Some(variable) = variables.iter().find(|variable| variable.flag == flag) else { continue };
-        match &variable.meaning {
-            Err(problem) => return Err(Refusal::Variable(Failure::usage(format!("{}: {problem}", variable.name)))),
+        match &variable.value {
+            Err(problem) => {
+                return Err(CommandLineError::Variable(Failure::usage(format!("{}: {problem}", variable.name))));
+            }
             Ok(None) => continue,
-            Ok(Some(meaning)) => remarks.extend(remark(&variable.name, meaning)),
+            Ok(Some(value)) => warnings.extend(variable_warning(&variable.name, value)),
         }
         // The arguments may be logged.
-        let raw = if SECRETS.contains(&variable.name.as_str()) { OsString::new() } else { variable.raw.clone() };
-        given.variables.insert(flag.to_owned(), (variable.name.clone(), raw));
+        let raw =
+            if SECRET_VARIABLES.contains(&variable.name.as_str()) { OsString::new() } else { variable.raw.clone() };
+        sources.variables.insert(flag.to_owned(), (variable.name.clone(), raw));
     }
-    if typed.contains("output")
+    if explicit_flags.contains("output")
         && matches.get_raw("output").and_then(Iterator::last).is_some_and(|format| format.eq_ignore_ascii_case("json"))
     {
-        exit::tell_programs();
+        exit::enable_json_errors();
     }
-    if typed.contains("namespace")
+    if explicit_flags.contains("namespace")
         && let Some(name) = matches.get_raw("namespace").and_then(Iterator::last).and_then(OsStr::to_str)
     {
-        remarks.extend(remark_on_name("--namespace", name));
+        warnings.extend(name_warning("--namespace", name));
     }
-    if typed.contains("names") {
+    if explicit_flags.contains("names") {
         let names: Vec<&str> = matches.get_raw("names").into_iter().flatten().filter_map(OsStr::to_str).collect();
-        remarks.extend(names.iter().copied().filter_map(remark_on_lock));
-        let span =
-            names.iter().skip(1).find(|name| name.starts_with(|c: char| c.is_ascii_digit()) && duration(name).is_ok());
-        remarks.extend(
-            span.map(|span| format!("{span} is treated as another lock name: to set the TTL, use --ttl {span}")),
-        );
+        warnings.extend(names.iter().copied().filter_map(lock_name_warning));
+        let ttl = names
+            .iter()
+            .skip(1)
+            .find(|name| name.starts_with(|c: char| c.is_ascii_digit()) && parse_duration(name).is_ok());
+        warnings
+            .extend(ttl.map(|ttl| format!("{ttl} is treated as another lock name: to set the TTL, use --ttl {ttl}")));
     }
-    given.flags = typed;
-    Ok((given, remarks))
+    sources.flags = explicit_flags;
+    Ok((sources, warnings))
 }
 
-fn remark(variable: &str, meaning: &Meaning) -> Option<String> {
-    if !NAMES.contains(&variable) {
+fn variable_warning(variable: &str, value: &CleanedValue) -> Option<String> {
+    if !NAME_VARIABLES.contains(&variable) {
         return None;
     }
-    match meaning.removed {
+    match value.removed {
         Some(removed) => Some(format!(
             "{variable}: ignoring the surrounding {removed} and using {:?}. Older versions treat the {removed} as part \
              of the name, so remove the {removed} or upgrade leasehold on every host",
-            meaning.text
+            value.text
         )),
-        None => remark_on_name(variable, meaning.text.to_str()?),
+        None => name_warning(variable, value.text.to_str()?),
     }
 }
 
 /// A remark on quotes or blanks in a lock's name. Another host may have read the same line through a shell, which
 /// removes them, and then uses another lock.
-fn remark_on_lock(name: &str) -> Option<String> {
-    let around = match settings::trimmed(name) {
+fn lock_name_warning(name: &str) -> Option<String> {
+    let surrounding = match settings::trim_whitespace(name) {
         inside if settings::is_quoted(inside) => "quotes",
         inside if inside != name => "spaces",
         _ => {
-            let odd = settings::deceptive_in(name)?;
+            let character = settings::find_confusable_char(name)?;
             return Some(format!(
                 "lock name {} contains the character U+{:04X}: the same name without that character refers to a \
                  different lock",
-                settings::written_out(name),
-                u32::from(odd)
+                settings::escape_confusables(name),
+                u32::from(character)
             ));
         }
     };
-    Some(format!("the {around} around {name:?} are part of the lock name: remove them if that is not intended"))
+    Some(format!("the {surrounding} around {name:?} are part of the lock name: remove them if that is not intended"))
 }
 
 /// A remark on quotes in a name. They may be meant, because a shell or the config file has removed its own.
-pub(crate) fn remark_on_name(setting: &str, typed: &str) -> Option<String> {
-    let meant = settings::trimmed(typed);
-    if settings::is_quoted(meant) {
-        Some(format!("{setting}: the quotes are part of the name {meant}: remove them if that is not intended"))
-    } else if meant != typed {
-        Some(format!("{setting}: ignoring the surrounding spaces and using {meant:?}"))
+pub(crate) fn name_warning(setting: &str, raw: &str) -> Option<String> {
+    let name = settings::trim_whitespace(raw);
+    if settings::is_quoted(name) {
+        Some(format!("{setting}: the quotes are part of the name {name}: remove them if that is not intended"))
+    } else if name != raw {
+        Some(format!("{setting}: ignoring the surrounding spaces and using {name:?}"))
     } else {
-        let odd = settings::deceptive_in(meant)?;
+        let character = settings::find_confusable_char(name)?;
         Some(format!(
-            "{setting}: {meant:?} contains the character U+{:04X}: it does not match the same name without that \
+            "{setting}: {name:?} contains the character U+{:04X}: it does not match the same name without that \
              character",
-            u32::from(odd)
+            u32::from(character)
         ))
     }
 }

@@ -16,16 +16,16 @@ use tokio::net::TcpListener;
 use tracing::warn;
 
 use crate::config::{
-    HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, REDIS_LISTEN_USUAL, STORE_READY, Settings,
+    DEMO_STORE_NAME, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT, Settings,
 };
 use crate::logging::{self, LogFormat};
-use crate::serve::{Listeners, Running, bind};
+use crate::serve::{Listeners, RunningNode, bind};
 
 /// The filter of the log if `LEASEHOLD_LOG` is not set.
-const LOG_DEFAULT: &str = "warn";
+const LOG_FILTER_DEFAULT: &str = "warn";
 /// How long a single node may take to become leader.
-const READY_MAX: Duration = Duration::from_secs(30);
-const READY_INTERVAL: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Arguments of `leasehold dev`.
 #[derive(Debug, clap::Args)]
@@ -52,76 +52,80 @@ pub(crate) async fn run(args: DevArgs) -> ExitCode {
 }
 
 async fn dev(args: DevArgs) -> Result<Exit, Failure> {
-    let folder = tempfile::Builder::new()
+    let temp_dir = tempfile::Builder::new()
         .prefix("leasehold-dev-")
         .tempdir()
-        .and_then(|folder| crate::data_dir::create(folder.path()).map(|()| folder))
+        .and_then(|temp_dir| crate::data_dir::create(temp_dir.path()).map(|()| temp_dir))
         .map_err(|error| Failure::internal(format!("cannot create a temporary directory: {error}")))?;
-    let redis = bind_near("redis-listen", REDIS_LISTEN_USUAL, args.port.map(|port| port + 3)).await?;
-    let client = bind_near("listen", LISTEN_DEFAULT, args.port).await?;
-    let peer = bind_near("peer-listen", PEER_LISTEN_DEFAULT, args.port.map(|port| port + 1)).await?;
-    let http = bind_near("http-listen", HTTP_LISTEN_DEFAULT, args.port.map(|port| port + 2)).await?;
+    let redis = bind_with_fallback("redis-listen", REDIS_LISTEN_DEV_DEFAULT, args.port.map(|port| port + 3)).await?;
+    let client = bind_with_fallback("listen", LISTEN_DEFAULT, args.port).await?;
+    let peer = bind_with_fallback("peer-listen", PEER_LISTEN_DEFAULT, args.port.map(|port| port + 1)).await?;
+    let http = bind_with_fallback("http-listen", HTTP_LISTEN_DEFAULT, args.port.map(|port| port + 2)).await?;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|error| Failure::internal(error.to_string()));
     let addresses = [address(&client)?, address(&peer)?, address(&http)?, address(&redis)?];
     // Otherwise the password comes from the variable.
-    let is_flag = std::env::args_os().any(|word| word.to_string_lossy().starts_with("--console-password"));
-    let settings = Settings::of_dev(args.config.as_deref(), folder.path(), addresses, args.console_password);
+    let has_password_flag = std::env::args_os().any(|word| word.to_string_lossy().starts_with("--console-password"));
+    let settings = Settings::for_dev(args.config.as_deref(), temp_dir.path(), addresses, args.console_password);
     let mut settings = settings.map_err(|error| Failure::usage(error.to_string()))?;
-    logging::init(args.log_format.unwrap_or(settings.log_format), LOG_DEFAULT).map_err(Failure::usage)?;
-    settings.remarks.extend(is_flag.then(|| crate::config::PASSWORD_IN_FLAG.to_owned()));
-    settings.remarks.iter().for_each(|remark| warn!("{remark}"));
+    logging::init(args.log_format.unwrap_or(settings.log_format), LOG_FILTER_DEFAULT).map_err(Failure::usage)?;
+    settings.warnings.extend(has_password_flag.then(|| crate::config::PASSWORD_FLAG_WARNING.to_owned()));
+    settings.warnings.iter().for_each(|warning| warn!("{warning}"));
     if settings.frontend.dapr.stores.is_empty() {
-        settings.frontend.dapr.stores.push(DaprStore::open_to_all(STORE_READY));
+        settings.frontend.dapr.stores.push(DaprStore::with_dev_defaults(DEMO_STORE_NAME));
     }
     let password = match &settings.frontend.console_password {
         Some(_) => "(the configured console-password)".to_owned(),
-        None => settings.frontend.console_password.insert(Secret::generate()).as_written.clone(),
+        None => settings.frontend.console_password.insert(Secret::generate()).raw.clone(),
     };
     let dapr = DaprListeners::bind(&settings.frontend.dapr.listeners).await;
     let dapr = dapr.map_err(|error| Failure::usage(error.to_string()))?;
     let listeners = Listeners { client, peer, http, dapr, redis: Some(redis) };
     let [client, _, http, redis_address] = addresses;
-    let mut running = Running::start(settings, listeners, Signals::listen()?).await?;
+    let mut running = RunningNode::start(settings, listeners, Signals::listen_for_termination()?).await?;
     let node = running.node.clone();
     let ready = async {
         while node.readiness() != Readiness::Ready {
-            tokio::time::sleep(READY_INTERVAL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     };
-    let told = async {
-        let state = match tokio::time::timeout(READY_MAX, ready).await {
+    let print_banner = async {
+        let state = match tokio::time::timeout(READY_TIMEOUT, ready).await {
             Ok(()) => "is ready",
             Err(_) => "is not ready yet (set LEASEHOLD_LOG=info to see why)",
         };
-        let text = how_to(state, args.port.is_some(), [client, http, redis_address], &password);
+        let text = banner(state, args.port.is_some(), [client, http, redis_address], &password);
         // The reader of stdout may have gone. The node still runs.
-        let _unread = std::io::stdout().write_all(text.as_bytes());
+        let _written = std::io::stdout().write_all(text.as_bytes());
         std::future::pending::<()>().await;
     };
     // The data folder must exist until the node has stopped.
-    let ended = tokio::select! {
-        ended = running.until_stopped() => ended,
-        () = told => Ok(Exit::Ok),
+    let result = tokio::select! {
+        result = running.run_until_stopped() => result,
+        () = print_banner => Ok(Exit::Ok),
     };
-    drop(folder);
-    ended
+    drop(temp_dir);
+    result
 }
 
 /// Binds the port that was asked for. Without one it binds the usual port, or any free port if that is taken.
-async fn bind_near(field: &str, usual: &str, asked: Option<u16>) -> Result<TcpListener, Failure> {
-    if let Some(port) = asked {
+async fn bind_with_fallback(
+    field: &str,
+    default_address: &str,
+    requested_port: Option<u16>,
+) -> Result<TcpListener, Failure> {
+    if let Some(port) = requested_port {
         return bind(field, &format!("127.0.0.1:{port}")).await;
     }
-    match bind(field, usual).await {
+    match bind(field, default_address).await {
         Ok(listener) => Ok(listener),
         Err(_) => bind(field, "127.0.0.1:0").await,
     }
 }
 
-fn how_to(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
+fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
     let [client, http, redis] = addresses;
-    let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_USUAL].into_iter().zip(addresses);
-    let moved: Vec<_> = defaults.filter(|(default, own)| own.to_string() != *default).map(|(it, _)| it).collect();
+    let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT].into_iter().zip(addresses);
+    let moved: Vec<_> = defaults.filter(|(default, actual)| actual.to_string() != *default).map(|(it, _)| it).collect();
     let (mut warning, mut export) = (String::new(), String::new());
     if !moved.is_empty() {
         export = format!("  export LEASEHOLD_ENDPOINTS={client} LEASEHOLD_HTTP={http}\n");
@@ -133,7 +137,7 @@ fn how_to(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], passwor
             moved.join(", ")
         );
     }
-    let (leasehold, redis_port) = (output::program(), redis.port());
+    let (leasehold, redis_port) = (output::program_invocation(), redis.port());
     format!(
         r#"A Leasehold node {state}. Its data is temporary and is deleted when the node stops (Ctrl-C).
 
@@ -152,9 +156,9 @@ fn how_to(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], passwor
   grpcurl -plaintext {client} list
   redis-cli -p {redis_port} SET a-lock me NX PX 60000
 
-Or use it as a Dapr sidecar (lock store {STORE_READY}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):
+Or use it as a Dapr sidecar (lock store {DEMO_STORE_NAME}; SDKs: DAPR_GRPC_ENDPOINT={client} DAPR_HTTP_ENDPOINT=http://{http}):
 
-  curl http://{http}/v1.0-alpha1/lock/{STORE_READY} \
+  curl http://{http}/v1.0-alpha1/lock/{DEMO_STORE_NAME} \
     -d '{{"resourceId":"my-lock","lockOwner":"me","expiryInSeconds":60}}'
   {leasehold} get 'lock||default||my-lock'
 "#
@@ -166,10 +170,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_client_is_pointed_at_a_node_that_had_to_move() {
+    fn banner_prints_exports_and_warning_when_default_port_is_in_use() {
         let text = |http: &str| {
-            let addresses = [LISTEN_DEFAULT, http, REDIS_LISTEN_USUAL].map(|address| address.parse().unwrap());
-            how_to("is ready", false, addresses, "password")
+            let addresses = [LISTEN_DEFAULT, http, REDIS_LISTEN_DEV_DEFAULT].map(|address| address.parse().unwrap());
+            banner("is ready", false, addresses, "password")
         };
         let (usual, moved) = (text(HTTP_LISTEN_DEFAULT), text("127.0.0.1:9"));
         assert!(!usual.contains("export") && !usual.contains("Warning"), "{usual}");

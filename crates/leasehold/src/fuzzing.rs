@@ -6,16 +6,16 @@ use clap::Parser;
 
 use crate::cli::Cli;
 use crate::config::{ServeArgs, Settings};
-use crate::reaper::control::{Order, Report};
+use crate::reaper::control::{Instruction, Report};
 
 /// A name, a function that runs an input and says whether it was understood, and seeds.
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// The targets of the program.
 pub const TARGETS: &[Target] = &[
-    ("config", config, seeds_of_config),
-    ("arguments", arguments, seeds_of_arguments),
-    ("reaper_lines", reaper_lines, seeds_of_reaper_lines),
+    ("config", config, config_seeds),
+    ("arguments", arguments, arguments_seeds),
+    ("reaper_lines", reaper_lines, reaper_lines_seeds),
 ];
 
 /// A config file. Every error has a text.
@@ -37,9 +37,9 @@ fn config(data: &[u8]) -> bool {
     }
 }
 
-fn seeds_of_config() -> Vec<Vec<u8>> {
-    let least = "node-id = 1\ndata-dir = \"/tmp/x\"\npeers = \"1=a:1\"\n";
-    let more = r#"
+fn config_seeds() -> Vec<Vec<u8>> {
+    let minimal = "node-id = 1\ndata-dir = \"/tmp/x\"\npeers = \"1=a:1\"\n";
+    let optional = r#"
 listen = "0.0.0.0:7400"
 advertise = "[::1]:7400"
 bootstrap = true
@@ -71,7 +71,7 @@ app-id = "orders"
 [redis]
 listen = "127.0.0.1:7403"
 "#;
-    vec![least.into(), [least, more].concat().into()]
+    vec![minimal.into(), [minimal, optional].concat().into()]
 }
 
 /// A command line with one argument a line. No verb is run.
@@ -87,7 +87,7 @@ fn arguments(data: &[u8]) -> bool {
     }
 }
 
-fn seeds_of_arguments() -> Vec<Vec<u8>> {
+fn arguments_seeds() -> Vec<Vec<u8>> {
     let lines = [
         "acquire jobs/1 --wait 5s --ttl 1m --owner me -o json",
         "acquire a b --permits 2 --limit 5 --endpoints h:1,[::1]:2",
@@ -106,21 +106,21 @@ fn seeds_of_arguments() -> Vec<Vec<u8>> {
 /// Messages between `lock` and its reaper: writing and reading one gives the same message.
 fn reaper_lines(data: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(data) else { return false };
-    let mut understood = false;
+    let mut parsed = false;
     for line in text.lines() {
-        if let Ok(order) = line.parse::<Order>() {
-            assert_eq!(order.to_string().parse().ok(), Some(order));
-            understood = true;
+        if let Ok(instruction) = line.parse::<Instruction>() {
+            assert_eq!(instruction.to_string().parse().ok(), Some(instruction));
+            parsed = true;
         }
         if let Ok(report) = line.parse::<Report>() {
             assert_eq!(report.to_string().parse().ok(), Some(report));
-            understood = true;
+            parsed = true;
         }
     }
-    understood
+    parsed
 }
 
-fn seeds_of_reaper_lines() -> Vec<Vec<u8>> {
+fn reaper_lines_seeds() -> Vec<Vec<u8>> {
     vec![b"until 1234567890123\nsignal 15\nend 500\n".into(), b"started 77\nstopped 19\nexpiring\nexited 143\n".into()]
 }
 
@@ -129,7 +129,7 @@ fn seeds_of_reaper_lines() -> Vec<Vec<u8>> {
 mod replay;
 
 #[test]
-fn kept_inputs_of_the_fuzz_targets_do_no_harm() {
+fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     replay::replay(&fuzz_dir, TARGETS);
 }

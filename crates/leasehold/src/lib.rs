@@ -12,42 +12,42 @@ use tokio::runtime::Runtime;
 mod audit_log;
 mod cli;
 mod command_line;
+mod commands;
 mod config;
 mod data_dir;
 mod dev;
-mod escaped;
+mod escaping_writer;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod logging;
-mod orderly_stop;
 mod reaper;
 mod serve;
-mod service_manager;
-mod verbs;
+mod shutdown_noise;
+mod systemd;
 
-use cli::Verb;
-use command_line::{CommandLine, Refusal};
+use cli::CliCommand;
+use command_line::{CommandLine, CommandLineError};
 
 /// Reads the command line and runs its verb.
 #[must_use]
 pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"));
-    let CommandLine { verb, remarks } = match command_line::read() {
+    let CommandLine { subcommand, warnings } = match command_line::parse() {
         Ok(line) => line,
-        Err(Refusal::Variable(failure)) => return exit::report(Err(failure)),
-        Err(Refusal::Line(error)) => {
+        Err(CommandLineError::Variable(failure)) => return exit::report(Err(failure)),
+        Err(CommandLineError::Clap(error)) => {
             // clap also returns help and version as errors. If stderr or stdout cannot be written, there is no other
             // place to report it.
             let _ = error.print();
             return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
         }
     };
-    remarks.iter().for_each(|remark| output::note(&format!("leasehold: {remark}")));
-    match verb {
-        Verb::Reaper(args) => reaper::run(args),
-        Verb::Launch(args) => reaper::launch(&args),
-        verb => run(verb),
+    warnings.iter().for_each(|warning| output::print_notice(&format!("leasehold: {warning}")));
+    match subcommand {
+        CliCommand::Reaper(args) => reaper::run(args),
+        CliCommand::Launch(args) => reaper::launch(&args),
+        subcommand => run(subcommand),
     }
 }
 
@@ -62,35 +62,35 @@ const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 ///
 /// An entry of the log takes some dozens of tasks that wake each other. Waking a task on another thread costs more than
 /// running it. The log and the checkpoint are written by threads of their own. This was measured on two cores only.
-fn runtime() -> Result<Runtime, Failure> {
-    let workers = match settings::variable(WORKERS_VARIABLE) {
+fn build_runtime() -> Result<Runtime, Failure> {
+    let workers = match settings::read_env_var(WORKERS_VARIABLE) {
         Ok(None) => {
             let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
             (cores / 2).max(WORKERS_MIN)
         }
         // An operator who sets this variable has measured something.
-        Ok(Some(said)) => said.text.parse::<NonZero<usize>>().map(NonZero::get).map_err(|_| {
+        Ok(Some(variable)) => variable.text.parse::<NonZero<usize>>().map(NonZero::get).map_err(|_| {
             Failure::usage(format!(
                 "{WORKERS_VARIABLE}: {:?} is not a valid thread count: use 1 or more, or unset it",
-                said.text
+                variable.text
             ))
         })?,
         Err(flaw) => return Err(Failure::usage(format!("{WORKERS_VARIABLE}: {flaw}"))),
     };
     // tokio panics if it cannot make such a pair.
-    let refused = |error| Failure::internal(format!("cannot create a socket pair: {error}"));
-    drop(UnixStream::pair().map_err(refused)?);
+    let socket_error = |error| Failure::internal(format!("cannot create a socket pair: {error}"));
+    drop(UnixStream::pair().map_err(socket_error)?);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     runtime.map_err(|error| Failure::internal(format!("cannot start the runtime: {error}")))
 }
 
-fn run(verb: Verb) -> ExitCode {
+fn run(subcommand: CliCommand) -> ExitCode {
     // `#[tokio::main]` would panic if the process may open no more files or start no more threads.
-    match runtime() {
+    match build_runtime() {
         Ok(runtime) => {
-            let serves = matches!(verb, Verb::Serve(_) | Verb::Dev(_));
-            let exit = runtime.block_on(run_async(verb));
-            if serves {
+            let is_server = matches!(subcommand, CliCommand::Serve(_) | CliCommand::Dev(_));
+            let exit = runtime.block_on(run_async(subcommand));
+            if is_server {
                 audit_log::finish();
             } else {
                 // The process may still look up the name of an endpoint that it did not need. That can take long, so it
@@ -103,10 +103,10 @@ fn run(verb: Verb) -> ExitCode {
     }
 }
 
-async fn run_async(verb: Verb) -> ExitCode {
-    match verb {
-        Verb::Serve(args) => Box::pin(serve::run(args)).await,
-        Verb::Dev(args) => Box::pin(dev::run(args)).await,
-        verb => exit::report(Box::pin(verbs::run(verb)).await),
+async fn run_async(subcommand: CliCommand) -> ExitCode {
+    match subcommand {
+        CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
+        CliCommand::Dev(args) => Box::pin(dev::run(args)).await,
+        subcommand => exit::report(Box::pin(commands::run(subcommand)).await),
     }
 }

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal};
 
-use leasehold_consensus::AUDIT;
+use leasehold_consensus::AUDIT_TARGET;
 use leasehold_platform::settings;
 use serde::Deserialize;
 use tracing::{Event, Metadata, Subscriber};
@@ -18,8 +18,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::audit_log::AuditLog;
-use crate::escaped::Escaped;
-use crate::orderly_stop;
+use crate::escaping_writer::EscapingWriter;
+use crate::shutdown_noise;
 
 /// The variable that filters logs, for example `debug,openraft=warn`.
 const FILTER_VARIABLE: &str = "LEASEHOLD_LOG";
@@ -37,37 +37,39 @@ pub(crate) enum LogFormat {
 
 /// Starts the log. `default` is the filter if the variable is not set. The error is a text for the user.
 pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
-    let said = settings::variable(FILTER_VARIABLE).map_err(|flaw| format!("{FILTER_VARIABLE}: {flaw}"))?;
-    let filter = match said {
-        Some(said) => filter(&said.text).map_err(|problem| format!("{FILTER_VARIABLE}: {problem}"))?,
+    let variable = settings::read_env_var(FILTER_VARIABLE).map_err(|flaw| format!("{FILTER_VARIABLE}: {flaw}"))?;
+    let filter = match variable {
+        Some(variable) => parse_filter(&variable.text).map_err(|problem| format!("{FILTER_VARIABLE}: {problem}"))?,
         None => EnvFilter::new(default),
     };
-    let colour = io::stderr().is_terminal();
-    let output = Output(AuditLog::to_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(colour);
+    let color = io::stderr().is_terminal();
+    let output = LogOutput(AuditLog::to_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(color);
     // Otherwise the library reports a failed write to stderr by writing to stderr, which panics.
-    let lines = lines.log_internal_errors(false);
+    let builder = builder.log_internal_errors(false);
     let started = match format {
-        LogFormat::Text => lines.event_format(Lines::new(Format::default())).finish().try_init(),
-        LogFormat::Json => lines.json().event_format(Lines::new(Format::default().json())).finish().try_init(),
+        LogFormat::Text => builder.event_format(EventFormatter::new(Format::default())).finish().try_init(),
+        LogFormat::Json => {
+            builder.json().event_format(EventFormatter::new(Format::default().json())).finish().try_init()
+        }
     };
     started.map_err(|error| format!("cannot initialize logging: {error}"))
 }
 
 /// Writes audit lines as JSON, and others as `F` does.
-struct Lines<F> {
-    ordinary: F,
-    audit: Format<Json>,
+struct EventFormatter<F> {
+    default_format: F,
+    audit_format: Format<Json>,
 }
 
-impl<F> Lines<F> {
-    fn new(ordinary: F) -> Self {
-        let audit = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
-        Self { ordinary, audit }
+impl<F> EventFormatter<F> {
+    fn new(default_format: F) -> Self {
+        let audit_format = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
+        Self { default_format, audit_format }
     }
 }
 
-impl<S, N, F> FormatEvent<S, N> for Lines<F>
+impl<S, N, F> FormatEvent<S, N> for EventFormatter<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -76,30 +78,30 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         match event.metadata().target() {
             // Nothing written is no line.
-            _ if orderly_stop::explains(event) => Ok(()),
-            AUDIT => self.audit.format_event(context, writer, event),
-            _ => self.ordinary.format_event(context, writer, event),
+            _ if shutdown_noise::should_suppress(event) => Ok(()),
+            AUDIT_TARGET => self.audit_format.format_event(context, writer, event),
+            _ => self.default_format.format_event(context, writer, event),
         }
     }
 }
 
 /// Standard error, to which audit lines take their own way.
-struct Output(AuditLog);
+struct LogOutput(AuditLog);
 
-impl<'a> MakeWriter<'a> for Output {
-    type Writer = Escaped<EitherWriter<AuditLog, io::Stderr>>;
+impl<'a> MakeWriter<'a> for LogOutput {
+    type Writer = EscapingWriter<EitherWriter<AuditLog, io::Stderr>>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        Escaped(EitherWriter::B(io::stderr()))
+        EscapingWriter(EitherWriter::B(io::stderr()))
     }
 
     fn make_writer_for(&'a self, line: &Metadata<'_>) -> Self::Writer {
-        if line.target() == AUDIT { Escaped(EitherWriter::A(self.0.clone())) } else { self.make_writer() }
+        if line.target() == AUDIT_TARGET { EscapingWriter(EitherWriter::A(self.0.clone())) } else { self.make_writer() }
     }
 }
 
 /// Names of levels in other programs.
-const LEVELS: [(&str, &str); 9] = [
+const LEVEL_ALIASES: [(&str, &str); 9] = [
     ("warning", "warn"),
     ("err", "error"),
     ("critical", "error"),
@@ -111,9 +113,9 @@ const LEVELS: [(&str, &str); 9] = [
     ("none", "off"),
 ];
 /// A word that is not a level must begin with one of these, the names of crates and the target of audit lines.
-const CRATES: [&str; 15] = [
+const KNOWN_TARGETS: [&str; 15] = [
     "leasehold",
-    AUDIT,
+    AUDIT_TARGET,
     "openraft",
     "tonic",
     "tower",
@@ -130,31 +132,31 @@ const CRATES: [&str; 15] = [
 ];
 
 /// Module names contain none of these characters, except the two colons between their parts.
-fn has_wrong_sign(part: &str) -> bool {
+fn has_invalid_separator(part: &str) -> bool {
     part.contains(|c: char| c == ';' || c.is_whitespace()) || part.replace("::", "").contains(':')
 }
 
 /// A word that is not a level names a module, and then all other modules are silent. So the word must name an existing
 /// crate.
-fn filter(text: &str) -> Result<EnvFilter, String> {
+fn parse_filter(text: &str) -> Result<EnvFilter, String> {
     let mut parts: Vec<String> = text.split(',').map(|part| part.trim().to_owned()).collect();
     for part in &mut parts {
         let level = part.rfind('=').map_or(0, |at| at + 1);
-        let named = part[level..].trim().to_lowercase();
-        if let Some((_, usual)) = LEVELS.iter().find(|(other, _)| *other == named) {
-            part.replace_range(level.., usual);
+        let level_name = part[level..].trim().to_lowercase();
+        if let Some((_, canonical)) = LEVEL_ALIASES.iter().find(|(other, _)| *other == level_name) {
+            part.replace_range(level.., canonical);
         }
     }
-    if let Some(part) = parts.iter().find(|part| !part.contains('[') && has_wrong_sign(part)) {
-        let right = part.replace([';', ' '], ",").replace("::", "\0").replace(':', "=").replace('\0', "::");
+    if let Some(part) = parts.iter().find(|part| !part.contains('[') && has_invalid_separator(part)) {
+        let suggestion = part.replace([';', ' '], ",").replace("::", "\0").replace(':', "=").replace('\0', "::");
         return Err(format!(
-            "{part:?} would disable logging: separate directives with commas and use MODULE=LEVEL, such as {right}"
+            "{part:?} would disable logging: separate directives with commas and use MODULE=LEVEL, such as {suggestion}"
         ));
     }
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();
     let is_unknown = |part: &&String| {
         let is_word = part.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-        is_word && !is_level(part) && !CRATES.iter().any(|name| part.starts_with(name))
+        is_word && !is_level(part) && !KNOWN_TARGETS.iter().any(|name| part.starts_with(name))
     };
     if !parts.iter().any(|part| is_level(part))
         && let Some(word) = parts.iter().find(is_unknown)
@@ -170,8 +172,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_understood_by_their_usual_names() {
-        for (text, meant) in [
+    fn filter_accepts_level_aliases() {
+        for (text, expected) in [
             ("warning", "warn"),
             ("WARNING", "warn"),
             ("Info", "info"),
@@ -180,18 +182,18 @@ mod tests {
             ("openraft", "openraft=trace"),
             ("leasehold_frontend::dapr=debug", "leasehold_frontend::dapr=debug"),
         ] {
-            assert_eq!(filter(text).unwrap().to_string(), meant, "{text}");
+            assert_eq!(parse_filter(text).unwrap().to_string(), expected, "{text}");
         }
     }
 
     #[test]
-    fn a_word_that_would_silence_the_log_is_refused() {
+    fn filter_that_would_disable_logging_is_rejected() {
         for text in ["wran", "loud", "yes", "wran,openraft=debug"] {
-            assert!(filter(text).unwrap_err().contains("off, error, warn, info, debug or trace"), "{text}");
+            assert!(parse_filter(text).unwrap_err().contains("off, error, warn, info, debug or trace"), "{text}");
         }
-        assert!(filter("info,jobs").is_ok(), "the rest is logged");
+        assert!(parse_filter("info,jobs").is_ok(), "the rest is logged");
         for text in ["info;leasehold=debug", "info leasehold=debug", "info,leasehold:debug"] {
-            assert!(filter(text).unwrap_err().ends_with("leasehold=debug"), "{text}");
+            assert!(parse_filter(text).unwrap_err().ends_with("leasehold=debug"), "{text}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// How many to keep for the log, snapshots and peers, if the limit is high enough.
-const KEPT: u64 = 256;
+const RESERVED_FDS: u64 = 256;
 
 /// Raises the limit of open files as far as the process may. Returns the limit that is in force now, if there is one.
 pub fn raise_limit() -> Option<u64> {
@@ -20,9 +20,9 @@ pub fn raise_limit() -> Option<u64> {
 /// Returns whether so few are left that clients get no more of them. A new descriptor has the lowest free number, which
 /// shows how many are in use.
 #[must_use]
-pub fn few_are_left() -> bool {
+pub fn is_near_fd_limit() -> bool {
     let Some(limit) = getrlimit(Resource::Nofile).current else { return false };
-    let kept = KEPT.min(limit / 4);
+    let reserved = RESERVED_FDS.min(limit / 4);
     let next = File::open("/dev/null").map(|file| u64::try_from(file.as_raw_fd()).unwrap_or_default());
-    next.is_ok_and(|next| next >= limit - kept)
+    next.is_ok_and(|next| next >= limit - reserved)
 }

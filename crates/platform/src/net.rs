@@ -3,9 +3,9 @@
 mod bearer;
 mod diagnosis;
 mod port;
-mod secured;
 #[cfg(test)]
 mod tests;
+mod tls_dial;
 
 use std::fmt;
 use std::io;
@@ -26,27 +26,27 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
-pub use self::bearer::{Bearer, NamedChannel};
+pub use self::bearer::{AuthChannel, Bearer};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
-pub use self::port::{Encrypted, Plaintext, SecuredPort, Security, Socket};
-use self::port::{Incoming, ONLY_TLS};
+use self::port::{LazySocket, TLS_REQUIRED_MESSAGE};
+pub use self::port::{Plaintext, SecuredPort, Security, Socket, TlsStatus};
 use crate::names::{AddressCache, Resolve, is_localhost};
 use crate::token::TokenSource;
 
 /// The pause after a failed accept. It may have failed for want of file descriptors, and then the next one would fail
 /// at once.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The longest time that the other end may leave what was sent unacknowledged. By default it would take a quarter of an
 /// hour until a write to a machine that is gone fails.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prepares an accepted connection.
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
 }
 
@@ -63,7 +63,7 @@ pub trait Accept: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
     /// Returns whether the client at this address has the secret of the cluster. Over TCP its certificate says so, and
     /// never its address.
-    fn proves_secret(&self, _client: SocketAddr) -> bool {
+    fn has_cluster_secret(&self, _client: SocketAddr) -> bool {
         false
     }
 }
@@ -72,7 +72,7 @@ impl Accept for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
         async {
             let (stream, address) = TcpListener::accept(self).await?;
-            prepare(&stream)?;
+            set_socket_options(&stream)?;
             Ok((Box::new(stream) as Box<dyn ByteStream>, address))
         }
         .boxed()
@@ -84,12 +84,12 @@ impl Accept for TcpListener {
 }
 
 /// A bound port.
-pub struct Listener(Source);
+pub struct Listener(ListenerKind);
 
-enum Source {
-    Any(Box<dyn Accept>),
+enum ListenerKind {
+    Custom(Box<dyn Accept>),
     Tcp(TcpListener),
-    Secured(TcpListener, SecuredPort),
+    Tls(TcpListener, SecuredPort),
 }
 
 impl fmt::Debug for Listener {
@@ -100,7 +100,7 @@ impl fmt::Debug for Listener {
 
 impl From<TcpListener> for Listener {
     fn from(listener: TcpListener) -> Self {
-        Self(Source::Tcp(listener))
+        Self(ListenerKind::Tcp(listener))
     }
 }
 
@@ -108,57 +108,57 @@ impl Listener {
     /// Returns a listener for something else than TCP.
     #[must_use]
     pub fn new(accept: Box<dyn Accept>) -> Self {
-        Self(Source::Any(accept))
+        Self(ListenerKind::Custom(accept))
     }
 
     /// Returns the same port with TLS. Ports of a simulation have none.
     #[must_use]
-    pub fn secured(self, port: SecuredPort) -> Self {
+    pub fn with_tls(self, port: SecuredPort) -> Self {
         match self.0 {
-            Source::Tcp(listener) | Source::Secured(listener, _) => Self(Source::Secured(listener, port)),
-            any @ Source::Any(_) => Self(any),
+            ListenerKind::Tcp(listener) | ListenerKind::Tls(listener, _) => Self(ListenerKind::Tls(listener, port)),
+            any @ ListenerKind::Custom(_) => Self(any),
         }
     }
 
     /// Returns the next connection.
     pub async fn accept(&mut self) -> io::Result<(Connection, SocketAddr)> {
-        let encrypted = Encrypted::default();
+        let tls_status = TlsStatus::default();
         let (stream, remote) = match &mut self.0 {
-            Source::Any(accept) => {
+            ListenerKind::Custom(accept) => {
                 let (stream, remote) = accept.accept().await?;
-                encrypted.note_secret(accept.proves_secret(remote));
+                tls_status.set_has_cluster_secret(accept.has_cluster_secret(remote));
                 (stream, remote)
             }
-            Source::Tcp(listener) => Accept::accept(listener).await?,
-            Source::Secured(listener, port) => {
+            ListenerKind::Tcp(listener) => Accept::accept(listener).await?,
+            ListenerKind::Tls(listener, port) => {
                 let (stream, remote) = TcpListener::accept(listener).await?;
-                prepare(&stream)?;
-                let stream = Incoming::new(port.clone(), stream, encrypted.clone());
+                set_socket_options(&stream)?;
+                let stream = LazySocket::new(port.clone(), stream, tls_status.clone());
                 (Box::new(stream) as Box<dyn ByteStream>, remote)
             }
         };
-        let peers = TcpConnectInfo { local_addr: self.local_addr().ok(), remote_addr: Some(remote) };
-        Ok((Connection { stream, peers, silence: None, encrypted }, remote))
+        let addresses = TcpConnectInfo { local_addr: self.local_addr().ok(), remote_addr: Some(remote) };
+        Ok((Connection { stream, addresses, first_byte_timer: None, tls_status }, remote))
     }
 
     /// Returns the address that it is bound to.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            Source::Any(accept) => accept.local_addr(),
-            Source::Tcp(listener) | Source::Secured(listener, _) => listener.local_addr(),
+            ListenerKind::Custom(accept) => accept.local_addr(),
+            ListenerKind::Tcp(listener) | ListenerKind::Tls(listener, _) => listener.local_addr(),
         }
     }
 
     /// Returns all connections, in the form that tonic needs. A connection that sends nothing at all for `silence_max`
     /// is closed, because its peer may be gone.
-    pub fn incoming(self, silence_max: Duration) -> impl Stream<Item = io::Result<Connection>> + Send {
+    pub fn incoming(self, first_byte_timeout: Duration) -> impl Stream<Item = io::Result<Connection>> + Send {
         stream::unfold(self, move |mut listener| async move {
             let accepted = listener.accept().await.map(|(connection, _)| {
-                let silence = Some(Box::pin(tokio::time::sleep(silence_max)));
-                Connection { silence, ..connection }
+                let first_byte_timer = Some(Box::pin(tokio::time::sleep(first_byte_timeout)));
+                Connection { first_byte_timer, ..connection }
             });
             if accepted.is_err() {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
             Some((accepted, listener))
         })
@@ -168,28 +168,32 @@ impl Listener {
 /// An accepted connection.
 pub struct Connection {
     stream: Box<dyn ByteStream>,
-    peers: TcpConnectInfo,
+    addresses: TcpConnectInfo,
     /// There until the first byte has come.
-    silence: Option<Pin<Box<Sleep>>>,
-    encrypted: Encrypted,
+    first_byte_timer: Option<Pin<Box<Sleep>>>,
+    tls_status: TlsStatus,
 }
 
 impl Connection {
     /// Returns what tells whether it is encrypted.
     #[must_use]
-    pub fn encrypted(&self) -> Encrypted {
-        self.encrypted.clone()
+    pub fn tls_status(&self) -> TlsStatus {
+        self.tls_status.clone()
     }
 
     /// Looks after a write that waits. A server may write first, and a port with TLS waits for the client before.
-    fn after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if written.is_pending() { self.poll_silence(cx).map(Err) } else { written }
+    fn check_timeout_if_pending(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if written.is_pending() { self.poll_first_byte_timeout(cx).map(Err) } else { written }
     }
 
     /// Breaks the connection once nothing at all has come for too long.
-    fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        match &mut self.silence {
-            Some(silence) => silence.as_mut().poll(cx).map(|()| io::ErrorKind::TimedOut.into()),
+    fn poll_first_byte_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        match &mut self.first_byte_timer {
+            Some(first_byte_timer) => first_byte_timer.as_mut().poll(cx).map(|()| io::ErrorKind::TimedOut.into()),
             None => Poll::Pending,
         }
     }
@@ -197,7 +201,7 @@ impl Connection {
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Connection").field(&self.peers).finish()
+        f.debug_tuple("Connection").field(&self.addresses).finish()
     }
 }
 
@@ -205,8 +209,8 @@ impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut *self.stream).poll_read(cx, buf);
         if read.is_ready() {
-            self.silence = None;
-        } else if let Poll::Ready(error) = self.poll_silence(cx) {
+            self.first_byte_timer = None;
+        } else if let Poll::Ready(error) = self.poll_first_byte_timeout(cx) {
             return Poll::Ready(Err(error));
         }
         read
@@ -216,7 +220,7 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
-        self.after_write(cx, written)
+        self.check_timeout_if_pending(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -233,7 +237,7 @@ impl AsyncWrite for Connection {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
-        self.after_write(cx, written)
+        self.check_timeout_if_pending(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -245,13 +249,13 @@ impl Connected for Connection {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        self.peers.clone()
+        self.addresses.clone()
     }
 }
 
 /// Returns whether a host has answered that no program listens there.
 #[must_use]
-pub fn says_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+pub fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
@@ -278,8 +282,9 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// Returns whether a node has answered that it takes only TLS.
 #[must_use]
-pub fn says_only_tls(error: &(dyn std::error::Error + 'static)) -> bool {
-    std::iter::successors(Some(error), |error| error.source()).any(|error| error.to_string().contains(ONLY_TLS))
+pub fn is_tls_required(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .any(|error| error.to_string().contains(TLS_REQUIRED_MESSAGE))
 }
 
 /// Opens connections.
@@ -313,16 +318,16 @@ pub trait Dial: Send + Sync + 'static {
 }
 
 /// Opens them over TCP.
-struct Tcp(AddressCache);
+struct TcpDial(AddressCache);
 
-impl Dial for Tcp {
+impl Dial for TcpDial {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let hosts = self.0.clone();
-        async move { Ok(Box::new(connect(&hosts, &address).await?) as Box<dyn ByteStream>) }.boxed()
+        async move { Ok(Box::new(connect_tcp(&hosts, &address).await?) as Box<dyn ByteStream>) }.boxed()
     }
 
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
-        look_up(&self.0, address)
+        boxed_lookup(&self.0, address)
     }
 
     fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
@@ -330,12 +335,12 @@ impl Dial for Tcp {
     }
 }
 
-fn look_up(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
+fn boxed_lookup(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
     let hosts = hosts.clone();
     async move { hosts.look_up(&address).await }.boxed()
 }
 
-async fn connect(hosts: &AddressCache, address: &str) -> io::Result<TcpStream> {
+async fn connect_tcp(hosts: &AddressCache, address: &str) -> io::Result<TcpStream> {
     let stream = hosts.connect(address, TcpStream::connect).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
@@ -347,7 +352,7 @@ pub struct Dialer {
     dial: Arc<dyn Dial>,
     /// Of the hosts that it has connected to over TCP.
     hosts: AddressCache,
-    given_only: bool,
+    is_discovery_disabled: bool,
     prefers_leader: bool,
     /// Of the client that dials.
     token: Option<TokenSource>,
@@ -362,7 +367,13 @@ impl fmt::Debug for Dialer {
 impl Default for Dialer {
     fn default() -> Self {
         let hosts = AddressCache::default();
-        Self { dial: Arc::new(Tcp(hosts.clone())), hosts, given_only: false, prefers_leader: true, token: None }
+        Self {
+            dial: Arc::new(TcpDial(hosts.clone())),
+            hosts,
+            is_discovery_disabled: false,
+            prefers_leader: true,
+            token: None,
+        }
     }
 }
 
@@ -414,13 +425,13 @@ impl Dialer {
     /// Opens none to addresses that a client has learnt from the cluster.
     #[must_use]
     pub fn to_given_addresses(self) -> Self {
-        Self { given_only: true, ..self }
+        Self { is_discovery_disabled: true, ..self }
     }
 
     /// Whether a client may connect to addresses that it has learnt from the cluster.
     #[must_use]
     pub fn takes_learnt_addresses(&self) -> bool {
-        !self.given_only
+        !self.is_discovery_disabled
     }
 
     /// Returns whether a node that dials so takes TLS on its own ports: `none`, `optional` or `required`.

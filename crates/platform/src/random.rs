@@ -2,29 +2,29 @@
 
 use rand::RngCore;
 
-use crate::simulation::draw;
+use crate::simulation::with_seeded_rng;
 
 /// The source of randomness for this thread.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Source(());
+pub struct PlatformRng(());
 
 /// Returns the source of randomness for this thread.
 #[must_use]
-pub fn rng() -> Source {
-    Source(())
+pub fn rng() -> PlatformRng {
+    PlatformRng(())
 }
 
-impl RngCore for Source {
+impl RngCore for PlatformRng {
     fn next_u32(&mut self) -> u32 {
-        draw(RngCore::next_u32).unwrap_or_else(|| rand::rng().next_u32())
+        with_seeded_rng(RngCore::next_u32).unwrap_or_else(|| rand::rng().next_u32())
     }
 
     fn next_u64(&mut self) -> u64 {
-        draw(RngCore::next_u64).unwrap_or_else(|| rand::rng().next_u64())
+        with_seeded_rng(RngCore::next_u64).unwrap_or_else(|| rand::rng().next_u64())
     }
 
     fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        if draw(|random| random.fill_bytes(bytes)).is_none() {
+        if with_seeded_rng(|random| random.fill_bytes(bytes)).is_none() {
             rand::rng().fill_bytes(bytes);
         }
     }
@@ -38,9 +38,9 @@ mod tests {
     use crate::simulation::{Simulation, is_running};
 
     #[test]
-    fn a_simulation_repeats_itself_and_ends() {
+    fn rng_is_deterministic_only_during_simulation() {
         let draws = |seed| {
-            let _simulation = Simulation::begin(seed);
+            let _simulation = Simulation::start(seed);
             (rng().random::<u64>(), rng().random_range(0..1_000_000))
         };
         assert_eq!(draws(7), draws(7));

@@ -12,147 +12,147 @@ use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt;
 
-pub(crate) use self::credential::Credential;
-pub use self::credential::{holds_credential, shown_path};
-pub use self::file::{NotText, Secret, decode, read_bytes, read_text};
-pub use self::path::{Misplaced, check_path};
+pub(crate) use self::credential::CredentialKind;
+pub use self::credential::{contains_credential, display_path};
+pub use self::file::{EncodingError, Secret, decode_text, read_bytes, read_text};
+pub use self::path::{InvalidPath, check_path};
 
 /// Quotes that people and word processors put around a text.
-const PAIRS: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
+const QUOTE_PAIRS: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
 
 /// The end of the name of a companion variable. If the companion has the same text, the text is taken literally.
 /// `leasehold lock` sets it for its command where cleaning would change a text.
-pub const VERBATIM: &str = "_VERBATIM";
+pub const VERBATIM_SUFFIX: &str = "_VERBATIM";
 
 /// A text without the quotes and blanks around it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cleaned {
+pub struct CleanedText {
     /// The text. If it is empty, nothing was set.
     pub text: String,
     /// What was removed from its ends.
-    pub removed: Option<Removed>,
+    pub removed: Option<RemovedChars>,
 }
 
 /// What was removed around a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Removed {
+pub enum RemovedChars {
     /// White space, line ends, a byte order mark, characters without width.
-    Blanks,
+    Whitespace,
     /// Pairs of quotes, perhaps with blanks.
     Quotes,
 }
 
 /// Why a text cannot be taken as it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flaw {
+pub struct InvalidText {
     text: String,
-    problem: Problem,
+    kind: InvalidTextKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Problem {
-    LoneQuote(char),
+enum InvalidTextKind {
+    UnmatchedQuote(char),
     Comment,
-    Unreplaced,
-    Hidden(char),
+    UnexpandedVariable,
+    InvisibleChar(char),
 }
 
-impl fmt::Display for Removed {
+impl fmt::Display for RemovedChars {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Blanks => "blanks",
+            Self::Whitespace => "blanks",
             Self::Quotes => "quotes",
         })
     }
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for InvalidText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { text, problem } = self;
-        let right: String = match problem {
-            Problem::LoneQuote(quote) => {
+        let Self { text, kind } = self;
+        let suggestion: String = match kind {
+            InvalidTextKind::UnmatchedQuote(quote) => {
                 write!(f, "{text:?} has an unmatched {quote} at one end")?;
                 text.trim_matches(['"', '\'']).into()
             }
-            Problem::Comment => {
-                let before = before_comment(text).map_or("", bare);
+            InvalidTextKind::Comment => {
+                let before = text_before_comment(text).map_or("", unquote);
                 return write!(
                     f,
                     "{text:?} contains a comment, which a shell strips but other tools do not: write {before} instead. \
                      For a literal #, use both kinds of quotes: \"'{text}'\""
                 );
             }
-            Problem::Unreplaced => {
+            InvalidTextKind::UnexpandedVariable => {
                 return write!(
                     f,
                     "{text:?} contains a variable, which a shell expands but other tools do not: write its value \
                      instead. For a literal $, use the command-line flag"
                 );
             }
-            Problem::Hidden(control) if control.is_control() => {
+            InvalidTextKind::InvisibleChar(control) if control.is_control() => {
                 return write!(
                     f,
                     "{text:?} contains a line break or another control character: write it on one line, without \
                      control characters"
                 );
             }
-            Problem::Hidden(hidden) => {
+            InvalidTextKind::InvisibleChar(hidden) => {
                 write!(f, "{text:?} contains an invisible character (U+{:04X})", u32::from(*hidden))?;
-                text.chars().filter(|c| !is_hidden(*c) && !is_joiner(*c)).collect()
+                text.chars().filter(|c| !is_invisible(*c) && !is_joiner_or_bidi_control(*c)).collect()
             }
         };
-        if right.is_empty() { Ok(()) } else { write!(f, ": write {right}") }
+        if suggestion.is_empty() { Ok(()) } else { write!(f, ": write {suggestion}") }
     }
 }
 
-impl std::error::Error for Flaw {}
+impl std::error::Error for InvalidText {}
 
 /// Reads a variable. An empty one counts as not set.
-pub fn variable(name: &str) -> Result<Option<Cleaned>, Flaw> {
+pub fn read_env_var(name: &str) -> Result<Option<CleanedText>, InvalidText> {
     match std::env::var_os(name) {
-        Some(raw) => variable_text(&raw, std::env::var_os(name.to_owned() + VERBATIM).as_ref()),
+        Some(raw) => clean_env_value(&raw, std::env::var_os(name.to_owned() + VERBATIM_SUFFIX).as_ref()),
         None => Ok(None),
     }
 }
 
-/// Cleans the text `raw` of a variable, whose companion with [`VERBATIM`] may be set. If it is not UTF-8, it counts as
+/// Cleans the text `raw` of a variable, whose companion with [`VERBATIM_SUFFIX`] may be set. If it is not UTF-8, it counts as
 /// not set: no setting has such a text.
-pub fn variable_text(raw: &OsString, verbatim: Option<&OsString>) -> Result<Option<Cleaned>, Flaw> {
+pub fn clean_env_value(raw: &OsString, verbatim: Option<&OsString>) -> Result<Option<CleanedText>, InvalidText> {
     let Some(text) = raw.to_str() else { return Ok(None) };
-    let cleaned = if verbatim == Some(raw) { Cleaned { text: text.into(), removed: None } } else { clean(text)? };
+    let cleaned = if verbatim == Some(raw) { CleanedText { text: text.into(), removed: None } } else { clean(text)? };
     Ok(Some(cleaned).filter(|cleaned| !cleaned.text.is_empty()))
 }
 
 /// Removes blanks and pairs of quotes from the ends, in whatever order they come. A text that a shell has already
 /// unquoted gives the same result.
-pub fn clean(text: &str) -> Result<Cleaned, Flaw> {
-    let bare = bare(text);
-    let flaw = |problem| Flaw { text: bare.into(), problem };
-    let removed = match trimmed(text) {
+pub fn clean(text: &str) -> Result<CleanedText, InvalidText> {
+    let bare = unquote(text);
+    let invalid = |kind| InvalidText { text: bare.into(), kind };
+    let removed = match trim_whitespace(text) {
         _ if bare == text => None,
-        blanks if blanks == bare => Some(Removed::Blanks),
-        _ => Some(Removed::Quotes),
+        blanks if blanks == bare => Some(RemovedChars::Whitespace),
+        _ => Some(RemovedChars::Quotes),
     };
-    if removed != Some(Removed::Quotes) && before_comment(bare).is_some() {
-        return Err(flaw(Problem::Comment));
+    if removed != Some(RemovedChars::Quotes) && text_before_comment(bare).is_some() {
+        return Err(invalid(InvalidTextKind::Comment));
     }
-    if !trimmed(text).starts_with('\'') && has_variable(bare) {
-        return Err(flaw(Problem::Unreplaced));
+    if !trim_whitespace(text).starts_with('\'') && has_shell_variable(bare) {
+        return Err(invalid(InvalidTextKind::UnexpandedVariable));
     }
     if let Some(quote) = ['"', '\''].into_iter().find(|quote| bare.starts_with(*quote) || bare.ends_with(*quote)) {
-        return Err(flaw(Problem::LoneQuote(quote)));
+        return Err(invalid(InvalidTextKind::UnmatchedQuote(quote)));
     }
-    if let Some(hidden) = hidden_in(bare) {
-        return Err(flaw(Problem::Hidden(hidden)));
+    if let Some(hidden) = find_invisible_char(bare) {
+        return Err(invalid(InvalidTextKind::InvisibleChar(hidden)));
     }
-    Ok(Cleaned { text: bare.into(), removed })
+    Ok(CleanedText { text: bare.into(), removed })
 }
 
 /// Cleans a list with commas, `HOST:PORT,HOST:PORT` or `ID=HOST:PORT,…`, and each of its parts. Empty parts are left
 /// out.
-pub fn clean_list(text: &str) -> Result<String, Flaw> {
+pub fn clean_list(text: &str) -> Result<String, InvalidText> {
     let mut list = Vec::new();
-    for item in bare(text).split(',') {
+    for item in unquote(text).split(',') {
         let parts: Result<Vec<_>, _> = item.splitn(2, '=').map(|part| clean(part).map(|part| part.text)).collect();
         list.push(parts?.join("="));
     }
@@ -163,42 +163,42 @@ pub fn clean_list(text: &str) -> Result<String, Flaw> {
 /// Returns an address without the quotes and blanks around it, or around the list that it comes from. No address has
 /// any of its own.
 #[must_use]
-pub fn clean_address(text: &str) -> &str {
-    text.trim_matches(|c| is_blank(c) || PAIRS.iter().any(|(open, close)| c == *open || c == *close))
+pub fn trim_quotes_and_whitespace(text: &str) -> &str {
+    text.trim_matches(|c| is_trimmable(c) || QUOTE_PAIRS.iter().any(|(open, close)| c == *open || c == *close))
 }
 
 /// Returns a text without the blanks at its ends. It keeps quotes, which may be meant: a shell or a config file has
 /// already removed its own.
 #[must_use]
-pub fn trimmed(text: &str) -> &str {
-    text.trim_matches(is_blank)
+pub fn trim_whitespace(text: &str) -> &str {
+    text.trim_matches(is_trimmable)
 }
 
 /// Returns whether a pair of quotes stands around the text.
 #[must_use]
 pub fn is_quoted(text: &str) -> bool {
-    inside_quotes(text).is_some()
+    strip_quote_pair(text).is_some()
 }
 
 /// Returns the first invisible character of a text, if it has one.
 #[must_use]
-pub fn hidden_in(text: &str) -> Option<char> {
-    let may_join = joins_letters(text);
-    text.chars().find(|c| is_hidden(*c) || (!may_join && is_joiner(*c)))
+pub fn find_invisible_char(text: &str) -> Option<char> {
+    let may_join = may_need_joiners(text);
+    text.chars().find(|c| is_invisible(*c) || (!may_join && is_joiner_or_bidi_control(*c)))
 }
 
 /// Some scripts need joiners between letters, and so do pictures that are made of several.
-fn joins_letters(text: &str) -> bool {
-    text.chars().any(|c| !c.is_ascii() && !is_hidden(c) && !is_joiner(c))
+fn may_need_joiners(text: &str) -> bool {
+    text.chars().any(|c| !c.is_ascii() && !is_invisible(c) && !is_joiner_or_bidi_control(c))
 }
 
 /// Returns the text with escapes for all characters that are invisible or look like others, and for blanks at its ends.
 #[must_use]
-pub fn written_out(text: &str) -> Cow<'_, str> {
-    if deceptive_in(text).is_none() && !text.starts_with(' ') && !text.ends_with(' ') {
+pub fn escape_confusables(text: &str) -> Cow<'_, str> {
+    if find_confusable_char(text).is_none() && !text.starts_with(' ') && !text.ends_with(' ') {
         return text.into();
     }
-    let may_join = joins_letters(text);
+    let may_join = may_need_joiners(text);
     let inner = text.trim_start_matches(' ').len();
     let (first, last) = (text.len() - inner, text.trim_end_matches(' ').len());
     let mut out = String::with_capacity(text.len() + 8);
@@ -206,7 +206,7 @@ pub fn written_out(text: &str) -> Cow<'_, str> {
         let is_end = c == ' ' && (at < first || at >= last);
         if c.is_control() {
             out.extend(c.escape_debug());
-        } else if is_end || is_hidden(c) || (is_joiner(c) && !may_join) || looks_alike(c) {
+        } else if is_end || is_invisible(c) || (is_joiner_or_bidi_control(c) && !may_join) || is_lookalike(c) {
             out.extend(c.escape_unicode());
         } else {
             out.push(c);
@@ -218,52 +218,52 @@ pub fn written_out(text: &str) -> Cow<'_, str> {
 /// Returns the first character that makes a text look like another one. This is an invisible character, a blank of
 /// another kind, or an accent apart from its letter.
 #[must_use]
-pub fn deceptive_in(text: &str) -> Option<char> {
-    hidden_in(text).or_else(|| text.chars().find(|c| looks_alike(*c)))
+pub fn find_confusable_char(text: &str) -> Option<char> {
+    find_invisible_char(text).or_else(|| text.chars().find(|c| is_lookalike(*c)))
 }
 
 /// Returns whether this is a blank of another kind, or an accent apart from its letter.
-fn looks_alike(c: char) -> bool {
+fn is_lookalike(c: char) -> bool {
     (c.is_whitespace() && c != ' ') || ('\u{300}'..='\u{36f}').contains(&c)
 }
 
-fn bare(text: &str) -> &str {
-    let mut rest = trimmed(text);
-    while let Some(inside) = inside_quotes(rest) {
-        rest = trimmed(inside);
+fn unquote(text: &str) -> &str {
+    let mut rest = trim_whitespace(text);
+    while let Some(inside) = strip_quote_pair(rest) {
+        rest = trim_whitespace(inside);
     }
     rest
 }
 
 /// Returns the text before a `#` that begins a comment for a shell, if there is one.
-fn before_comment(text: &str) -> Option<&str> {
+fn text_before_comment(text: &str) -> Option<&str> {
     let mut before = text.match_indices('#').filter_map(|(at, _)| text.get(..at));
-    before.find(|before| before.ends_with(is_blank))
+    before.find(|before| before.ends_with(is_trimmable))
 }
 
 /// Finds `$NAME`, `${NAME}` and `$(…)`.
-fn has_variable(text: &str) -> bool {
+fn has_shell_variable(text: &str) -> bool {
     text.split('$').skip(1).any(|after| after.starts_with(|c: char| c.is_ascii_alphabetic() || "_{(".contains(c)))
 }
 
 /// Returns the text inside a pair of quotes. `"a","b"` is not in quotes, though it begins and ends with one.
-fn inside_quotes(text: &str) -> Option<&str> {
+fn strip_quote_pair(text: &str) -> Option<&str> {
     let inside = |(open, close): &(char, char)| text.strip_prefix(*open)?.strip_suffix(*close);
-    PAIRS.iter().find_map(|pair| inside(pair).filter(|inside| !inside.contains([pair.0, pair.1])))
+    QUOTE_PAIRS.iter().find_map(|pair| inside(pair).filter(|inside| !inside.contains([pair.0, pair.1])))
 }
 
-fn is_blank(c: char) -> bool {
-    c.is_whitespace() || is_joiner(c) || (is_hidden(c) && !c.is_control())
+fn is_trimmable(c: char) -> bool {
+    c.is_whitespace() || is_joiner_or_bidi_control(c) || (is_invisible(c) && !c.is_control())
 }
 
 /// Returns whether this is a control character, or one without width that no script needs.
-fn is_hidden(c: char) -> bool {
+fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}'..='\u{2064}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
 }
 
 /// Returns whether this joins or parts letters, or says in which direction text runs.
-fn is_joiner(c: char) -> bool {
+fn is_joiner_or_bidi_control(c: char) -> bool {
     matches!(c, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -271,14 +271,14 @@ fn is_joiner(c: char) -> bool {
 mod tests {
     use super::*;
 
-    fn text(raw: &str) -> String {
+    fn cleaned_text(raw: &str) -> String {
         clean(raw).unwrap().text
     }
 
     #[test]
-    fn one_line_means_the_same_whoever_has_read_it() {
+    fn env_file_and_shell_values_clean_to_same_text() {
         // On the left is what `docker run --env-file` leaves, on the right what a shell does.
-        for (kept, unquoted) in [
+        for (env_file_value, unquoted) in [
             ("\"prod\"", "prod"),
             ("'prod'", "prod"),
             ("prod ", "prod"),
@@ -289,25 +289,25 @@ mod tests {
             ("\"\"", ""),
             ("'a b'", "a b"),
         ] {
-            assert_eq!(text(kept), text(unquoted), "{kept:?}");
-            assert_eq!(text(&text(kept)), text(kept), "{kept:?}");
+            assert_eq!(cleaned_text(env_file_value), cleaned_text(unquoted), "{env_file_value:?}");
+            assert_eq!(cleaned_text(&cleaned_text(env_file_value)), cleaned_text(env_file_value), "{env_file_value:?}");
         }
     }
 
     #[test]
-    fn what_stands_around_a_text_is_taken_off() {
+    fn surrounding_quotes_and_whitespace_are_removed() {
         for raw in
             ["prod\r\n", "\u{a0}prod\u{a0}", "\u{feff}prod", "\u{200b}prod", "\u{202a}prod", "“prod”", "\t'prod' \n\n"]
         {
-            assert_eq!(text(raw), "prod", "{raw:?}");
+            assert_eq!(cleaned_text(raw), "prod", "{raw:?}");
         }
         assert_eq!(clean("prod").unwrap().removed, None);
-        assert_eq!(clean(" prod").unwrap().removed, Some(Removed::Blanks));
-        assert_eq!(clean("'prod' ").unwrap().removed, Some(Removed::Quotes));
+        assert_eq!(clean(" prod").unwrap().removed, Some(RemovedChars::Whitespace));
+        assert_eq!(clean("'prod' ").unwrap().removed, Some(RemovedChars::Quotes));
     }
 
     #[test]
-    fn what_is_inside_stays() {
+    fn inner_characters_are_preserved() {
         for whole in [
             "it's",
             "a \"b\" c",
@@ -321,27 +321,27 @@ mod tests {
             "5$",
             "$5",
         ] {
-            assert_eq!(text(whole), whole);
+            assert_eq!(cleaned_text(whole), whole);
         }
     }
 
     #[test]
-    fn signs_in_quotes_are_text_as_for_a_shell() {
-        assert_eq!(text("'team #1'"), "team #1");
-        assert_eq!(text("\"'team #1'\""), "team #1");
-        assert_eq!(text("'$team'"), "$team");
+    fn quoted_hash_and_dollar_are_literal() {
+        assert_eq!(cleaned_text("'team #1'"), "team #1");
+        assert_eq!(cleaned_text("\"'team #1'\""), "team #1");
+        assert_eq!(cleaned_text("'$team'"), "$team");
     }
 
     #[test]
-    fn what_looks_like_another_text_is_found() {
-        assert_eq!(deceptive_in("team\u{a0}a"), Some('\u{a0}'));
-        assert_eq!(deceptive_in("a\u{1b}[0m"), Some('\u{1b}'));
-        assert_eq!(deceptive_in("Ko\u{308}ln"), Some('\u{308}'));
-        assert_eq!(deceptive_in("team Köln"), None);
+    fn confusable_characters_are_detected() {
+        assert_eq!(find_confusable_char("team\u{a0}a"), Some('\u{a0}'));
+        assert_eq!(find_confusable_char("a\u{1b}[0m"), Some('\u{1b}'));
+        assert_eq!(find_confusable_char("Ko\u{308}ln"), Some('\u{308}'));
+        assert_eq!(find_confusable_char("team Köln"), None);
     }
 
     #[test]
-    fn what_nobody_sees_is_written_out() {
+    fn invisible_and_confusable_characters_are_escaped() {
         for (text, shown) in [
             ("nightly job", "nightly job"),
             ("nightly\u{a0}job", "nightly\\u{a0}job"),
@@ -355,13 +355,13 @@ mod tests {
             ("a\nb", "a\\nb"),
             ("Köln 👩\u{200d}🚀", "Köln 👩\u{200d}🚀"),
         ] {
-            assert_eq!(written_out(text), shown, "{text:?}");
+            assert_eq!(escape_confusables(text), shown, "{text:?}");
         }
     }
 
     #[test]
-    fn a_slip_is_refused_with_the_right_form() {
-        for (raw, right) in [
+    fn likely_mistake_is_rejected_with_suggestion() {
+        for (raw, suggestion) in [
             ("\"prod", "write prod"),
             ("prod'", "write prod"),
             ("pr\u{200b}od", "(U+200B): write prod"),
@@ -374,29 +374,29 @@ mod tests {
             ("$STAGE", "use the command-line flag"),
             ("\"${STAGE}-jobs\"", "use the command-line flag"),
         ] {
-            let refusal = clean(raw).unwrap_err().to_string();
-            assert!(refusal.ends_with(right), "{raw:?}: {refusal}");
+            let error = clean(raw).unwrap_err().to_string();
+            assert!(error.ends_with(suggestion), "{raw:?}: {error}");
         }
     }
 
     #[test]
-    fn lists_are_cleaned_as_a_whole_and_in_their_parts() {
+    fn list_and_its_items_are_cleaned() {
         for raw in ["\"a:1,b:2\"", "\"a:1\",\"b:2\"", " a:1, b:2,", "a:1,\r\n  b:2\r\n", "'a:1, \"b:2\"'"] {
             assert_eq!(clean_list(raw).unwrap(), "a:1,b:2", "{raw:?}");
         }
         assert_eq!(clean_list("1=\"a:1\", 2 = 'b:2'").unwrap(), "1=a:1,2=b:2");
         assert!(clean_list("\"a:1,b:2").is_err());
-        assert_eq!("\"a:1, b:2\"".split(',').map(clean_address).collect::<Vec<_>>(), ["a:1", "b:2"]);
+        assert_eq!("\"a:1, b:2\"".split(',').map(trim_quotes_and_whitespace).collect::<Vec<_>>(), ["a:1", "b:2"]);
     }
 
     #[test]
-    fn a_variable_that_is_set_to_nothing_is_not_set() {
+    fn empty_env_var_is_unset_and_verbatim_value_is_kept() {
         let read = |raw: &str, verbatim: Option<&str>| {
-            let cleaned = variable_text(&raw.into(), verbatim.map(Into::into).as_ref()).unwrap();
+            let cleaned = clean_env_value(&raw.into(), verbatim.map(Into::into).as_ref()).unwrap();
             cleaned.map(|cleaned| cleaned.text)
         };
-        for nothing in ["", " ", "\"\"", "''", "\r\n", "\u{feff}"] {
-            assert_eq!(read(nothing, None), None, "{nothing:?}");
+        for empty in ["", " ", "\"\"", "''", "\r\n", "\u{feff}"] {
+            assert_eq!(read(empty, None), None, "{empty:?}");
         }
         assert_eq!(read("'a'", Some("'a'")).as_deref(), Some("'a'"), "said to be meant to the letter");
         assert_eq!(read("'a'", Some("'b'")).as_deref(), Some("a"), "set anew since");

@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 thread_local! {
-    static RUNNING: RefCell<Option<StdRng>> = const { RefCell::new(None) };
+    static SEEDED_RNG: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
 /// The simulation of this thread. It ends when this is dropped.
@@ -20,8 +20,8 @@ impl Simulation {
     ///
     /// # Panics
     /// If this thread runs a simulation already.
-    pub fn begin(seed: u64) -> Self {
-        RUNNING.with_borrow_mut(|running| {
+    pub fn start(seed: u64) -> Self {
+        SEEDED_RNG.with_borrow_mut(|running| {
             assert!(running.is_none(), "one simulation at a time on a thread");
             *running = Some(StdRng::seed_from_u64(seed));
         });
@@ -31,17 +31,17 @@ impl Simulation {
 
 impl Drop for Simulation {
     fn drop(&mut self) {
-        RUNNING.with_borrow_mut(|running| *running = None);
+        SEEDED_RNG.with_borrow_mut(|running| *running = None);
     }
 }
 
 /// Returns whether this thread runs a simulation.
 #[must_use]
 pub fn is_running() -> bool {
-    RUNNING.with_borrow(Option::is_some)
+    SEEDED_RNG.with_borrow(Option::is_some)
 }
 
 /// Draws from the simulation of this thread, or returns `None` if there is none.
-pub(crate) fn draw<T>(draw: impl FnOnce(&mut StdRng) -> T) -> Option<T> {
-    RUNNING.with_borrow_mut(|running| running.as_mut().map(draw))
+pub(crate) fn with_seeded_rng<T>(draw: impl FnOnce(&mut StdRng) -> T) -> Option<T> {
+    SEEDED_RNG.with_borrow_mut(|running| running.as_mut().map(draw))
 }

@@ -11,12 +11,12 @@ use rand::RngCore as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::random;
-use crate::settings::{self, Credential};
+use crate::settings::{self, CredentialKind};
 
-const PREFIX: &str = Credential::Token.prefix();
+const PREFIX: &str = CredentialKind::Token.prefix();
 const RANDOM_BYTES: usize = 32;
 /// Characters after the prefix.
-const CHARACTERS: usize = 43;
+const ENCODED_CHARS: usize = 43;
 
 /// A token. The cluster has only its hash. It is never shown in errors or logs.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,15 +53,15 @@ impl AccessToken {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut found = None;
         for (number, line) in (1..).zip(text.lines()) {
-            if line.contains(Credential::Secret.prefix()) {
+            if line.contains(CredentialKind::Secret.prefix()) {
                 return Err("contains a cluster secret, not a token: pass it with --secret-file".to_owned());
             }
             // Some copy the line with the name of a variable in front of it.
-            let line = settings::clean_address(line.split_once('=').map_or(line, |(_, value)| value));
+            let line = settings::trim_quotes_and_whitespace(line.split_once('=').map_or(line, |(_, value)| value));
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let token = Self::of_line(line).map_err(|flaw| format!("line {number} {flaw}"))?;
+            let token = Self::from_line(line).map_err(|reason| format!("line {number} {reason}"))?;
             if found.replace(token).is_some() {
                 return Err("contains more than one token: remove all but one".to_owned());
             }
@@ -69,7 +69,7 @@ impl AccessToken {
         found.ok_or_else(|| "is empty: it must contain a token from `leasehold access grant`".to_owned())
     }
 
-    fn of_line(line: &str) -> Result<Self, String> {
+    fn from_line(line: &str) -> Result<Self, String> {
         let Some(rest) = line.strip_prefix(PREFIX) else {
             return Err(format!("is not a token ({PREFIX}...): create one with `leasehold access grant`"));
         };
@@ -77,7 +77,7 @@ impl AccessToken {
             Ok(bytes) if bytes.len() == RANDOM_BYTES => Ok(Self(line.to_owned())),
             _ => Err(format!(
                 "is corrupt or truncated (a token has {} characters, this one has {}): copy it again",
-                PREFIX.len() + CHARACTERS,
+                PREFIX.len() + ENCODED_CHARS,
                 line.chars().count()
             )),
         }
@@ -86,18 +86,18 @@ impl AccessToken {
 
 /// Where a client has its token from. It is cheap to clone.
 #[derive(Debug, Clone)]
-pub struct TokenSource(Arc<Source>);
+pub struct TokenSource(Arc<TokenSourceInner>);
 
 #[derive(Debug)]
-struct Source {
+struct TokenSourceInner {
     /// None: the token never changes.
     file: Option<PathBuf>,
-    last: Mutex<AccessToken>,
+    last_token: Mutex<AccessToken>,
 }
 
 impl From<AccessToken> for TokenSource {
     fn from(token: AccessToken) -> Self {
-        Self(Arc::new(Source { file: None, last: Mutex::new(token) }))
+        Self(Arc::new(TokenSourceInner { file: None, last_token: Mutex::new(token) }))
     }
 }
 
@@ -113,7 +113,7 @@ impl TokenSource {
     pub fn following(path: &Path, token: AccessToken) -> Self {
         // The program may go to another folder. What comes from a pipe comes once.
         let file = std::path::absolute(path).ok().filter(|file| file.is_file());
-        Self(Arc::new(Source { file, last: Mutex::new(token) }))
+        Self(Arc::new(TokenSourceInner { file, last_token: Mutex::new(token) }))
     }
 
     /// Returns the token to use now. A file that is just being written, or that has gone, changes nothing.
@@ -121,7 +121,7 @@ impl TokenSource {
     pub fn now(&self) -> AccessToken {
         let read = self.0.file.as_ref().filter(|file| file.is_file()).map(|file| settings::read_text(file));
         let read = read.and_then(Result::ok).and_then(|text| AccessToken::parse(&text).ok());
-        let mut last = self.0.last.lock();
+        let mut last = self.0.last_token.lock();
         if let Some(token) = read {
             *last = token;
         }
@@ -134,10 +134,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_however_it_was_saved() {
+    fn token_is_parsed_despite_quotes_comments_and_whitespace() {
         let token = AccessToken::generate();
         let text = token.text().to_owned();
-        assert!(text.starts_with(PREFIX) && text.len() == PREFIX.len() + CHARACTERS, "{text}");
+        assert!(text.starts_with(PREFIX) && text.len() == PREFIX.len() + ENCODED_CHARS, "{text}");
         assert_ne!(token, AccessToken::generate());
         for saved in [
             text.clone(),
@@ -152,10 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_named_and_not_shown() {
+    fn invalid_token_error_gives_reason_without_content() {
         let [one, other] = [AccessToken::generate(), AccessToken::generate()];
         let both = format!("{}\n{}\n", one.text(), other.text());
-        for (text, why) in [
+        for (text, expected) in [
             ("", "is empty"),
             ("# soon\n", "is empty"),
             ("\nsesame", "line 2 is not a token"),
@@ -163,22 +163,22 @@ mod tests {
             (&both, "more than one"),
             ("leasehold_secret_sesame", "--secret-file"),
         ] {
-            let refusal = AccessToken::parse(text).unwrap_err();
-            assert!(refusal.contains(why) && !refusal.contains("sesame"), "{refusal}");
+            let error = AccessToken::parse(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("sesame"), "{error}");
         }
     }
 
     #[test]
-    fn a_token_in_place_of_its_file_is_refused_and_not_shown() {
+    fn token_passed_as_path_is_rejected_and_redacted() {
         let token = AccessToken::generate();
         for text in [token.text(), &token.text()[..40], &format!("\"{}", token.text())] {
-            let refusal = TokenSource::of_file(Path::new(text)).unwrap_err();
-            assert!(refusal.contains("write it to a file") && !refusal.contains(&text[8..20]), "{refusal}");
+            let error = TokenSource::of_file(Path::new(text)).unwrap_err();
+            assert!(error.contains("write it to a file") && !error.contains(&text[8..20]), "{error}");
         }
     }
 
     #[test]
-    fn the_file_is_followed_and_a_half_written_one_is_not() {
+    fn token_file_is_reloaded_unless_partial_or_missing() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let [one, other] = [AccessToken::generate(), AccessToken::generate()];
         std::fs::write(file.path(), one.text()).unwrap();

@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
-#[path = "../src/bin/generate/sums.rs"]
-mod sums;
+#[path = "../src/bin/generate/checksums.rs"]
+mod checksums;
 
 #[test]
-fn the_generated_code_was_made_from_these_proto_files() {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let made_from = std::fs::read_to_string(own.join("src/generated/made-from")).expect("it lies in the repository");
+fn generated_code_is_up_to_date() {
+    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let recorded =
+        std::fs::read_to_string(crate_dir.join("src/generated/made-from")).expect("it lies in the repository");
     assert_eq!(
-        sums::text(own).expect("they can be read"),
-        made_from,
+        checksums::manifest(crate_dir).expect("they can be read"),
+        recorded,
         "proto/ or src/generated has changed; to make the code anew: cargo run -p leasehold-proto --features generate"
     );
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 pub use parse::parse;
 pub use sentinel::SentinelCommand;
-pub(crate) use table::Spec;
+pub(crate) use table::CommandSpec;
 
 use crate::{
-    Entry, Evaluated, Protocol, Refused, Reply, Sha1,
+    CommandRejection, Entry, Evaluation, Protocol, Reply, Sha1,
     keyspace::Keyspace,
-    operation::{Call, Operation},
+    operation::{KeyOperation, Operation},
 };
 
 /// A parsed request.
@@ -32,7 +32,7 @@ pub enum Command {
     /// `SELECT 0`, the only database that there is.
     Select,
     /// `SELECT` of another number.
-    SelectAnother(i32),
+    SelectNonZero(i32),
     /// `PING [text]`.
     Ping(Option<Bytes>),
     /// `ECHO text`.
@@ -91,7 +91,7 @@ pub enum Command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
     /// Whether the subscriptions begin or end.
-    pub begins: bool,
+    pub is_subscribe: bool,
     /// Whether the names are patterns.
     pub is_pattern: bool,
     /// The names of channels. To end subscriptions, no name means all.
@@ -102,7 +102,7 @@ impl Subscription {
     /// The name of the command, in lower case.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        match (self.begins, self.is_pattern) {
+        match (self.is_subscribe, self.is_pattern) {
             (true, false) => "subscribe",
             (true, true) => "psubscribe",
             (false, false) => "unsubscribe",
@@ -162,11 +162,11 @@ pub enum ScriptCommand {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyCommand {
     name: &'static str,
-    call: Call,
+    key_operation: KeyOperation,
     /// Without repeats, in the order of their first mention.
     keys: Vec<Bytes>,
     /// For each mention of a key, its index in `keys`.
-    mentions: Vec<usize>,
+    key_indices: Vec<usize>,
 }
 
 impl Command {
@@ -176,7 +176,7 @@ impl Command {
         match self {
             Self::Hello(_) => "hello",
             Self::Auth { .. } => "auth",
-            Self::Select | Self::SelectAnother(_) => "select",
+            Self::Select | Self::SelectNonZero(_) => "select",
             Self::Ping(_) => "ping",
             Self::Echo(_) => "echo",
             Self::Client(_) => "client",
@@ -211,9 +211,9 @@ impl Command {
 }
 
 impl KeyCommand {
-    fn new(name: &'static str, call: Call) -> Self {
-        let (keys, mentions) = distinct(&call.keys);
-        Self { name, call, keys, mentions }
+    fn new(name: &'static str, key_operation: KeyOperation) -> Self {
+        let (keys, key_indices) = dedup_keys(&key_operation.keys);
+        Self { name, key_operation, keys, key_indices }
     }
 
     /// Its distinct keys, in the order in which [`KeyCommand::evaluate`] needs the entries.
@@ -224,45 +224,45 @@ impl KeyCommand {
 
     /// Whether its reply tells values of keys, which are the owners of the locks.
     #[must_use]
-    pub fn tells_values(&self) -> bool {
-        matches!(self.call.operation, Operation::Get | Operation::Mget)
+    pub fn returns_values(&self) -> bool {
+        matches!(self.key_operation.operation, Operation::Get | Operation::Mget)
     }
 
     /// Whether it has no effect, whatever the state of its keys.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        use Operation::{Exists, Get, GetRange, Mget, Strlen, TimeLeft};
-        matches!(self.call.operation, Get | Mget | GetRange { .. } | Strlen | Exists | TimeLeft { .. })
+        use Operation::{Exists, Get, GetRange, Mget, Strlen, Ttl};
+        matches!(self.key_operation.operation, Get | Mget | GetRange { .. } | Strlen | Exists | Ttl { .. })
     }
 
-    pub(crate) fn call(&self) -> &Call {
-        &self.call
+    pub(crate) fn key_operation(&self) -> &KeyOperation {
+        &self.key_operation
     }
 
     /// Evaluates the command for keys in these states.
     ///
     /// # Panics
     /// If there are not as many entries as keys.
-    pub fn evaluate(&self, entries: &[Entry]) -> Result<Evaluated, Refused> {
+    pub fn evaluate(&self, entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
         let mut keyspace = Keyspace::new(&self.keys, entries);
-        let reply = keyspace.execute(&self.call.operation, &self.mentions, true)?;
+        let reply = keyspace.execute(&self.key_operation.operation, &self.key_indices, true)?;
         keyspace.finish(reply)
     }
 }
 
 /// The distinct keys, and for each mention its index among them.
-pub(crate) fn distinct(mentioned: &[Bytes]) -> (Vec<Bytes>, Vec<usize>) {
+pub(crate) fn dedup_keys(key_args: &[Bytes]) -> (Vec<Bytes>, Vec<usize>) {
     let mut indices = std::collections::HashMap::new();
     let mut keys = Vec::new();
-    let mut mentions = Vec::with_capacity(mentioned.len());
-    for key in mentioned {
-        mentions.push(*indices.entry(key).or_insert_with(|| {
+    let mut key_indices = Vec::with_capacity(key_args.len());
+    for key in key_args {
+        key_indices.push(*indices.entry(key).or_insert_with(|| {
             keys.push(key.clone());
             keys.len() - 1
         }));
     }
-    (keys, mentions)
+    (keys, key_indices)
 }
 
 #[cfg(test)]

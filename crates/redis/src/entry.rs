@@ -6,22 +6,22 @@ pub enum Entry {
     /// The lock is free. To Redis, there is no such key.
     Absent,
     /// The lock has one exclusive holder. To Redis, the key is a string with a time to live.
-    Held(Holding),
+    Held(HeldKey),
     /// The lock is in its lock-delay. To Redis, the key exists with an owner that no client has. It cannot be taken,
     /// changed or deleted.
-    Delayed {
+    InLockDelay {
         /// Milliseconds left.
-        left_ms: u64,
+        remaining_ms: u64,
     },
     /// The lock is held shared or in permits, which Redis does not have. To Redis, the key exists and is no string.
-    Foreign,
+    OtherMode,
 }
 
 /// See [`Entry::Held`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holding {
+pub struct HeldKey {
     /// The owner, which is the value of the key.
     pub owner: Bytes,
     /// Milliseconds left of its time to live.
-    pub left_ms: u64,
+    pub remaining_ms: u64,
 }

@@ -9,7 +9,7 @@
 //!    it looks again and evaluates again. So nothing is ever half done.
 //!
 //! The tests of this crate and `tests/fuzz` check it alone. `tests/tests/clients/redis_differential.rs` compares its
-//! replies with those of a real redis-server, byte for byte, and `differential/intended.rs` beside it lists all
+//! replies with those of a real redis-server, byte for byte, and `differential/known_differences.rs` beside it lists all
 //! intended differences.
 
 mod command;
@@ -24,8 +24,8 @@ mod text;
 mod transaction;
 
 pub use command::{ClientCommand, Command, Hello, KeyCommand, ScriptCommand, SentinelCommand, Subscription, parse};
-pub use effect::{Effect, Evaluated, Refused};
-pub use entry::{Entry, Holding};
+pub use effect::{CommandRejection, Effect, Evaluation};
+pub use entry::{Entry, HeldKey};
 pub use reply::{Protocol, Reply};
 pub use request::{Decoder, ProtocolError, Request};
 pub use script::{Budget, Script, Sha1, sha1};

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 
 use crate::{
-    request::canonical_integer,
-    text::{lower, shown},
+    request::parse_canonical_integer,
+    text::{printable, printable_lowercase},
 };
 
 /// The longest time to live, in milliseconds. The end of a longer one would not fit into 64 bits.
-const TIME_MS_MAX: i64 = i64::MAX - (1 << 42);
+const TTL_MS_MAX: i64 = i64::MAX - (1 << 42);
 
-const SECOND_MS: i64 = 1000;
+const MS_PER_SECOND: i64 = 1000;
 
 /// A command about keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Call {
+pub(crate) struct KeyOperation {
     pub(crate) operation: Operation,
     /// In the order of the arguments, with repeats.
     pub(crate) keys: Vec<Bytes>,
@@ -32,10 +32,10 @@ pub(crate) enum Operation {
     Strlen,
     Exists,
     /// `TTL`, or `PTTL` in milliseconds.
-    TimeLeft {
+    Ttl {
         in_ms: bool,
     },
-    Set(Set),
+    Set(SetArgs),
     Setnx(Bytes),
     /// One value for each key.
     Mset {
@@ -58,12 +58,12 @@ pub(crate) enum Operation {
 
 /// `SET key value …`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Set {
+pub(crate) struct SetArgs {
     pub(crate) value: Bytes,
     pub(crate) condition: SetCondition,
     pub(crate) ttl_ms: Option<u64>,
     /// `GET`: the reply is the earlier value of the key.
-    pub(crate) get: bool,
+    pub(crate) returns_previous: bool,
 }
 
 /// `NX`, `XX` or `IFEQ` of `SET`.
@@ -79,98 +79,98 @@ pub(crate) enum SetCondition {
 /// `NX`, `XX`, `GT` and `LT` of `EXPIRE`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ExpireCondition {
-    pub(crate) without_ttl: bool,
-    pub(crate) with_ttl: bool,
-    pub(crate) longer: bool,
-    pub(crate) shorter: bool,
+    pub(crate) if_no_ttl: bool,
+    pub(crate) if_has_ttl: bool,
+    pub(crate) if_longer: bool,
+    pub(crate) if_shorter: bool,
 }
 
 /// What is wrong with the arguments of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum ArgumentError {
     /// Redis would refuse the command too, with this text after `ERR`.
-    Wrong(String),
+    Invalid(String),
     /// Redis would carry the command out, and it is refused here.
     Unsupported(String),
 }
 
-impl Problem {
-    fn wrong(text: &str) -> Self {
-        Self::Wrong(text.into())
+impl ArgumentError {
+    fn invalid(text: &str) -> Self {
+        Self::Invalid(text.into())
     }
 
     /// The text of the error reply.
     pub(crate) fn into_message(self) -> String {
         match self {
-            Self::Wrong(text) | Self::Unsupported(text) => format!("ERR {text}"),
+            Self::Invalid(text) | Self::Unsupported(text) => format!("ERR {text}"),
         }
     }
 }
 
 /// A number among the words of a command.
-pub(crate) fn integer(word: &[u8]) -> Result<i64, Problem> {
-    canonical_integer(word).ok_or_else(|| Problem::wrong("value is not an integer or out of range"))
+pub(crate) fn parse_integer(word: &[u8]) -> Result<i64, ArgumentError> {
+    parse_canonical_integer(word).ok_or_else(|| ArgumentError::invalid("value is not an integer or out of range"))
 }
 
-impl Call {
+impl KeyOperation {
     /// Parses the arguments of the command `name`. Their number must fit the table of commands.
-    pub(crate) fn parse(name: &str, args: &[Bytes]) -> Result<Self, Problem> {
-        let too_few = || Problem::Wrong(format!("wrong number of arguments for '{name}' command"));
+    pub(crate) fn parse(name: &str, args: &[Bytes]) -> Result<Self, ArgumentError> {
+        let too_few = || ArgumentError::Invalid(format!("wrong number of arguments for '{name}' command"));
         let (first, rest) = args.split_first().ok_or_else(too_few)?;
-        let of_first = |operation| Ok(Self { operation, keys: vec![first.clone()] });
-        let of_all = |operation| Ok(Self { operation, keys: args.to_vec() });
+        let on_first_key = |operation| Ok(Self { operation, keys: vec![first.clone()] });
+        let on_all_keys = |operation| Ok(Self { operation, keys: args.to_vec() });
         match (name, rest) {
-            ("get", _) => of_first(Operation::Get),
-            ("strlen", _) => of_first(Operation::Strlen),
-            ("ttl", _) => of_first(Operation::TimeLeft { in_ms: false }),
-            ("pttl", _) => of_first(Operation::TimeLeft { in_ms: true }),
+            ("get", _) => on_first_key(Operation::Get),
+            ("strlen", _) => on_first_key(Operation::Strlen),
+            ("ttl", _) => on_first_key(Operation::Ttl { in_ms: false }),
+            ("pttl", _) => on_first_key(Operation::Ttl { in_ms: true }),
             ("getrange" | "substr", [start, end]) => {
-                of_first(Operation::GetRange { start: integer(start)?, end: integer(end)? })
+                on_first_key(Operation::GetRange { start: parse_integer(start)?, end: parse_integer(end)? })
             }
-            ("mget", _) => of_all(Operation::Mget),
-            ("exists", _) => of_all(Operation::Exists),
-            ("del" | "unlink", _) => of_all(Operation::Delete),
-            ("delex", []) => of_first(Operation::Delete),
+            ("mget", _) => on_all_keys(Operation::Mget),
+            ("exists", _) => on_all_keys(Operation::Exists),
+            ("del" | "unlink", _) => on_all_keys(Operation::Delete),
+            ("delex", []) => on_first_key(Operation::Delete),
             ("delex", [condition, value]) if condition.eq_ignore_ascii_case(b"ifeq") => {
-                of_first(Operation::DeleteIfEqual(value.clone()))
+                on_first_key(Operation::DeleteIfEqual(value.clone()))
             }
             ("delex", [condition, _]) => {
-                Err(Problem::Unsupported(format!("DELEX with {}: only IFEQ is supported", shown(condition))))
+                Err(ArgumentError::Unsupported(format!("DELEX with {}: only IFEQ is supported", printable(condition))))
             }
             ("publish", _) => Ok(Self { operation: Operation::Publish, keys: Vec::new() }),
-            ("setnx", [value]) => of_first(Operation::Setnx(value.clone())),
-            ("set", [value, options @ ..]) => of_first(Operation::Set(set(value, options)?)),
-            ("setex", [time, value]) => of_first(set_with_time(value, ttl_ms(name, time, SECOND_MS)?)),
-            ("psetex", [time, value]) => of_first(set_with_time(value, ttl_ms(name, time, 1)?)),
+            ("setnx", [value]) => on_first_key(Operation::Setnx(value.clone())),
+            ("set", [value, options @ ..]) => on_first_key(Operation::Set(parse_set(value, options)?)),
+            ("setex", [time, value]) => on_first_key(set_with_ttl(value, parse_ttl_ms(name, time, MS_PER_SECOND)?)),
+            ("psetex", [time, value]) => on_first_key(set_with_ttl(value, parse_ttl_ms(name, time, 1)?)),
             ("mset" | "msetnx", _) if args.len().is_multiple_of(2) => {
                 let (keys, values) = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).unzip();
                 Ok(Self { operation: Operation::Mset { values, only_if_all_absent: name == "msetnx" }, keys })
             }
-            ("expire" | "pexpire", [time, options @ ..]) => of_first(expire(name, time, options)?),
-            ("persist", []) => of_first(Operation::Persist),
+            ("expire" | "pexpire", [time, options @ ..]) => on_first_key(parse_expire(name, time, options)?),
+            ("persist", []) => on_first_key(Operation::Persist),
             _ => Err(too_few()),
         }
     }
 }
 
-fn set(value: &Bytes, mut options: &[Bytes]) -> Result<Set, Problem> {
-    let syntax_error = || Problem::wrong("syntax error");
+fn parse_set(value: &Bytes, mut options: &[Bytes]) -> Result<SetArgs, ArgumentError> {
+    let syntax_error = || ArgumentError::invalid("syntax error");
     let mut condition = SetCondition::Always;
     let mut time: Option<(&Bytes, i64)> = None;
-    let mut get = false;
+    let mut returns_previous = false;
     while let Some((option, rest)) = options.split_first() {
         options = rest;
-        match (lower(option).as_str(), &condition, time) {
+        match (printable_lowercase(option).as_str(), &condition, time) {
             ("nx", SetCondition::Always | SetCondition::IfAbsent, _) => condition = SetCondition::IfAbsent,
             ("xx", SetCondition::Always | SetCondition::IfPresent, _) => condition = SetCondition::IfPresent,
             ("ifeq", SetCondition::Always | SetCondition::IfEqual(_), _) => {
                 let (expected, rest) = rest.split_first().ok_or_else(syntax_error)?;
                 (condition, options) = (SetCondition::IfEqual(expected.clone()), rest);
             }
-            ("get", _, _) => get = true,
-            ("ex", _, None | Some((_, SECOND_MS))) => {
+            ("get", _, _) => returns_previous = true,
+            ("ex", _, None | Some((_, MS_PER_SECOND))) => {
                 let (number, rest) = rest.split_first().ok_or_else(syntax_error)?;
-                (time, options) = (Some((number, SECOND_MS)), rest);
+                (time, options) = (Some((number, MS_PER_SECOND)), rest);
             }
             ("px", _, None | Some((_, 1))) => {
                 let (number, rest) = rest.split_first().ok_or_else(syntax_error)?;
@@ -178,7 +178,7 @@ fn set(value: &Bytes, mut options: &[Bytes]) -> Result<Set, Problem> {
             }
             (name @ ("exat" | "pxat" | "keepttl"), _, _) => {
                 let name = name.to_ascii_uppercase();
-                return Err(Problem::Unsupported(format!(
+                return Err(ArgumentError::Unsupported(format!(
                     "syntax error: the SET option {name} is not supported; set the TTL with EX or PX"
                 )));
             }
@@ -186,47 +186,52 @@ fn set(value: &Bytes, mut options: &[Bytes]) -> Result<Set, Problem> {
             _ => return Err(syntax_error()),
         }
     }
-    let ttl_ms = time.map(|(number, unit_ms)| ttl_ms("set", number, unit_ms)).transpose()?;
-    Ok(Set { value: value.clone(), condition, ttl_ms, get })
+    let ttl_ms = time.map(|(number, unit_ms)| parse_ttl_ms("set", number, unit_ms)).transpose()?;
+    Ok(SetArgs { value: value.clone(), condition, ttl_ms, returns_previous })
 }
 
 /// `SETEX` and `PSETEX`: a `SET` with only a time.
-fn set_with_time(value: &Bytes, ttl_ms: u64) -> Operation {
-    Operation::Set(Set { value: value.clone(), condition: SetCondition::Always, ttl_ms: Some(ttl_ms), get: false })
+fn set_with_ttl(value: &Bytes, ttl_ms: u64) -> Operation {
+    Operation::Set(SetArgs {
+        value: value.clone(),
+        condition: SetCondition::Always,
+        ttl_ms: Some(ttl_ms),
+        returns_previous: false,
+    })
 }
 
-fn expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation, Problem> {
+fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation, ArgumentError> {
     let mut condition = ExpireCondition::default();
     for option in options {
-        match lower(option).as_str() {
-            "nx" => condition.without_ttl = true,
-            "xx" => condition.with_ttl = true,
-            "gt" => condition.longer = true,
-            "lt" => condition.shorter = true,
-            _ => return Err(Problem::Wrong(format!("Unsupported option {}", shown(option)))),
+        match printable_lowercase(option).as_str() {
+            "nx" => condition.if_no_ttl = true,
+            "xx" => condition.if_has_ttl = true,
+            "gt" => condition.if_longer = true,
+            "lt" => condition.if_shorter = true,
+            _ => return Err(ArgumentError::Invalid(format!("Unsupported option {}", printable(option)))),
         }
     }
-    if condition.without_ttl && (condition.with_ttl || condition.longer || condition.shorter) {
-        return Err(Problem::wrong("NX and XX, GT or LT options at the same time are not compatible"));
+    if condition.if_no_ttl && (condition.if_has_ttl || condition.if_longer || condition.if_shorter) {
+        return Err(ArgumentError::invalid("NX and XX, GT or LT options at the same time are not compatible"));
     }
-    if condition.longer && condition.shorter {
-        return Err(Problem::wrong("GT and LT options at the same time are not compatible"));
+    if condition.if_longer && condition.if_shorter {
+        return Err(ArgumentError::invalid("GT and LT options at the same time are not compatible"));
     }
-    let unit_ms = if name == "expire" { SECOND_MS } else { 1 };
-    Ok(Operation::Expire { ms: time_ms(name, integer(time)?, unit_ms)?, condition })
+    let unit_ms = if name == "expire" { MS_PER_SECOND } else { 1 };
+    Ok(Operation::Expire { ms: to_checked_ms(name, parse_integer(time)?, unit_ms)?, condition })
 }
 
 /// The time to live that the command `name` sets: at least 1.
-fn ttl_ms(name: &str, number: &[u8], unit_ms: i64) -> Result<u64, Problem> {
-    let ms = time_ms(name, integer(number)?, unit_ms)?;
-    u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| invalid_time(name))
+fn parse_ttl_ms(name: &str, number: &[u8], unit_ms: i64) -> Result<u64, ArgumentError> {
+    let ms = to_checked_ms(name, parse_integer(number)?, unit_ms)?;
+    u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| invalid_expire_time(name))
 }
 
-fn time_ms(name: &str, number: i64, unit_ms: i64) -> Result<i64, Problem> {
-    let in_range = |ms: &i64| (-TIME_MS_MAX..=TIME_MS_MAX).contains(ms);
-    number.checked_mul(unit_ms).filter(in_range).ok_or_else(|| invalid_time(name))
+fn to_checked_ms(name: &str, number: i64, unit_ms: i64) -> Result<i64, ArgumentError> {
+    let in_range = |ms: &i64| (-TTL_MS_MAX..=TTL_MS_MAX).contains(ms);
+    number.checked_mul(unit_ms).filter(in_range).ok_or_else(|| invalid_expire_time(name))
 }
 
-fn invalid_time(name: &str) -> Problem {
-    Problem::Wrong(format!("invalid expire time in '{name}' command"))
+fn invalid_expire_time(name: &str) -> ArgumentError {
+    ArgumentError::Invalid(format!("invalid expire time in '{name}' command"))
 }

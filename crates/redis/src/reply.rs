@@ -32,7 +32,7 @@ pub enum Reply {
     /// A message for a subscriber: an array in RESP2.
     Push(Vec<Reply>),
     /// Several replies to one command.
-    Several(Vec<Reply>),
+    Multiple(Vec<Reply>),
 }
 
 impl Reply {
@@ -62,27 +62,27 @@ impl Reply {
             Self::Nil if protocol == Protocol::Resp2 => out.put_slice(b"$-1\r\n"),
             Self::NilArray if protocol == Protocol::Resp2 => out.put_slice(b"*-1\r\n"),
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
-            Self::Status(text) => line(b'+', text, out),
-            Self::Error(text) => line(b'-', text, out),
-            Self::Integer(number) => header(b':', number, out),
+            Self::Status(text) => write_line(b'+', text, out),
+            Self::Error(text) => write_line(b'-', text, out),
+            Self::Integer(number) => write_header(b':', number, out),
             Self::Bulk(bytes) => {
-                header(b'$', bytes.len(), out);
+                write_header(b'$', bytes.len(), out);
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
             }
             Self::Array(items) => {
-                header(b'*', items.len(), out);
+                write_header(b'*', items.len(), out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
             Self::Push(items) => {
-                header(if protocol == Protocol::Resp2 { b'*' } else { b'>' }, items.len(), out);
+                write_header(if protocol == Protocol::Resp2 { b'*' } else { b'>' }, items.len(), out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
-            Self::Several(replies) => replies.iter().for_each(|reply| reply.encode(protocol, out)),
+            Self::Multiple(replies) => replies.iter().for_each(|reply| reply.encode(protocol, out)),
             Self::Map(pairs) => {
                 match protocol {
-                    Protocol::Resp2 => header(b'*', 2 * pairs.len(), out),
-                    Protocol::Resp3 => header(b'%', pairs.len(), out),
+                    Protocol::Resp2 => write_header(b'*', 2 * pairs.len(), out),
+                    Protocol::Resp3 => write_header(b'%', pairs.len(), out),
                 }
                 for (key, value) in pairs {
                     key.encode(protocol, out);
@@ -93,15 +93,15 @@ impl Reply {
     }
 }
 
-fn header(sign: u8, number: impl std::fmt::Display, out: &mut BytesMut) {
-    out.put_u8(sign);
+fn write_header(type_byte: u8, number: impl std::fmt::Display, out: &mut BytesMut) {
+    out.put_u8(type_byte);
     out.put_slice(number.to_string().as_bytes());
     out.put_slice(b"\r\n");
 }
 
 /// Writes a line without line breaks in its text. With one, a client could forge replies for another.
-fn line(sign: u8, text: &str, out: &mut BytesMut) {
-    out.put_u8(sign);
+fn write_line(type_byte: u8, text: &str, out: &mut BytesMut) {
+    out.put_u8(type_byte);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
     out.put_slice(b"\r\n");
 }

@@ -3,7 +3,7 @@
 mod inline;
 
 use bytes::{Buf, Bytes, BytesMut};
-pub(crate) use inline::hex_digit;
+pub(crate) use inline::hex_digit_value;
 use redis_protocol::resp2::{decode::decode_bytes_mut, types::BytesFrame};
 
 /// A request: the name of a command and its arguments. Never empty.
@@ -16,7 +16,7 @@ pub struct Request {
 impl Request {
     /// A copy of the request, which does not keep the buffer that it was read into.
     #[must_use]
-    pub fn detached(&self) -> Self {
+    pub fn deep_copy(&self) -> Self {
         Self { words: self.words.iter().map(|word| Bytes::copy_from_slice(word)).collect() }
     }
 }
@@ -27,9 +27,9 @@ impl Request {
 /// append to its buffer.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    seen: Seen,
+    progress: ScanProgress,
     /// The client did not log in yet, and gets only as much memory as that needs.
-    login_only: bool,
+    is_unauthenticated: bool,
 }
 
 /// The bytes are no request. The connection is closed after the reply.
@@ -48,24 +48,24 @@ impl ProtocolError {
 
 /// How far the request at the front of the buffer has been looked at.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum ScanProgress {
     /// Nothing of it.
     #[default]
-    Nothing,
+    NotStarted,
     /// So many bytes of an inline command, without the end of its line.
     Inline(usize),
     /// The header of an array, and its words before the byte `at`.
-    Array { words_left: usize, at: usize },
+    Array { words_left: usize, offset: usize },
 }
 
 /// What is at the front of the buffer.
-enum Front {
+enum FrameStatus {
     /// A request whose end did not come yet.
-    Unfinished(Seen),
+    Incomplete(ScanProgress),
     /// So many bytes without a word: an empty line or array.
     Empty(usize),
     /// A request of so many bytes.
-    Whole(usize),
+    Complete(usize),
 }
 
 impl Decoder {
@@ -78,17 +78,17 @@ impl Decoder {
     /// The longest inline command, in bytes.
     pub const INLINE_BYTES_MAX: usize = 64 * 1024;
     /// The most words of a request before the client has logged in. Lettuce subscribes to 13 channels of Sentinel.
-    pub const LOGIN_WORDS_MAX: usize = 16;
+    pub const UNAUTHENTICATED_WORDS_MAX: usize = 16;
     /// The longest word of a request before the client has logged in, in bytes, as in Redis.
-    pub const LOGIN_WORD_BYTES_MAX: usize = 16 * 1024;
+    pub const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 * 1024;
     /// The most bytes of a request before the client has logged in.
-    pub const LOGIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
+    pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 32 * 1024;
     /// The longest line that declares a length, in bytes. A sign, 19 digits and the line break fit.
-    const LENGTH_LINE_MAX: usize = 32;
+    const LENGTH_LINE_BYTES_MAX: usize = 32;
 
     /// Sets whether the client must log in first. Until it has, its requests get little memory.
-    pub fn limit_to_login(&mut self, login_only: bool) {
-        self.login_only = login_only;
+    pub fn set_unauthenticated(&mut self, is_unauthenticated: bool) {
+        self.is_unauthenticated = is_unauthenticated;
     }
 
     /// Takes the next complete request off `buffer`. None: more bytes are needed.
@@ -98,18 +98,18 @@ impl Decoder {
         loop {
             let Some(first) = buffer.first() else { return Ok(None) };
             let is_array = *first == b'*';
-            let front = if is_array { self.array(buffer)? } else { self.line(buffer)? };
-            self.seen = Seen::Nothing;
-            match front {
-                Front::Unfinished(seen) => {
-                    self.seen = seen;
+            let status = if is_array { self.scan_array(buffer)? } else { self.scan_inline(buffer)? };
+            self.progress = ScanProgress::NotStarted;
+            match status {
+                FrameStatus::Incomplete(progress) => {
+                    self.progress = progress;
                     return Ok(None);
                 }
-                Front::Empty(bytes) => buffer.advance(bytes),
-                Front::Whole(_) if is_array => return Self::take_array(buffer).map(Some),
-                Front::Whole(bytes) => {
+                FrameStatus::Empty(bytes) => buffer.advance(bytes),
+                FrameStatus::Complete(_) if is_array => return Self::take_array(buffer).map(Some),
+                FrameStatus::Complete(bytes) => {
                     let line = buffer.split_to(bytes);
-                    let words = inline::split(&line)?;
+                    let words = inline::split_words(&line)?;
                     if !words.is_empty() {
                         return Ok(Some(Request { words }));
                     }
@@ -119,18 +119,18 @@ impl Decoder {
     }
 
     /// Looks for the end of an array, and checks each declared length.
-    fn array(&self, buffer: &[u8]) -> Result<Front, ProtocolError> {
-        let (mut words_left, mut at) = match self.seen {
-            Seen::Array { words_left, at } => (words_left, at),
-            Seen::Nothing | Seen::Inline(_) => {
-                let Some((count, after)) = Self::length(buffer, 1, "multibulk length", "mbulk")? else {
-                    return Ok(Front::Unfinished(Seen::Nothing));
+    fn scan_array(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
+        let (mut words_left, mut offset) = match self.progress {
+            ScanProgress::Array { words_left, offset } => (words_left, offset),
+            ScanProgress::NotStarted | ScanProgress::Inline(_) => {
+                let Some((count, after)) = Self::parse_length(buffer, 1, "multibulk length", "mbulk")? else {
+                    return Ok(FrameStatus::Incomplete(ScanProgress::NotStarted));
                 };
                 // Redis ignores an array without words.
-                let Ok(count) = usize::try_from(count) else { return Ok(Front::Empty(after)) };
+                let Ok(count) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
                 match count {
-                    0 => return Ok(Front::Empty(after)),
-                    _ if self.login_only && count > Self::LOGIN_WORDS_MAX => {
+                    0 => return Ok(FrameStatus::Empty(after)),
+                    _ if self.is_unauthenticated && count > Self::UNAUTHENTICATED_WORDS_MAX => {
                         return Err(ProtocolError::new("unauthenticated multibulk length"));
                     }
                     1..=Self::WORDS_MAX => (count, after),
@@ -142,15 +142,18 @@ impl Decoder {
             }
         };
         while words_left > 0 {
-            let unfinished = Ok(Front::Unfinished(Seen::Array { words_left, at }));
-            let Some(sign) = buffer.get(at) else { return unfinished };
-            if *sign != b'$' {
-                return Err(ProtocolError::new(format!("expected '$', got '{}'", sign.escape_ascii())));
+            let incomplete = Ok(FrameStatus::Incomplete(ScanProgress::Array { words_left, offset }));
+            let Some(type_byte) = buffer.get(offset) else { return incomplete };
+            if *type_byte != b'$' {
+                return Err(ProtocolError::new(format!("expected '$', got '{}'", type_byte.escape_ascii())));
             }
-            let Some((length, after)) = Self::length(buffer, at + 1, "bulk length", "bulk")? else { return unfinished };
+            let Some((length, after)) = Self::parse_length(buffer, offset + 1, "bulk length", "bulk")? else {
+                return incomplete;
+            };
             let length = usize::try_from(length).unwrap_or(usize::MAX);
-            if self.login_only
-                && (length > Self::LOGIN_WORD_BYTES_MAX || after + length > Self::LOGIN_REQUEST_BYTES_MAX)
+            if self.is_unauthenticated
+                && (length > Self::UNAUTHENTICATED_WORD_BYTES_MAX
+                    || after + length > Self::UNAUTHENTICATED_REQUEST_BYTES_MAX)
             {
                 return Err(ProtocolError::new("unauthenticated bulk length"));
             }
@@ -164,31 +167,36 @@ impl Decoder {
                 return Err(ProtocolError::new(format!("invalid bulk length: request exceeds {max} bytes")));
             }
             if buffer.len() < end {
-                return unfinished;
+                return incomplete;
             }
             if &buffer[end - 2..end] != b"\r\n" {
                 return Err(ProtocolError::new(
                     "invalid bulk length: no line break after the declared number of bytes",
                 ));
             }
-            (words_left, at) = (words_left - 1, end);
+            (words_left, offset) = (words_left - 1, end);
         }
-        Ok(Front::Whole(at))
+        Ok(FrameStatus::Complete(offset))
     }
 
     /// The number in the line that begins at `from`, and where the next line begins. None: the end of the line did not
     /// come yet.
-    fn length(buffer: &[u8], from: usize, what: &str, short: &str) -> Result<Option<(i64, usize)>, ProtocolError> {
+    fn parse_length(
+        buffer: &[u8],
+        from: usize,
+        label: &str,
+        short_label: &str,
+    ) -> Result<Option<(i64, usize)>, ProtocolError> {
         let line = &buffer[from..];
-        let line = &line[..line.len().min(Self::LENGTH_LINE_MAX)];
+        let line = &line[..line.len().min(Self::LENGTH_LINE_BYTES_MAX)];
         let Some(digits) = line.windows(2).position(|pair| pair == b"\r\n") else {
-            if line.len() == Self::LENGTH_LINE_MAX {
-                return Err(ProtocolError::new(format!("too big {short} count string")));
+            if line.len() == Self::LENGTH_LINE_BYTES_MAX {
+                return Err(ProtocolError::new(format!("too big {short_label} count string")));
             }
             return Ok(None);
         };
-        let number = canonical_integer(&line[..digits]);
-        let number = number.ok_or_else(|| ProtocolError::new(format!("invalid {what}")))?;
+        let number = parse_canonical_integer(&line[..digits]);
+        let number = number.ok_or_else(|| ProtocolError::new(format!("invalid {label}")))?;
         Ok(Some((number, from + digits + 2)))
     }
 
@@ -206,22 +214,23 @@ impl Decoder {
     }
 
     /// Looks for the end of an inline command.
-    fn line(&self, buffer: &[u8]) -> Result<Front, ProtocolError> {
-        let from = if let Seen::Inline(seen) = self.seen { seen } else { 0 };
+    fn scan_inline(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
+        let from = if let ScanProgress::Inline(progress) = self.progress { progress } else { 0 };
         let end = buffer[from..].iter().position(|byte| *byte == b'\n').map(|offset| from + offset + 1);
-        let max = if self.login_only { Self::LOGIN_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
+        let max =
+            if self.is_unauthenticated { Self::UNAUTHENTICATED_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
         if end.unwrap_or(buffer.len()) > max {
             return Err(ProtocolError::new(format!("too big inline request: the limit is {max} bytes")));
         }
-        Ok(end.map_or(Front::Unfinished(Seen::Inline(buffer.len())), Front::Whole))
+        Ok(end.map_or(FrameStatus::Incomplete(ScanProgress::Inline(buffer.len())), FrameStatus::Complete))
     }
 
     /// For tests: decodes bytes that come in pieces. Returns all requests, and the error at the end, if any.
     #[doc(hidden)]
-    pub fn decode_pieces<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Request>, Option<String>) {
+    pub fn decode_chunks<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Request>, Option<String>) {
         let (mut decoder, mut buffer, mut requests) = (Self::default(), BytesMut::new(), Vec::new());
-        for piece in pieces {
-            buffer.extend_from_slice(piece);
+        for chunk in chunks {
+            buffer.extend_from_slice(chunk);
             loop {
                 match decoder.next(&mut buffer) {
                     Ok(Some(request)) => requests.push(request),
@@ -236,7 +245,7 @@ impl Decoder {
 }
 
 /// Reads a number only as Redis writes it: without a plus sign or leading zeros.
-pub(crate) fn canonical_integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_canonical_integer(text: &[u8]) -> Option<i64> {
     /// A sign and the digits of the greatest number.
     const DIGITS_MAX: usize = 20;
     if text.len() > DIGITS_MAX {

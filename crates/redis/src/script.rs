@@ -11,10 +11,10 @@
 
 mod ast;
 mod interpreter;
+mod lexer;
 mod number;
 mod parser;
 mod preloaded;
-mod token;
 mod value;
 
 use std::{collections::HashMap, fmt, sync::Arc};
@@ -23,9 +23,9 @@ use bytes::Bytes;
 use sha1::Digest;
 
 pub use self::interpreter::Budget;
-pub(crate) use self::interpreter::FinishedRun;
-use self::{ast::Function, interpreter::Program, token::ParseError};
-use crate::{Entry, Evaluated, Refused, keyspace::Keyspace, request::hex_digit};
+pub(crate) use self::interpreter::RunOutcome;
+use self::{ast::Function, interpreter::Invocation, lexer::ParseError};
+use crate::{CommandRejection, Entry, Evaluation, keyspace::Keyspace, request::hex_digit_value};
 
 /// The SHA-1 of a script's body, which is its name. Shown as 40 hexadecimal digits in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ impl Sha1 {
             return None;
         }
         for (byte, digits) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = hex_digit(digits[0])? * 16 + hex_digit(digits[1])?;
+            *byte = hex_digit_value(digits[0])? * 16 + hex_digit_value(digits[1])?;
         }
         Some(Self(bytes))
     }
@@ -70,15 +70,15 @@ impl Script {
     pub const BYTES_MAX: usize = 16 * 1024;
 
     /// Parses a body. Refuses what is not in the subset, and names the SHA-1, the line and the word.
-    pub fn parse(body: &[u8]) -> Result<Self, Refused> {
+    pub fn parse(body: &[u8]) -> Result<Self, CommandRejection> {
         let sha1 = sha1(body);
         if body.len() > Self::BYTES_MAX {
             let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
-            return Err(Refused { kind: "script_length", message });
+            return Err(CommandRejection { kind: "script_length", message });
         }
         match parser::parse(body) {
             Ok(main) => Ok(Self { sha1, main: Arc::new(main) }),
-            Err(ParseError { line, what }) => Err(not_understood(sha1, line, what)),
+            Err(ParseError { line, message: what }) => Err(unsupported(sha1, line, what)),
         }
     }
 
@@ -93,37 +93,45 @@ impl Script {
     ///
     /// # Panics
     /// If there are not as many entries as keys.
-    pub fn evaluate(&self, keys: &[Bytes], args: &[Bytes], entries: &[Entry]) -> Result<Evaluated, Refused> {
-        self.evaluate_within(keys, args, entries, Budget::default())
+    pub fn evaluate(&self, keys: &[Bytes], args: &[Bytes], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
+        self.evaluate_with_budget(keys, args, entries, Budget::default())
     }
 
     /// The same as [`Self::evaluate`], within another budget.
-    pub fn evaluate_within(
+    pub fn evaluate_with_budget(
         &self,
         keys: &[Bytes],
         args: &[Bytes],
         entries: &[Entry],
         budget: Budget,
-    ) -> Result<Evaluated, Refused> {
+    ) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), keys.len(), "one entry for each key");
-        interpreter::run(Program { sha1: self.sha1, main: &self.main, keys, args }, entries, budget)
+        interpreter::run(Invocation { sha1: self.sha1, main: &self.main, keys, args }, entries, budget)
     }
 
     /// Runs the script as a part of a transaction, over keys that earlier commands may have changed.
-    pub(crate) fn run_in<'a>(
+    pub(crate) fn run_in_keyspace<'a>(
         &self,
         keyspace: Keyspace<'a>,
         key_indices: HashMap<Bytes, usize>,
         keys: &[Bytes],
         args: &[Bytes],
         budget: Budget,
-    ) -> Result<FinishedRun<'a>, Refused> {
-        interpreter::run_in(keyspace, key_indices, Program { sha1: self.sha1, main: &self.main, keys, args }, budget)
+    ) -> Result<RunOutcome<'a>, CommandRejection> {
+        interpreter::run_in_keyspace(
+            keyspace,
+            key_indices,
+            Invocation { sha1: self.sha1, main: &self.main, keys, args },
+            budget,
+        )
     }
 }
 
-fn not_understood(sha1: Sha1, line: u32, what: impl fmt::Display) -> Refused {
-    Refused { kind: "not_understood", message: format!("ERR script {sha1} is not supported: line {line}: {what}") }
+fn unsupported(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
+    CommandRejection {
+        kind: "not_understood",
+        message: format!("ERR script {sha1} is not supported: line {line}: {message}"),
+    }
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::{
-    Entry, Evaluated, KeyCommand, Refused, Reply, Script,
+    CommandRejection, Entry, Evaluation, KeyCommand, Reply, Script,
     keyspace::Keyspace,
     operation::Operation,
-    script::{Budget, FinishedRun},
+    script::{Budget, RunOutcome},
 };
 
 /// Commands and scripts that are evaluated in order, over one keyspace, with one effect.
@@ -19,7 +19,7 @@ use crate::{
 pub struct Transaction {
     /// Without repeats.
     keys: Vec<Bytes>,
-    indices: HashMap<Bytes, usize>,
+    key_indices: HashMap<Bytes, usize>,
     steps: Vec<Step>,
 }
 
@@ -27,7 +27,7 @@ pub struct Transaction {
 #[derive(Debug)]
 enum Step {
     /// A command without keys, and its reply.
-    Replied(Reply),
+    FixedReply(Reply),
     Command {
         operation: Operation,
         keys: Vec<usize>,
@@ -36,37 +36,37 @@ enum Step {
         script: Script,
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
-        indices: HashMap<Bytes, usize>,
+        key_indices: HashMap<Bytes, usize>,
     },
 }
 
 impl Transaction {
     /// Adds a command whose reply is known.
     pub fn add_reply(&mut self, reply: Reply) {
-        self.steps.push(Step::Replied(reply));
+        self.steps.push(Step::FixedReply(reply));
     }
 
     /// Adds a command over keys.
     pub fn add_command(&mut self, command: &KeyCommand) {
-        let call = command.call();
+        let call = command.key_operation();
         let keys = call.keys.iter().map(|key| self.add_key(key)).collect();
         self.steps.push(Step::Command { operation: call.operation.clone(), keys });
     }
 
     /// Adds a call of a script.
     pub fn add_script(&mut self, script: Script, keys: Vec<Bytes>, args: Vec<Bytes>) {
-        let indices = keys.iter().map(|key| (key.clone(), self.add_key(key))).collect();
-        self.steps.push(Step::Script { script, keys, args, indices });
+        let key_indices = keys.iter().map(|key| (key.clone(), self.add_key(key))).collect();
+        self.steps.push(Step::Script { script, keys, args, key_indices });
     }
 
     /// Adds a key. Returns its index in [`Transaction::keys`].
     pub fn add_key(&mut self, key: &Bytes) -> usize {
-        if let Some(index) = self.indices.get(key) {
+        if let Some(index) = self.key_indices.get(key) {
             return *index;
         }
         let index = self.keys.len();
         self.keys.push(key.clone());
-        self.indices.insert(key.clone(), index);
+        self.key_indices.insert(key.clone(), index);
         index
     }
 
@@ -81,36 +81,36 @@ impl Transaction {
     ///
     /// # Panics
     /// If there are not as many entries as keys.
-    pub fn evaluate(&self, entries: &[Entry], checked: &[usize]) -> Result<Evaluated, Refused> {
-        self.evaluate_within(entries, checked, Budget::default())
+    pub fn evaluate(&self, entries: &[Entry], checked: &[usize]) -> Result<Evaluation, CommandRejection> {
+        self.evaluate_with_budget(entries, checked, Budget::default())
     }
 
     /// The same as [`Self::evaluate`], within another budget for all its scripts together.
-    pub fn evaluate_within(
+    pub fn evaluate_with_budget(
         &self,
         entries: &[Entry],
         checked: &[usize],
         mut budget: Budget,
-    ) -> Result<Evaluated, Refused> {
+    ) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
         let mut keyspace = Keyspace::new(&self.keys, entries);
         for key in checked {
-            keyspace.owner_is_checked(*key);
+            keyspace.mark_owner_checked(*key);
         }
         let mut replies = Vec::with_capacity(self.steps.len());
         for step in &self.steps {
             let reply = match step {
-                Step::Replied(reply) => reply.clone(),
+                Step::FixedReply(reply) => reply.clone(),
                 Step::Command { operation, keys } => keyspace.execute(operation, keys, true)?,
-                Step::Script { script, keys, args, indices } => {
-                    let ended = script.run_in(keyspace, indices.clone(), keys, args, budget)?;
-                    let FinishedRun { result, .. } = ended;
-                    (keyspace, budget) = (ended.keyspace, ended.budget);
+                Step::Script { script, keys, args, key_indices } => {
+                    let outcome = script.run_in_keyspace(keyspace, key_indices.clone(), keys, args, budget)?;
+                    let RunOutcome { result, .. } = outcome;
+                    (keyspace, budget) = (outcome.keyspace, outcome.budget);
                     result.unwrap_or_else(Reply::Error)
                 }
             };
             if let Reply::Error(error) = reply {
-                return Ok(keyspace.fail(error));
+                return Ok(keyspace.finish_with_error(error));
             }
             replies.push(reply);
         }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Effect, Entry, Evaluated, Holding, Reply, Request, parse};
+use leasehold_redis::{Command, Effect, Entry, Evaluation, HeldKey, Reply, Request, parse};
 use proptest::{collection::vec, prelude::*};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 /// Options of `SET`.
-const CONDITIONS: &[&str] = &["", " NX", " XX", " IFEQ me", " IFEQ you", " GET", " NX GET", " GET IFEQ me"];
+const SET_OPTIONS: &[&str] = &["", " NX", " XX", " IFEQ me", " IFEQ you", " GET", " NX GET", " GET IFEQ me"];
 /// The time to live of a lock that is taken without one, as a policy may set it.
-const CAP_MS: u64 = 7000;
+const POLICY_TTL_MS: u64 = 7000;
 
 /// The keys of the model: values with the time left.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -18,8 +18,8 @@ struct Model(BTreeMap<String, (String, Option<u64>)>);
 
 /// Something that Redis does and a lock service does not.
 #[derive(Debug, PartialEq)]
-enum Beyond {
-    Nothing,
+enum UnsupportedBehavior {
+    None,
     ChangesOwner,
     RemovesTtl,
     DifferentValues,
@@ -31,29 +31,29 @@ impl Model {
         self.0.values_mut().for_each(|(_, left)| *left = left.map(|left| left - ms));
     }
 
-    fn put(&mut self, key: &str, value: &str, ttl: Option<u64>) -> Beyond {
+    fn put(&mut self, key: &str, value: &str, ttl: Option<u64>) -> UnsupportedBehavior {
         match self.0.insert(key.into(), (value.into(), ttl)) {
-            Some((old, _)) if old != value => Beyond::ChangesOwner,
-            Some(_) if ttl.is_none() => Beyond::RemovesTtl,
-            _ => Beyond::Nothing,
+            Some((old, _)) if old != value => UnsupportedBehavior::ChangesOwner,
+            Some(_) if ttl.is_none() => UnsupportedBehavior::RemovesTtl,
+            _ => UnsupportedBehavior::None,
         }
     }
 
     /// The reply, and what a lock service would not do for it.
-    fn run(&mut self, words: &[&str]) -> (Reply, Beyond) {
-        let fine = |reply| (reply, Beyond::Nothing);
+    fn run(&mut self, words: &[&str]) -> (Reply, UnsupportedBehavior) {
+        let supported = |reply| (reply, UnsupportedBehavior::None);
         let count = |number: usize| Reply::Integer(number as i64);
         let key = words[1];
         match (words[0], &words[2..]) {
-            ("GET", _) => fine(self.0.get(key).map_or(Reply::Nil, |(value, _)| Reply::text(value.clone()))),
-            ("STRLEN", _) => fine(count(self.0.get(key).map_or(0, |(value, _)| value.len()))),
-            ("EXISTS", _) => fine(count(words[1..].iter().filter(|key| self.0.contains_key(**key)).count())),
+            ("GET", _) => supported(self.0.get(key).map_or(Reply::Nil, |(value, _)| Reply::text(value.clone()))),
+            ("STRLEN", _) => supported(count(self.0.get(key).map_or(0, |(value, _)| value.len()))),
+            ("EXISTS", _) => supported(count(words[1..].iter().filter(|key| self.0.contains_key(**key)).count())),
             ("DELEX", [_, value]) => {
                 let is_equal = self.0.get(key).is_some_and(|(owner, _)| owner == value);
-                fine(count(usize::from(is_equal && self.0.remove(key).is_some())))
+                supported(count(usize::from(is_equal && self.0.remove(key).is_some())))
             }
-            ("DEL" | "UNLINK", _) => fine(count(words[1..].iter().filter_map(|key| self.0.remove(*key)).count())),
-            ("PTTL" | "TTL", _) => fine(Reply::Integer(match self.0.get(key) {
+            ("DEL" | "UNLINK", _) => supported(count(words[1..].iter().filter_map(|key| self.0.remove(*key)).count())),
+            ("PTTL" | "TTL", _) => supported(Reply::Integer(match self.0.get(key) {
                 None => -2,
                 Some((_, None)) => -1,
                 Some((_, Some(left))) if words[0] == "TTL" => (*left as i64 + 500) / 1000,
@@ -61,16 +61,16 @@ impl Model {
             })),
             ("PEXPIRE" | "EXPIRE", [time]) => {
                 let ms = time.parse::<i64>().expect("a number") * if words[0] == "EXPIRE" { 1000 } else { 1 };
-                let Some((_, left)) = self.0.get_mut(key) else { return fine(Reply::Integer(0)) };
+                let Some((_, left)) = self.0.get_mut(key) else { return supported(Reply::Integer(0)) };
                 *left = u64::try_from(ms).ok();
                 if ms <= 0 {
                     self.0.remove(key);
                 }
-                fine(Reply::Integer(1))
+                supported(Reply::Integer(1))
             }
             ("PERSIST", _) => {
                 let left = self.0.get_mut(key).and_then(|(_, left)| left.take());
-                fine(count(usize::from(left.is_some())))
+                supported(count(usize::from(left.is_some())))
             }
             ("SETEX", [time, value]) => {
                 (Reply::ok(), self.put(key, value, Some(1000 * time.parse::<u64>().expect("a number"))))
@@ -78,20 +78,20 @@ impl Model {
             ("PSETEX", [time, value]) => (Reply::ok(), self.put(key, value, Some(time.parse().expect("a number")))),
             ("SETNX", [value]) => {
                 if self.0.contains_key(key) {
-                    return fine(Reply::Integer(0));
+                    return supported(Reply::Integer(0));
                 }
                 (Reply::Integer(1), self.put(key, value, None))
             }
             ("SET", [value, options @ ..]) => {
-                let there = self.0.contains_key(key);
+                let exists = self.0.contains_key(key);
                 let old = self.0.get(key).map(|(owner, _)| owner.clone());
                 let expected = options.iter().position(|option| *option == "IFEQ").map(|at| options[at + 1]);
-                let fails = options.contains(&"NX") && there
-                    || options.contains(&"XX") && !there
+                let fails = options.contains(&"NX") && exists
+                    || options.contains(&"XX") && !exists
                     || expected.is_some() && old.as_deref() != expected;
                 let get = options.contains(&"GET");
                 if fails {
-                    return fine(old.filter(|_| get).map_or(Reply::Nil, Reply::text));
+                    return supported(old.filter(|_| get).map_or(Reply::Nil, Reply::text));
                 }
                 let time = options.iter().position(|option| matches!(*option, "PX" | "EX"));
                 let ttl = time.map(|at| {
@@ -104,14 +104,14 @@ impl Model {
             ("MSETNX", _) => {
                 let pairs: Vec<_> = words[1..].chunks(2).map(|pair| (pair[0], pair[1])).collect();
                 if pairs.iter().any(|(key, _)| self.0.contains_key(*key)) {
-                    return fine(Reply::Integer(0));
+                    return supported(Reply::Integer(0));
                 }
                 for (key, value) in &pairs {
                     self.put(key, value, None);
                 }
                 let final_values: Vec<_> = pairs.iter().map(|(key, _)| &self.0[*key].0).collect();
                 let same = final_values.windows(2).all(|two| two[0] == two[1]);
-                (Reply::Integer(1), if same { Beyond::Nothing } else { Beyond::DifferentValues })
+                (Reply::Integer(1), if same { UnsupportedBehavior::None } else { UnsupportedBehavior::DifferentValues })
             }
             _ => panic!("{words:?} is none of the model's commands"),
         }
@@ -119,51 +119,54 @@ impl Model {
 }
 
 /// The keys of the lock service, with the effects carried out.
-fn apply(effect: &Effect, named: &[Bytes], entries: &mut BTreeMap<Bytes, Entry>) {
+fn apply_effect(effect: &Effect, key_names: &[Bytes], entries: &mut BTreeMap<Bytes, Entry>) {
     match effect {
         Effect::None => {}
         Effect::Acquire { keys, value, ttl_ms } => {
             for key in keys {
-                let entry = Entry::Held(Holding { owner: value.clone(), left_ms: ttl_ms.unwrap_or(CAP_MS) });
-                assert_eq!(entries.insert(named[*key].clone(), entry), Some(Entry::Absent));
+                let entry =
+                    Entry::Held(HeldKey { owner: value.clone(), remaining_ms: ttl_ms.unwrap_or(POLICY_TTL_MS) });
+                assert_eq!(entries.insert(key_names[*key].clone(), entry), Some(Entry::Absent));
             }
         }
         Effect::Extend { keys, ttl_ms, .. } => {
             assert!(*ttl_ms > 0);
             for key in keys {
-                let Some(Entry::Held(held)) = entries.get_mut(&named[*key]) else { panic!("{key} is not held") };
-                held.left_ms = if *ttl_ms == Effect::FOR_EVER_MS { CAP_MS } else { *ttl_ms };
+                let Some(Entry::Held(held)) = entries.get_mut(&key_names[*key]) else { panic!("{key} is not held") };
+                held.remaining_ms = if *ttl_ms == Effect::INFINITE_TTL_MS { POLICY_TTL_MS } else { *ttl_ms };
             }
         }
         Effect::Release { keys, .. } => {
             for key in keys {
-                let was = entries.insert(named[*key].clone(), Entry::Absent);
-                assert!(matches!(was, Some(Entry::Held(_))), "{key} is not held");
+                let previous = entries.insert(key_names[*key].clone(), Entry::Absent);
+                assert!(matches!(previous, Some(Entry::Held(_))), "{key} is not held");
             }
         }
     }
 }
 
 /// Checks what every evaluation promises.
-fn check_promises(evaluated: &Evaluated, keys: usize) {
-    let (changed, unchecked): (&[usize], &[usize]) = match &evaluated.effect {
+fn check_invariants(evaluation: &Evaluation, keys: usize) {
+    let (changed, unchecked_keys): (&[usize], &[usize]) = match &evaluation.effect {
         Effect::None => (&[], &[]),
         Effect::Acquire { keys, .. } => (keys, &[]),
-        Effect::Extend { keys, unchecked, .. } | Effect::Release { keys, unchecked } => (keys, unchecked),
+        Effect::Extend { keys, unchecked_keys, .. } | Effect::Release { keys, unchecked_keys } => {
+            (keys, unchecked_keys)
+        }
     };
-    assert!(evaluated.observed.is_sorted() && evaluated.observed.iter().all(|key| *key < keys));
-    assert!(changed.iter().all(|key| evaluated.observed.contains(key)), "{evaluated:?}");
-    assert!(unchecked.iter().all(|key| changed.contains(key)), "{evaluated:?}");
-    assert!(changed.windows(2).all(|two| two[0] < two[1]), "{evaluated:?}");
-    assert_eq!(changed.is_empty(), evaluated.effect == Effect::None);
+    assert!(evaluation.observed_keys.is_sorted() && evaluation.observed_keys.iter().all(|key| *key < keys));
+    assert!(changed.iter().all(|key| evaluation.observed_keys.contains(key)), "{evaluation:?}");
+    assert!(unchecked_keys.iter().all(|key| changed.contains(key)), "{evaluation:?}");
+    assert!(changed.windows(2).all(|two| two[0] < two[1]), "{evaluation:?}");
+    assert_eq!(changed.is_empty(), evaluation.effect == Effect::None);
 }
 
-fn command() -> impl Strategy<Value = String> {
+fn arb_command() -> impl Strategy<Value = String> {
     let key = || proptest::sample::select(&KEYS[..]);
     let keys = || vec(key(), 1..4).prop_map(|keys| keys.join(" "));
     let value = || proptest::sample::select(&["me", "you"][..]);
     let time = || proptest::sample::select(&["PX 1", "PX 900", "PX 5000", "EX 2", "EX 9"][..]);
-    let condition = || proptest::sample::select(CONDITIONS);
+    let condition = || proptest::sample::select(SET_OPTIONS);
     prop_oneof![
         2 => key().prop_map(|key| format!("GET {key}")),
         1 => key().prop_map(|key| format!("STRLEN {key}")),
@@ -191,15 +194,15 @@ fn command() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
     #[test]
-    fn commands_do_what_redis_does_or_are_refused_for_a_reason(steps in vec((command(), 0_u64..1500), 1..40)) {
+    fn commands_match_redis_model_or_are_rejected_with_reason(steps in vec((arb_command(), 0_u64..1500), 1..40)) {
         let mut model = Model::default();
         let mut entries: BTreeMap<Bytes, Entry> = KEYS.iter().map(|key| (Bytes::from(*key), Entry::Absent)).collect();
         for (line, ms) in steps {
             model.advance(ms);
             for entry in entries.values_mut() {
                 *entry = match &*entry {
-                    Entry::Held(held) if held.left_ms >= ms => {
-                        Entry::Held(Holding { owner: held.owner.clone(), left_ms: held.left_ms - ms })
+                    Entry::Held(held) if held.remaining_ms >= ms => {
+                        Entry::Held(HeldKey { owner: held.owner.clone(), remaining_ms: held.remaining_ms - ms })
                     }
                     _ => Entry::Absent,
                 };
@@ -212,18 +215,18 @@ proptest! {
             let (reply, beyond) = model.run(&words);
             match command.evaluate(&looked) {
                 Ok(evaluated) => {
-                    prop_assert_eq!(&beyond, &Beyond::Nothing, "{} was carried out", line);
+                    prop_assert_eq!(&beyond, &UnsupportedBehavior::None, "{} was carried out", line);
                     prop_assert_eq!(&evaluated.reply, &reply, "{}", line);
-                    check_promises(&evaluated, looked.len());
-                    apply(&evaluated.effect, command.keys(), &mut entries);
-                    model.0.values_mut().for_each(|(_, left)| *left = left.or(Some(CAP_MS)));
+                    check_invariants(&evaluated, looked.len());
+                    apply_effect(&evaluated.effect, command.keys(), &mut entries);
+                    model.0.values_mut().for_each(|(_, left)| *left = left.or(Some(POLICY_TTL_MS)));
                 }
                 Err(refused) => {
                     let kind = match beyond {
-                        Beyond::Nothing => "none",
-                        Beyond::ChangesOwner => "changes_owner",
-                        Beyond::RemovesTtl => "removes_ttl",
-                        Beyond::DifferentValues => "different_values",
+                        UnsupportedBehavior::None => "none",
+                        UnsupportedBehavior::ChangesOwner => "changes_owner",
+                        UnsupportedBehavior::RemovesTtl => "removes_ttl",
+                        UnsupportedBehavior::DifferentValues => "different_values",
                     };
                     prop_assert_eq!(refused.kind, kind, "{}", line);
                     model = before;
@@ -231,7 +234,7 @@ proptest! {
             }
             for key in KEYS {
                 let expected = model.0.get(key).map_or(Entry::Absent, |(value, left)| {
-                    Entry::Held(Holding { owner: Bytes::copy_from_slice(value.as_bytes()), left_ms: left.unwrap_or_default() })
+                    Entry::Held(HeldKey { owner: Bytes::copy_from_slice(value.as_bytes()), remaining_ms: left.unwrap_or_default() })
                 });
                 prop_assert_eq!(&entries[key.as_bytes()], &expected, "{} after {}", key, line);
             }

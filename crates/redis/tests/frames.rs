@@ -15,7 +15,7 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
 }
 
 /// Bytes that look like frames often enough to get far.
-fn nearly_frames() -> impl Strategy<Value = Vec<u8>> {
+fn arb_frame_like_bytes() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
         4 => Just(b"\r\n".to_vec()),
         2 => Just(b"*".to_vec()),
@@ -33,7 +33,7 @@ fn nearly_frames() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Words of commands, in any order.
-fn words() -> impl Strategy<Value = Vec<Vec<u8>>> {
+fn arb_words() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let known = [
         "HELLO",
         "AUTH",
@@ -83,22 +83,22 @@ fn words() -> impl Strategy<Value = Vec<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_decoded_alike_wherever_they_are_cut(
-        bytes in prop_oneof![nearly_frames(), vec(any::<u8>(), 0..300)],
+    fn decoding_is_independent_of_chunk_boundaries(
+        bytes in prop_oneof![arb_frame_like_bytes(), vec(any::<u8>(), 0..300)],
         cuts in vec(any::<prop::sample::Index>(), 0..8),
     ) {
-        let whole = Decoder::decode_pieces([&bytes[..]]);
+        let whole = Decoder::decode_chunks([&bytes[..]]);
         let mut cuts: Vec<_> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
         cuts.sort_unstable();
         let pieces = cuts.windows(2).map(|ends| &bytes[ends[0]..ends[1]]);
-        prop_assert_eq!(Decoder::decode_pieces(pieces), whole.clone());
-        prop_assert_eq!(Decoder::decode_pieces(bytes.chunks(1)), whole);
+        prop_assert_eq!(Decoder::decode_chunks(pieces), whole.clone());
+        prop_assert_eq!(Decoder::decode_chunks(bytes.chunks(1)), whole);
     }
 
     #[test]
-    fn requests_come_out_as_they_went_in(requests in vec(vec(vec(any::<u8>(), 0..40), 1..6), 0..5), cut in 1_usize..64) {
+    fn encoded_requests_round_trip(requests in vec(vec(vec(any::<u8>(), 0..40), 1..6), 0..5), cut in 1_usize..64) {
         let bytes: Vec<u8> = requests.iter().flat_map(|words| encode(words)).collect();
-        let (decoded, error) = Decoder::decode_pieces(bytes.chunks(cut));
+        let (decoded, error) = Decoder::decode_chunks(bytes.chunks(cut));
         prop_assert_eq!(error, None);
         let expected: Vec<_> = requests
             .into_iter()
@@ -108,7 +108,7 @@ proptest! {
     }
 
     #[test]
-    fn any_words_are_understood_or_refused(words in prop_oneof![words(), vec(vec(any::<u8>(), 0..20), 0..5)]) {
+    fn parse_does_not_panic_on_arbitrary_words(words in prop_oneof![arb_words(), vec(vec(any::<u8>(), 0..20), 0..5)]) {
         if let Ok(command) = parse(&Request { words: words.into_iter().map(Bytes::from).collect() }) {
             prop_assert!(!command.name().is_empty());
         }

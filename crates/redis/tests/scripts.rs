@@ -4,29 +4,29 @@
 mod programs;
 
 use bytes::Bytes;
-use leasehold_redis::{Effect, Entry, Holding, Reply, Script};
+use leasehold_redis::{Effect, Entry, HeldKey, Reply, Script};
 use proptest::{collection::vec, prelude::*};
 
-fn entry() -> impl Strategy<Value = Entry> {
-    let held = |owner| Entry::Held(Holding { owner: Bytes::from_static(owner), left_ms: 40_000 });
+fn arb_entry() -> impl Strategy<Value = Entry> {
+    let held = |owner| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 40_000 });
     prop_oneof![
         4 => Just(Entry::Absent),
         4 => Just(held(b"me")),
         2 => Just(held(b"you")),
-        1 => Just(Entry::Delayed { left_ms: 5 }),
-        1 => Just(Entry::Foreign),
+        1 => Just(Entry::InLockDelay { remaining_ms: 5 }),
+        1 => Just(Entry::OtherMode),
     ]
 }
 
-fn depth(reply: &Reply) -> usize {
+fn reply_depth(reply: &Reply) -> usize {
     match reply {
-        Reply::Array(items) => 1 + items.iter().map(depth).max().unwrap_or_default(),
+        Reply::Array(items) => 1 + items.iter().map(reply_depth).max().unwrap_or_default(),
         _ => 0,
     }
 }
 
 /// Words of the language, in any order.
-fn nearly_a_program() -> impl Strategy<Value = String> {
+fn arb_token_sequence() -> impl Strategy<Value = String> {
     let words = [
         "local",
         "x",
@@ -82,8 +82,8 @@ fn nearly_a_program() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3000))]
     #[test]
-    fn programs_end_and_keep_their_promises(bytes in vec(any::<u8>(), 0..200), first in entry(), second in entry()) {
-        let body = programs::program(&bytes);
+    fn random_scripts_terminate_and_uphold_invariants(bytes in vec(any::<u8>(), 0..200), first in arb_entry(), second in arb_entry()) {
+        let body = programs::generate_program(&bytes);
         let script = Script::parse(body.as_bytes()).expect("the generator writes what is understood");
         let keys = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2")];
         let args = [Bytes::from_static(b"me"), Bytes::from_static(b"30000")];
@@ -96,11 +96,11 @@ proptest! {
                     Effect::Extend { keys, .. } | Effect::Release { keys, .. } => (keys, false),
                 };
                 for key in changed {
-                    prop_assert!(evaluated.observed.contains(key));
+                    prop_assert!(evaluated.observed_keys.contains(key));
                     let as_expected = if absent { entries[*key] == Entry::Absent } else { matches!(entries[*key], Entry::Held(_)) };
                     prop_assert!(as_expected, "{:?} on {:?}: {}", evaluated.effect, entries, body);
                 }
-                prop_assert!(depth(&evaluated.reply) <= 17);
+                prop_assert!(reply_depth(&evaluated.reply) <= 17);
                 // The same evaluation has the same result.
                 prop_assert_eq!(script.evaluate(&keys, &args, &entries), Ok(evaluated));
             }
@@ -111,24 +111,24 @@ proptest! {
     /// The state of a key that was not observed makes no difference to the result. Neither does the time left, if it
     /// was not observed.
     #[test]
-    fn what_was_not_observed_makes_no_difference(bytes in vec(any::<u8>(), 0..200), entries in [entry(), entry()], other in entry()) {
-        let script = Script::parse(programs::program(&bytes).as_bytes()).expect("understood");
+    fn unobserved_state_does_not_affect_result(bytes in vec(any::<u8>(), 0..200), entries in [arb_entry(), arb_entry()], other in arb_entry()) {
+        let script = Script::parse(programs::generate_program(&bytes).as_bytes()).expect("understood");
         let keys = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2")];
         let args = [Bytes::from_static(b"me"), Bytes::from_static(b"30000")];
         let Ok(evaluated) = script.evaluate(&keys, &args, &entries) else { return Ok(()) };
         for key in 0..2 {
             let mut changed = entries.clone();
-            if !evaluated.observed.contains(&key) {
+            if !evaluated.observed_keys.contains(&key) {
                 changed[key] = other.clone();
-            } else if let Entry::Held(held) = &mut changed[key] && !evaluated.time_observed {
-                held.left_ms = 7;
+            } else if let Entry::Held(held) = &mut changed[key] && !evaluated.ttl_observed {
+                held.remaining_ms = 7;
             }
             prop_assert_eq!(script.evaluate(&keys, &args, &changed), Ok(evaluated.clone()));
         }
     }
 
     #[test]
-    fn any_text_is_understood_or_refused(body in prop_oneof![nearly_a_program(), ".{0,80}"]) {
+    fn arbitrary_script_text_does_not_panic(body in prop_oneof![arb_token_sequence(), ".{0,80}"]) {
         if let Ok(script) = Script::parse(body.as_bytes()) {
             let _ = script.evaluate(&[Bytes::from_static(b"k")], &[], &[Entry::Absent]);
         }

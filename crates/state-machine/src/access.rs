@@ -15,7 +15,7 @@ pub struct TokenHash(pub [u8; 32]);
 impl TokenHash {
     /// The hash of a token, or of a password.
     #[must_use]
-    pub fn of(token: &[u8]) -> Self {
+    pub fn from_token(token: &[u8]) -> Self {
         Self(Sha256::digest(token).into())
     }
 
@@ -87,25 +87,25 @@ pub enum Principal {
 }
 
 impl Principal {
-    const SECRET: &str = "secret";
-    const TOKEN: &str = "token:";
+    const SECRET_TEXT: &str = "secret";
+    const TOKEN_PREFIX: &str = "token:";
 
     /// The text in [`crate::Command::principal`].
     #[must_use]
     pub fn to_text(&self) -> String {
         match self {
-            Self::Secret => Self::SECRET.to_owned(),
-            Self::Token(hash) => format!("{}{hash}", Self::TOKEN),
+            Self::Secret => Self::SECRET_TEXT.to_owned(),
+            Self::Token(hash) => format!("{}{hash}", Self::TOKEN_PREFIX),
         }
     }
 
     /// Reads what [`Self::to_text`] wrote.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        if text == Self::SECRET {
+        if text == Self::SECRET_TEXT {
             return Some(Self::Secret);
         }
-        text.strip_prefix(Self::TOKEN)?.parse().ok().map(Self::Token)
+        text.strip_prefix(Self::TOKEN_PREFIX)?.parse().ok().map(Self::Token)
     }
 }
 
@@ -173,7 +173,7 @@ impl AccessEntry {
     #[must_use]
     pub fn covers(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|pattern| match pattern.strip_suffix('*') {
-            Some(beginning) => namespace.starts_with(beginning),
+            Some(prefix) => namespace.starts_with(prefix),
             None => pattern == namespace,
         })
     }
@@ -229,7 +229,7 @@ pub enum ChangeAccess {
 
 /// Why a caller may not do something. Each text says whom to ask for what.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Denied {
+pub enum DenialReason {
     /// The caller has named no token, and everybody needs one.
     #[error(
         "this cluster requires a token: ask its operator for one (`leasehold access grant`) and send it as \
@@ -264,10 +264,10 @@ pub enum Denied {
 
 /// A denied request, with what the audit log records about it. Only `why` is returned to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{why}")]
+#[error("{reason}")]
 pub struct Denial {
     /// Why it was denied.
-    pub why: Denied,
+    pub reason: DenialReason,
     /// The name of the principal. None: the client is anonymous.
     pub principal: Option<String>,
     /// The namespace that the request was aimed at.

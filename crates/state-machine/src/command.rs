@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
-    AccessEntry, Attempt, ChangeAccess, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_COUNTERS, LEVEL_HOLDS,
-    LEVEL_LIMITS, LEVEL_REFOUND, LEVEL_RENEWALS, LEVEL_REPEATS, LEVEL_SHORTER_QUIET, LeaderStamp, LeaseId, Limit,
-    Limits, LogTime, RequestId, text,
+    AccessEntry, Attempt, ChangeAccess, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_HOLDS,
+    LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SHORTEN_GRACE_PERIOD,
+    LeaderStamp, LeaseId, Limit, Limits, LogTime, RequestId, text,
 };
 
 /// The body of an ordinary log entry: a stamp of log time, and commands.
@@ -44,7 +44,7 @@ tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Founds the cluster. It comes before any other command, and only the first one counts.
-    Found(Found),
+    Found(BootstrapCluster),
     /// Takes locks at once, or waits for them.
     Acquire(Acquire),
     /// Gives up the wait or the grant of an acquire.
@@ -72,9 +72,9 @@ pub enum Operation {
     /// Changes some limits of one namespace, or of all others.
     ChangeLimits(ChangeLimits),
     /// Renews leases, and sets an exact time only where nobody has renewed the lease meanwhile.
-    RenewSeen(RenewSeen),
+    RenewSeen(ConditionalRenew),
     /// Founds the cluster in the place of a lost one. As with [`Self::Found`], only the first founding counts.
-    Refound(Refound),
+    Refound(RestoreCluster),
     /// Ends the quiet time that [`Self::Refound`] began.
     Open,
     /// Changes who may do what.
@@ -86,17 +86,17 @@ pub enum Operation {
     /// Raises the counters of tokens and leases. A new leader puts it first into its first entry.
     RaiseCounters(RaiseCounters),
     /// Has the quiet time end earlier.
-    ShortenQuiet(ShortenQuiet),
+    ShortenQuiet(ShortenGracePeriod),
 }
 
 impl Operation {
     /// The lowest format level at which the operation may be proposed. Below it, `apply` refuses it.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.fixed_level().max(self.tail_level())
+        self.fixed_fields_level().max(self.tail_level())
     }
 
-    fn fixed_level(&self) -> u32 {
+    fn fixed_fields_level(&self) -> u32 {
         match self {
             Self::Found(_)
             | Self::CancelAcquire(_)
@@ -117,21 +117,21 @@ impl Operation {
                 if plain { 1 } else { 2 }
             }
             Self::OpenSession(_) | Self::SetValue(_) | Self::ForceRelease(_) => 2,
-            Self::AbandonAcquire(_) => LEVEL_REPEATS,
-            Self::ChangeLimits(_) => LEVEL_LIMITS,
-            Self::RenewSeen(_) => LEVEL_RENEWALS,
-            Self::Refound(_) | Self::Open => LEVEL_REFOUND,
+            Self::AbandonAcquire(_) => LEVEL_RESEND_TRACKING,
+            Self::ChangeLimits(_) => LEVEL_CHANGE_LIMITS,
+            Self::RenewSeen(_) => LEVEL_RENEWAL_COUNTS,
+            Self::Refound(_) | Self::Open => LEVEL_RESTORE,
             Self::ChangeAccess(_) => LEVEL_ACCESS,
             Self::Hold(_) | Self::EndHold(_) => LEVEL_HOLDS,
-            Self::RaiseCounters(_) => LEVEL_COUNTERS,
-            Self::ShortenQuiet(_) => LEVEL_SHORTER_QUIET,
+            Self::RaiseCounters(_) => LEVEL_RAISE_COUNTERS,
+            Self::ShortenQuiet(_) => LEVEL_SHORTEN_GRACE_PERIOD,
         }
     }
 }
 
 /// See [`Operation::Found`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct BootstrapCluster {
     /// The new cluster's id.
     pub cluster: ClusterId,
     /// The first fencing token and the first lease number: 2^20 times the seconds since 1970, with fractions.
@@ -144,15 +144,15 @@ pub struct Found {
 
 /// See [`Operation::Refound`]. One command has all of it, so that a leader that dies leaves nothing half.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refound {
+pub struct RestoreCluster {
     /// What every founding has.
-    pub found: Found,
+    pub found: BootstrapCluster,
     /// The limits that namespaces do not share with the cluster.
     pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// For so long nothing is granted, in ms of log time. Holders of the lost cluster may still believe in their locks.
     pub quiet_ms: u64,
     /// The clusters that are lost, as far as they are known.
-    pub replaced: Vec<Replaced>,
+    pub replaced: Vec<ReplacedCluster>,
     /// Who may do what.
     pub access: Vec<AccessEntry>,
     /// Whether nobody may do anything without a token.
@@ -161,7 +161,7 @@ pub struct Refound {
 
 /// A cluster that is lost. If its nodes come back, they must not serve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
+pub struct ReplacedCluster {
     /// Its id.
     pub cluster: ClusterId,
     /// Where its nodes reached each other.
@@ -358,7 +358,7 @@ pub struct RenewLease {
 /// or it would undo a longer time that the holder was promised since. Its outcome is [`crate::Renewed::Untouched`]
 /// then.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RenewSeen {
+pub struct ConditionalRenew {
     /// The renewals.
     pub renew: Renew,
     /// For each of them, what [`crate::StateMachine::renewals`] said of the lease. Without effect where it is not
@@ -473,7 +473,7 @@ pub struct EndHold {
 
 /// See [`Operation::ShortenQuiet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShortenQuiet {
+pub struct ShortenGracePeriod {
     /// The last moment of the quiet time, if that is earlier.
     pub until: LogTime,
 }
@@ -482,6 +482,6 @@ pub struct ShortenQuiet {
 /// given out since. So the counters follow the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseCounters {
-    /// The lowest number that the next token and the next lease may have, at most [`crate::COUNTERS_RAISED_MAX`].
+    /// The lowest number that the next token and the next lease may have, at most [`crate::RAISED_COUNTER_MAX`].
     pub to: u64,
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, FencingToken, Granted, LeaseId, LockRequest, LogTime, LossReason, Mode, RequestId, Revision};
+use crate::{
+    Attempt, FencingToken, GrantOutcome, LeaseId, LockRequest, LogTime, LossReason, Mode, RequestId, Revision,
+};
 
 /// One change that waiting calls and watches hear of, in apply order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ pub enum EventKind {
         /// The attempt that the grant answers (the last one applied).
         attempt: Attempt,
         /// What was granted. `confirm` tells whether it ended a wait.
-        granted: Granted,
+        granted: GrantOutcome,
         /// Shown to watchers.
         owner: Arc<str>,
     },
@@ -145,12 +147,12 @@ impl EventKind {
     }
 
     /// Whether a lock whose name satisfies `wanted` is concerned. Sessions have no name.
-    pub fn names_any(&self, wanted: impl Fn(&str) -> bool) -> bool {
+    pub fn any_name_matches(&self, predicate: impl Fn(&str) -> bool) -> bool {
         match self {
-            Self::Granted { granted, .. } => granted.grants.iter().any(|lock| wanted(&lock.name)),
-            Self::Queued { locks, .. } => locks.iter().any(|lock| wanted(&lock.name)),
-            Self::WaitEnded { names, .. } => names.iter().any(|name| wanted(name)),
-            Self::Lost { name, .. } | Self::Converted { name, .. } | Self::ValueSet { name, .. } => wanted(name),
+            Self::Granted { granted, .. } => granted.grants.iter().any(|lock| predicate(&lock.name)),
+            Self::Queued { locks, .. } => locks.iter().any(|lock| predicate(&lock.name)),
+            Self::WaitEnded { names, .. } => names.iter().any(|name| predicate(name)),
+            Self::Lost { name, .. } | Self::Converted { name, .. } | Self::ValueSet { name, .. } => predicate(name),
             Self::SessionOpened { .. } | Self::SessionEnded { .. } => false,
         }
     }

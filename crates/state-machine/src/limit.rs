@@ -41,17 +41,17 @@ pub struct LimitRange {
     /// The lowest value.
     pub lowest: u64,
     /// What would happen below it.
-    pub below: &'static str,
+    pub reason_if_below: &'static str,
     /// The highest value.
     pub highest: u64,
     /// What would happen above it.
-    pub above: &'static str,
+    pub reason_if_above: &'static str,
 }
 
 /// The time to live that clients get who name none. Each namespace must allow it.
-pub const TTL_MS_USUAL: u64 = 30_000;
+pub const TTL_MS_DEFAULT: u64 = 30_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-const SLOW: &str = "larger log entries would slow down all clients";
+const LARGE_ENTRY_REASON: &str = "larger log entries would slow down all clients";
 
 impl Limit {
     /// All limits, in the order in which people see them.
@@ -115,43 +115,62 @@ impl Limit {
     /// can make them contradict each other.
     #[must_use]
     pub fn range(self) -> LimitRange {
-        let range = |lowest, below, highest, above| LimitRange { lowest, below, highest, above };
+        let range = |lowest, reason_if_below, highest, reason_if_above| LimitRange {
+            lowest,
+            reason_if_below,
+            highest,
+            reason_if_above,
+        };
         match self {
-            Self::NameBytesMax => range(64, "typical lock names would be rejected", 512, SLOW),
-            Self::OwnerBytesMax => {
-                range(128, "clients that send user, host and process as the owner would be rejected", 256, SLOW)
-            }
-            Self::MetadataBytesMax => range(0, "", 1024, SLOW),
+            Self::NameBytesMax => range(64, "typical lock names would be rejected", 512, LARGE_ENTRY_REASON),
+            Self::OwnerBytesMax => range(
+                128,
+                "clients that send user, host and process as the owner would be rejected",
+                256,
+                LARGE_ENTRY_REASON,
+            ),
+            Self::MetadataBytesMax => range(0, "", 1024, LARGE_ENTRY_REASON),
             Self::TtlMsMin => {
-                let above = "clients use this TTL by default";
-                range(100, "no client could renew in time", TTL_MS_USUAL, above)
+                let reason_if_above = "clients use this TTL by default";
+                range(100, "no client could renew in time", TTL_MS_DEFAULT, reason_if_above)
             }
             Self::TtlMsMax => {
-                let below = "clients use this TTL by default";
-                range(TTL_MS_USUAL, below, 30 * DAY_MS, "a crashed holder would keep its locks for too long")
+                let reason_if_below = "clients use this TTL by default";
+                range(
+                    TTL_MS_DEFAULT,
+                    reason_if_below,
+                    30 * DAY_MS,
+                    "a crashed holder would keep its locks for too long",
+                )
             }
             Self::WaitMsMax => {
-                let below = "clients request this wait time and would be rejected";
-                range(30_000, below, 30_000, "the call would time out first; clients repeat the wait instead")
+                let reason_if_below = "clients request this wait time and would be rejected";
+                range(30_000, reason_if_below, 30_000, "the call would time out first; clients repeat the wait instead")
             }
             Self::LeasesMax => {
                 range(1, "no lock could be acquired", LEASES_MAX as u64, "a cluster cannot hold more leases")
             }
-            Self::LocksPerLeaseMax => range(1, "no lock could be acquired", SIDE_EFFECTS_PER_ENTRY_MAX as u64, SLOW),
-            Self::LocksPerAcquireMax => range(1, "no lock could be acquired", 64, SLOW),
-            Self::WaitersPerLockMax => range(1, "no client could wait for a lock", 100_000, SLOW),
-            Self::ActorBytesMax => range(64, "the actor names that clients generate would be rejected", 128, SLOW),
+            Self::LocksPerLeaseMax => {
+                range(1, "no lock could be acquired", SIDE_EFFECTS_PER_ENTRY_MAX as u64, LARGE_ENTRY_REASON)
+            }
+            Self::LocksPerAcquireMax => range(1, "no lock could be acquired", 64, LARGE_ENTRY_REASON),
+            Self::WaitersPerLockMax => range(1, "no client could wait for a lock", 100_000, LARGE_ENTRY_REASON),
+            Self::ActorBytesMax => {
+                range(64, "the actor names that clients generate would be rejected", 128, LARGE_ENTRY_REASON)
+            }
             Self::LockDelayMsMax => {
                 range(0, "", 60 * 60 * 1000, "a lock would be unavailable for too long after a crash")
             }
-            Self::ValueBytesMax => range(0, "", 4096, SLOW),
-            Self::ReasonBytesMax => range(64, "typical force-release reasons would be rejected", 512, SLOW),
+            Self::ValueBytesMax => range(0, "", 4096, LARGE_ENTRY_REASON),
+            Self::ReasonBytesMax => {
+                range(64, "typical force-release reasons would be rejected", 512, LARGE_ENTRY_REASON)
+            }
         }
     }
 
     /// Its value.
     #[must_use]
-    pub fn of(self, limits: &Limits) -> u64 {
+    pub fn get(self, limits: &Limits) -> u64 {
         match self {
             Self::NameBytesMax => limits.name_bytes_max.into(),
             Self::OwnerBytesMax => limits.owner_bytes_max.into(),
@@ -171,24 +190,24 @@ impl Limit {
     }
 
     /// Changes its value.
-    pub fn put(self, limits: &mut Limits, value: u64) {
+    pub fn set(self, limits: &mut Limits, value: u64) {
         // No range goes beyond 32 bits where the field has only these.
-        let short = u32::try_from(value).unwrap_or(u32::MAX);
+        let value_u32 = u32::try_from(value).unwrap_or(u32::MAX);
         match self {
-            Self::NameBytesMax => limits.name_bytes_max = short,
-            Self::OwnerBytesMax => limits.owner_bytes_max = short,
-            Self::MetadataBytesMax => limits.metadata_bytes_max = short,
+            Self::NameBytesMax => limits.name_bytes_max = value_u32,
+            Self::OwnerBytesMax => limits.owner_bytes_max = value_u32,
+            Self::MetadataBytesMax => limits.metadata_bytes_max = value_u32,
             Self::TtlMsMin => limits.ttl_ms_min = value,
             Self::TtlMsMax => limits.ttl_ms_max = value,
             Self::WaitMsMax => limits.wait_ms_max = value,
             Self::LeasesMax => limits.leases_max = value,
-            Self::LocksPerLeaseMax => limits.locks_per_lease_max = short,
-            Self::LocksPerAcquireMax => limits.locks_per_acquire_max = short,
-            Self::WaitersPerLockMax => limits.waiters_per_lock_max = short,
-            Self::ActorBytesMax => limits.actor_bytes_max = short,
+            Self::LocksPerLeaseMax => limits.locks_per_lease_max = value_u32,
+            Self::LocksPerAcquireMax => limits.locks_per_acquire_max = value_u32,
+            Self::WaitersPerLockMax => limits.waiters_per_lock_max = value_u32,
+            Self::ActorBytesMax => limits.actor_bytes_max = value_u32,
             Self::LockDelayMsMax => limits.lock_delay_ms_max = value,
-            Self::ValueBytesMax => limits.value_bytes_max = short,
-            Self::ReasonBytesMax => limits.reason_bytes_max = short,
+            Self::ValueBytesMax => limits.value_bytes_max = value_u32,
+            Self::ReasonBytesMax => limits.reason_bytes_max = value_u32,
         }
     }
 }
@@ -198,16 +217,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_limit_has_a_place_of_its_own_and_a_default_in_its_range() {
+    fn each_limit_maps_to_one_field_with_default_in_range() {
         let default = Limits::default();
-        for (at, limit) in Limit::ALL.into_iter().enumerate() {
+        for (index, limit) in Limit::ALL.into_iter().enumerate() {
             let LimitRange { lowest, highest, .. } = limit.range();
-            assert!((lowest..=highest).contains(&limit.of(&default)), "{limit:?}");
+            assert!((lowest..=highest).contains(&limit.get(&default)), "{limit:?}");
             let mut changed = default.clone();
-            limit.put(&mut changed, 77);
-            for (other_at, other) in Limit::ALL.into_iter().enumerate() {
-                let expected = if at == other_at { 77 } else { other.of(&default) };
-                assert_eq!(other.of(&changed), expected, "{other:?} after a change of {limit:?}");
+            limit.set(&mut changed, 77);
+            for (other_index, other) in Limit::ALL.into_iter().enumerate() {
+                let expected = if index == other_index { 77 } else { other.get(&default) };
+                assert_eq!(other.get(&changed), expected, "{other:?} after a change of {limit:?}");
             }
             assert!(format!("{default:?}").contains(&format!("{}: ", limit.name())), "{limit:?}");
         }
@@ -215,8 +234,8 @@ mod tests {
 
     /// A release must be able to name every lock that was ever taken.
     #[test]
-    fn texts_never_get_longer_than_in_a_new_cluster() {
+    fn byte_limits_cannot_exceed_their_defaults() {
         let texts = Limit::ALL.into_iter().filter(|limit| limit.unit() == LimitUnit::Bytes);
-        assert!(texts.clone().count() == 6 && texts.clone().all(|l| l.range().highest == l.of(&Limits::default())));
+        assert!(texts.clone().count() == 6 && texts.clone().all(|l| l.range().highest == l.get(&Limits::default())));
     }
 }

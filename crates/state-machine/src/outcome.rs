@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Denied, FencingToken, LeaseId, Limit, LogTime, Mode};
+use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,43 +13,43 @@ pub enum Outcome {
     /// `Found`, `Refound`: the cluster exists.
     Founded,
     /// `Acquire`: the caller holds the locks. A repeated send is told so too, as long as they are held.
-    Granted(Granted),
+    Granted(GrantOutcome),
     /// `Acquire`: it waits. An event tells of the grant or the end of the wait.
-    Queued(Queued),
+    Queued(QueueOutcome),
     /// `Acquire`: a try was refused because a lock is held. This is an ordinary outcome.
-    Held(Held),
+    Held(HeldOutcome),
     /// `Acquire`: this request waited or held once, and that has ended.
-    Ended(Ended),
+    Ended(EndedOutcome),
     /// `CancelAcquire`, `AbandonAcquire`.
-    Cancelled(Cancelled),
+    Cancelled(CancelOutcome),
     /// `Release`, in the order of the command.
-    Released(Vec<Released>),
+    Released(Vec<ReleaseOutcome>),
     /// `Renew`, in the order of the command.
-    Renewed(Vec<Renewed>),
+    Renewed(Vec<RenewOutcome>),
     /// `CloseLease`.
-    Closed(Closed),
+    Closed(CloseLeaseOutcome),
     /// `Tick`, `SetLimits`, `SetLevel`, `Open`.
     Done,
     /// Any command: it changed nothing, except what is remembered of the request id.
-    Refused(Refusal),
+    Refused(Rejection),
     /// `Acquire`: its wait would close a cycle of waits. This is an ordinary outcome. This attempt and earlier ones are
     /// over, and a later one is tried anew.
     Deadlock(Deadlock),
     /// `OpenSession`: the session is open. A repeated command is told so too.
-    Opened(Opened),
+    Opened(OpenSessionOutcome),
     /// `SetValue`.
-    ValueSet(ValueSet),
+    ValueSet(SetValueOutcome),
     /// `ForceRelease`, answered like the release of one lock.
-    ForceReleased(Released),
+    ForceReleased(ReleaseOutcome),
     /// `ChangeLimits`, in the order of the command.
-    LimitsChanged(Vec<LimitChanged>),
+    LimitsChanged(Vec<LimitChangeOutcome>),
     /// `ChangeAccess`: it is as the command wants it. A repeated command is told so too.
     AccessChanged,
 }
 
 /// One limit of [`Outcome::LimitsChanged`], as it is in force for the namespace or the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LimitChanged {
+pub struct LimitChangeOutcome {
     /// The limit.
     pub limit: Limit,
     /// Its value before the command.
@@ -60,7 +60,7 @@ pub struct LimitChanged {
 
 /// See [`Outcome::Granted`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Granted {
+pub struct GrantOutcome {
     /// The lease that the grants hang on.
     pub lease: LeaseId,
     /// In the order of the acquire. The answer and the event share them.
@@ -88,7 +88,7 @@ pub struct GrantedLock {
 
 /// See [`Outcome::Queued`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Queued {
+pub struct QueueOutcome {
     /// Waiters ahead of it, in the queue that has the most.
     pub ahead: u32,
     /// The last moment of the wait.
@@ -97,10 +97,10 @@ pub struct Queued {
 
 /// See [`Outcome::Held`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct HeldOutcome {
     /// The first lock that blocked the request.
     pub name: String,
-    /// Its holders, at most [`HELD_HOLDERS_MAX`].
+    /// Its holders, at most [`HOLDER_LIST_LEN_MAX`].
     pub holders: Vec<HolderView>,
     /// The length of its queue.
     pub waiters: u32,
@@ -139,14 +139,14 @@ pub struct HolderView {
 }
 
 /// How many holders a refusal lists.
-pub const HELD_HOLDERS_MAX: usize = 16;
+pub const HOLDER_LIST_LEN_MAX: usize = 16;
 /// How many bytes the refusals of one entry may say of holders. After that, a refusal names only the first holder.
 /// Otherwise one entry could make hundreds of megabytes on every node, while all callers wait.
-pub const HELD_BYTES_PER_ENTRY_MAX: usize = 4 << 20;
+pub const HOLDER_LIST_BYTES_PER_ENTRY_MAX: usize = 4 << 20;
 
 /// See [`Outcome::Ended`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct EndedOutcome {
     /// Why.
     pub reason: LossReason,
     /// The first token of its grant, if it was granted.
@@ -176,7 +176,7 @@ pub struct Deadlock {
     /// Each step waits for the lock that it names, because the next step holds it or awaits it ahead. The last step
     /// waits for the first one, which is the refused request. At most [`DEADLOCK_CYCLE_MAX`].
     pub cycle: Vec<DeadlockStep>,
-    /// How many more steps there are. A repeated answer has only [`DEADLOCK_REPEATED_MAX`].
+    /// How many more steps there are. A repeated answer has only [`DEADLOCK_RECORDED_STEPS_MAX`].
     pub more: u32,
 }
 
@@ -184,9 +184,9 @@ impl Deadlock {
     /// The part that is remembered for a repeated acquire. Each step can take a kilobyte, for as long as the id is
     /// known.
     #[must_use]
-    pub fn to_repeat(&self) -> Self {
-        let (told, left_out) = self.cycle.split_at(self.cycle.len().min(DEADLOCK_REPEATED_MAX));
-        Self { cycle: told.to_vec(), more: self.more + u32::try_from(left_out.len()).unwrap_or(u32::MAX) }
+    pub fn to_truncated(&self) -> Self {
+        let (recorded, omitted) = self.cycle.split_at(self.cycle.len().min(DEADLOCK_RECORDED_STEPS_MAX));
+        Self { cycle: recorded.to_vec(), more: self.more + u32::try_from(omitted.len()).unwrap_or(u32::MAX) }
     }
 }
 
@@ -206,18 +206,18 @@ pub struct DeadlockStep {
 /// The longest cycle that is searched for.
 pub const DEADLOCK_CYCLE_MAX: usize = 64;
 /// How many steps of a cycle a repeated acquire is told.
-pub const DEADLOCK_REPEATED_MAX: usize = 2;
+pub const DEADLOCK_RECORDED_STEPS_MAX: usize = 2;
 
 /// See [`Outcome::Opened`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Opened {
+pub struct OpenSessionOutcome {
     /// The time that is left of the session at this entry, in ms of log time.
     pub left_ms: u64,
 }
 
 /// See [`Outcome::ValueSet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ValueSet {
+pub enum SetValueOutcome {
     /// The grant carries the value. A repeated command is told so too.
     Set {
         /// Its version.
@@ -237,7 +237,7 @@ pub enum ValueSet {
 
 /// See [`Outcome::Cancelled`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cancelled {
+pub enum CancelOutcome {
     /// It waited, and the wait was ended.
     LeftQueue,
     /// It had been granted, and the grant was ended.
@@ -258,7 +258,7 @@ pub enum Cancelled {
 
 /// See [`Outcome::Released`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Released {
+pub struct ReleaseOutcome {
     /// Whether this command ended the grant.
     pub released: bool,
     /// Otherwise why the grant had ended, if that is remembered.
@@ -269,7 +269,7 @@ pub struct Released {
 
 /// One lease of [`Outcome::Renewed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Renewed {
+pub enum RenewOutcome {
     /// Alive. So much time is left at this entry, in ms of log time.
     Alive {
         /// Milliseconds of log time.
@@ -299,7 +299,7 @@ pub enum Renewed {
 
 /// See [`Outcome::Closed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Closed {
+pub struct CloseLeaseOutcome {
     /// False if there was no such lease.
     pub closed: bool,
     /// Grants that ended with it.
@@ -308,7 +308,7 @@ pub struct Closed {
 
 /// Why a command was refused. It changed nothing, except what is remembered of the request id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// A command came before `Found`.
     #[error("the cluster is not bootstrapped yet")]
     NotFounded,
@@ -365,7 +365,7 @@ pub enum Refusal {
         by: u32,
     },
     /// The session is not open. For an acquire, this attempt and earlier ones are over.
-    #[error("session {session} is not open{}", told(.reason))]
+    #[error("session {session} is not open{}", reason_suffix(.reason))]
     NoSession {
         /// Its id.
         session: LeaseId,
@@ -383,7 +383,7 @@ pub enum Refusal {
         asked: u32,
     },
     /// The token that a convert replaces is no longer current.
-    #[error("lock {name} is no longer held with token {token}{}", told(.reason))]
+    #[error("lock {name} is no longer held with token {token}{}", reason_suffix(.reason))]
     NotHeld {
         /// The token.
         token: FencingToken,
@@ -405,19 +405,19 @@ pub enum Refusal {
     },
     /// The cluster took the place of a lost one, and has not opened yet. For an acquire, this attempt and earlier ones
     /// are over.
-    #[error("the cluster was restored, and {}", opens(*left_ms))]
+    #[error("the cluster was restored, and {}", describe_grace_period(*left_ms))]
     Quiet {
         /// Log time that is left, in ms. 0: only nodes that have not joined yet are missing.
         left_ms: u64,
     },
     /// The caller may not do this.
     #[error(transparent)]
-    Denied(#[from] Denied),
+    Denied(#[from] DenialReason),
 }
 
 /// When a cluster in its quiet time opens, in words for people.
 #[must_use]
-pub fn opens(left_ms: u64) -> String {
+pub fn describe_grace_period(left_ms: u64) -> String {
     const MINUTE: u64 = 60_000;
     match left_ms {
         0 => "starts granting locks once all nodes in --peers have joined".to_owned(),
@@ -427,7 +427,7 @@ pub fn opens(left_ms: u64) -> String {
     }
 }
 
-fn told(reason: &Option<LossReason>) -> &'static str {
+fn reason_suffix(reason: &Option<LossReason>) -> &'static str {
     match reason {
         None => "",
         Some(LossReason::Released) => ": it was released",

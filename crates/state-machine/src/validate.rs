@@ -8,33 +8,33 @@ use std::fmt::Display;
 
 use crate::{
     ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, Acquire, HeldLock, LeaseRequest, Limits, LockRequest, Mode,
-    NAMESPACE_BYTES_MAX, OpenSession, RELEASES_MAX, RENEWALS_MAX, Refusal, Release, RenewLease, RequestId, Wait,
-    has_control,
+    NAMESPACE_BYTES_MAX, OpenSession, RELEASES_MAX, RENEWALS_MAX, Rejection, Release, RenewLease, RequestId, Wait,
+    has_control_chars,
 };
 
-pub(crate) fn invalid(field: impl Display, problem: impl Into<String>) -> Refusal {
-    Refusal::Invalid { field: field.to_string(), problem: problem.into() }
+pub(crate) fn invalid(field: impl Display, problem: impl Into<String>) -> Rejection {
+    Rejection::Invalid { field: field.to_string(), problem: problem.into() }
 }
 
-pub(crate) fn limit_reached(limit: &str, max: u64) -> Refusal {
-    Refusal::LimitReached { limit: limit.to_owned(), max }
+pub(crate) fn limit_reached(limit: &str, max: u64) -> Rejection {
+    Rejection::LimitReached { limit: limit.to_owned(), max }
 }
 
 /// Refuses an empty text, control characters, and more than `bytes_max` bytes.
-pub fn text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Refusal> {
+pub fn text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Rejection> {
     if text.is_empty() {
         return Err(invalid(field, "must not be empty"));
     }
     length(&field, text.len(), bytes_max)?;
-    if has_control(text) { Err(invalid(field, "must not contain control characters")) } else { Ok(()) }
+    if has_control_chars(text) { Err(invalid(field, "must not contain control characters")) } else { Ok(()) }
 }
 
-fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Refusal> {
+fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Rejection> {
     if bytes <= max { Ok(()) } else { Err(invalid(field, format!("must be at most {max} bytes long, not {bytes}"))) }
 }
 
 /// The length of the list in `field`, which is also the word for its items.
-pub fn count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
+pub fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count {
         0 => Err(invalid(field, format!("must name at least one {}", field.trim_end_matches('s')))),
         _ if count > max => Err(invalid(field, format!("must name at most {max} {field}, not {count}"))),
@@ -43,37 +43,37 @@ pub fn count(field: &str, count: usize, max: usize) -> Result<(), Refusal> {
 }
 
 /// The name of a namespace.
-pub fn namespace(namespace: &str) -> Result<(), Refusal> {
+pub fn namespace(namespace: &str) -> Result<(), Rejection> {
     text("namespace", namespace, NAMESPACE_BYTES_MAX)
 }
 
 /// The name of a caller, and the patterns of its namespaces.
-pub(crate) fn caller(name: &str, namespaces: &[String]) -> Result<(), Refusal> {
+pub(crate) fn principal(name: &str, namespaces: &[String]) -> Result<(), Rejection> {
     text("name", name, ACCESS_NAME_BYTES_MAX)?;
     if !(1..=ACCESS_PATTERNS_MAX).contains(&namespaces.len()) {
         let problem = format!("must list 1 to {ACCESS_PATTERNS_MAX} patterns, not {}", namespaces.len());
         return Err(invalid("namespaces", problem));
     }
-    for (at, pattern) in namespaces.iter().enumerate() {
+    for (index, pattern) in namespaces.iter().enumerate() {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
         if name.contains('*') {
-            return Err(invalid(format!("namespaces[{at}]"), "may contain * only at the end"));
+            return Err(invalid(format!("namespaces[{index}]"), "may contain * only at the end"));
         }
         if !name.is_empty() || pattern.is_empty() {
-            text(format_args!("namespaces[{at}]"), name, NAMESPACE_BYTES_MAX)?;
+            text(format_args!("namespaces[{index}]"), name, NAMESPACE_BYTES_MAX)?;
         }
     }
     Ok(())
 }
 
 /// The name of a lock that may be held already. Its length is not checked, because limits may have been lowered since.
-pub(crate) fn existing_lock(namespace: &str, name: &str) -> Result<(), Refusal> {
+pub(crate) fn existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
     text("namespace", namespace, usize::MAX)?;
     text("name", name, usize::MAX)
 }
 
 /// The parts of an acquire that name the request.
-pub fn identity(acquire: &Acquire) -> Result<(), Refusal> {
+pub fn request_and_attempt(acquire: &Acquire) -> Result<(), Rejection> {
     request_id(acquire.request)?;
     if acquire.attempt == 0 {
         return Err(invalid("attempt", "must be at least 1"));
@@ -86,12 +86,12 @@ pub fn identity(acquire: &Acquire) -> Result<(), Refusal> {
 }
 
 /// The request id of a command.
-pub fn request_id(id: RequestId) -> Result<(), Refusal> {
+pub fn request_id(id: RequestId) -> Result<(), Rejection> {
     if id.counter == 0 { Err(invalid("request_id.counter", "must be at least 1")) } else { Ok(()) }
 }
 
 /// The bound is the same under a session: a request that waits for one lock blocks others at its other locks (M11).
-pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Refusal> {
+pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
     match wait {
         Wait::For { wait_ms } if !(1..=limits.wait_ms_max).contains(&wait_ms) => {
             let max = limits.wait_ms_max;
@@ -102,14 +102,14 @@ pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Refusal> {
 }
 
 /// Checks a new acquire as far as that is possible without the tables.
-pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Refusal> {
+pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Rejection> {
     namespace(&new.namespace)?;
     count("locks", new.locks.len(), limits.locks_per_lease_max as usize)?;
     acquire(new, limits)
 }
 
 /// Checks the fields of an acquire, whether it is new or repeated.
-pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Refusal> {
+pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
     if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
         ttl(ttl_ms, limits)?;
     }
@@ -135,13 +135,13 @@ pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Refusal> {
     wait(acquire.wait, limits)
 }
 
-fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Refusal> {
+fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
     count("locks", locks.len(), limits.locks_per_acquire_max as usize)?;
     let mut names = BTreeSet::new();
-    for (at, lock) in locks.iter().enumerate() {
-        text(format_args!("locks[{at}].name"), &lock.name, limits.name_bytes_max as usize)?;
+    for (index, lock) in locks.iter().enumerate() {
+        text(format_args!("locks[{index}].name"), &lock.name, limits.name_bytes_max as usize)?;
         let (field, problem) = match lock.mode {
-            _ if locks.len() > 1 && !names.insert(lock.name.as_str()) => ("name", TWICE.into()),
+            _ if locks.len() > 1 && !names.insert(lock.name.as_str()) => ("name", DUPLICATE_MESSAGE.into()),
             Mode::Permits { limit: 0, .. } => ("limit", "must be at least 1 with MODE_PERMITS".into()),
             Mode::Permits { permits: 0, .. } => ("permits", "must be at least 1 with MODE_PERMITS".into()),
             Mode::Permits { permits, limit } if permits > limit => {
@@ -149,15 +149,15 @@ fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Refusal> {
             }
             _ => continue,
         };
-        return Err(invalid(format_args!("locks[{at}].{field}"), problem));
+        return Err(invalid(format_args!("locks[{index}].{field}"), problem));
     }
     Ok(())
 }
 
-const TWICE: &str = "appears twice in this request";
+const DUPLICATE_MESSAGE: &str = "appears twice in this request";
 
 /// A convert names one lock and nothing that its grant has already.
-fn convert(acquire: &Acquire) -> Result<(), Refusal> {
+fn convert(acquire: &Acquire) -> Result<(), Rejection> {
     if acquire.locks.len() != 1 {
         return Err(invalid("locks", format!("a conversion must name exactly one lock, not {}", acquire.locks.len())));
     }
@@ -165,70 +165,72 @@ fn convert(acquire: &Acquire) -> Result<(), Refusal> {
         let problem = "a conversion must be to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
         return Err(invalid("locks[0].mode", problem));
     }
-    let kept = [
+    let inherited = [
         ("owner", acquire.owner.is_empty()),
         ("metadata", acquire.metadata.is_empty()),
         ("lock_delay_ms", acquire.lock_delay_ms == 0),
         ("value", acquire.value.is_empty()),
     ];
-    match kept.into_iter().find(|(_, empty)| !empty) {
+    match inherited.into_iter().find(|(_, empty)| !empty) {
         Some((field, _)) => Err(invalid(field, "must be omitted in a conversion, which keeps the current setting")),
         None => Ok(()),
     }
 }
 
-fn ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Refusal> {
+fn ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
     let (min, max) = (limits.ttl_ms_min, limits.ttl_ms_max);
     if (min..=max).contains(&ttl_ms) { Ok(()) } else { Err(ttl_out_of_range(ttl_ms, min, max)) }
 }
 
-pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Refusal {
+pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Rejection {
     invalid("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
 }
 
 /// The value of a grant.
-pub fn value(value: &[u8], limits: &Limits) -> Result<(), Refusal> {
+pub fn value(value: &[u8], limits: &Limits) -> Result<(), Rejection> {
     length("value", value.len(), limits.value_bytes_max as usize)
 }
 
 /// The reason of a forced release.
-pub fn force_reason(reason: &str, limits: &Limits) -> Result<(), Refusal> {
+pub fn force_release_reason(reason: &str, limits: &Limits) -> Result<(), Rejection> {
     text("reason", reason, limits.reason_bytes_max as usize)
 }
 
 /// What a client chooses for a session, except its id.
-pub fn open_session(open: &OpenSession, limits: &Limits) -> Result<(), Refusal> {
+pub fn open_session(open: &OpenSession, limits: &Limits) -> Result<(), Rejection> {
     namespace(&open.namespace)?;
     ttl(open.ttl_ms, limits)?;
     text("owner", &open.owner, limits.owner_bytes_max as usize)?;
     length("metadata", open.metadata.len(), limits.metadata_bytes_max as usize)
 }
 
-pub(crate) fn release(release: &Release) -> Result<(), Refusal> {
+pub(crate) fn release(release: &Release) -> Result<(), Rejection> {
     if let [held] = release.locks.as_slice() {
         return existing_lock(&release.namespace, &held.name);
     }
     text("namespace", &release.namespace, usize::MAX)?;
-    released_locks(&release.locks)
+    release_list(&release.locks)
 }
 
 /// The list of a release.
-pub fn released_locks(locks: &[HeldLock]) -> Result<(), Refusal> {
+pub fn release_list(locks: &[HeldLock]) -> Result<(), Rejection> {
     count("locks", locks.len(), RELEASES_MAX)?;
     let mut tokens = BTreeSet::new();
-    for (at, held) in locks.iter().enumerate() {
-        text(format_args!("locks[{at}].name"), &held.name, usize::MAX)?;
+    for (index, held) in locks.iter().enumerate() {
+        text(format_args!("locks[{index}].name"), &held.name, usize::MAX)?;
         if !tokens.insert(held.token) {
-            return Err(invalid(format_args!("locks[{at}].token"), TWICE));
+            return Err(invalid(format_args!("locks[{index}].token"), DUPLICATE_MESSAGE));
         }
     }
     Ok(())
 }
 
 /// The leases of a renewal.
-pub fn renewals(leases: &[RenewLease]) -> Result<(), Refusal> {
+pub fn renewals(leases: &[RenewLease]) -> Result<(), Rejection> {
     count("leases", leases.len(), RENEWALS_MAX)?;
-    let Some(at) = leases.iter().position(|one| one.exact.is_some() && one.ttl_ms.is_none()) else { return Ok(()) };
+    let Some(index) = leases.iter().position(|renewal| renewal.exact.is_some() && renewal.ttl_ms.is_none()) else {
+        return Ok(());
+    };
     let problem = "required with `exact_for_token`: specify the lease's exact remaining TTL";
-    Err(invalid(format_args!("leases[{at}].ttl_ms"), problem))
+    Err(invalid(format_args!("leases[{index}].ttl_ms"), problem))
 }

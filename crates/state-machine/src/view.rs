@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, Ended, FencingToken, Granted, HolderView, LeaseId, LossReason, Mode, RequestId};
+use crate::{Attempt, EndedOutcome, FencingToken, GrantOutcome, HolderView, LeaseId, LossReason, Mode, RequestId};
 
 /// One lock as readers see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,21 +28,21 @@ pub struct LockView {
 }
 
 /// A delay keeps the lock from others until its end is applied.
-fn delay_later(left_ms: u64, ms: u64) -> u64 {
+fn advance_delay(left_ms: u64, ms: u64) -> u64 {
     left_ms.saturating_sub(ms).max(left_ms.min(1))
 }
 
 impl LockView {
     /// The same lock so many ms later, if nothing happened to it since.
     #[must_use]
-    pub fn later(mut self, ms: u64) -> Self {
+    pub fn advanced_by(mut self, ms: u64) -> Self {
         for holder in &mut self.holders {
             (holder.held_ms, holder.left_ms) = (holder.held_ms + ms, holder.left_ms.saturating_sub(ms));
         }
         for waiter in &mut self.waiters {
             (waiter.waited_ms, waiter.left_ms) = (waiter.waited_ms + ms, waiter.left_ms.saturating_sub(ms));
         }
-        self.delay_left_ms = delay_later(self.delay_left_ms, ms);
+        self.delay_left_ms = advance_delay(self.delay_left_ms, ms);
         if let Some(lost) = &mut self.last_lost {
             lost.ago_ms += ms;
         }
@@ -52,9 +52,9 @@ impl LockView {
 
 /// A lock that is waited for. Those with the longest wait come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AwaitedLock {
+pub struct ContendedLock {
     /// The number of the request that has waited longest. Later requests have greater numbers.
-    pub waiter: u64,
+    pub oldest_waiter: u64,
     /// Name. A request can wait for several locks.
     pub name: String,
     /// Namespace. All locks of a request share it, so it never decides the order.
@@ -76,39 +76,39 @@ pub struct GrantView {
 
 /// Who has a lock, in short: what an unlock by owner compares.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Occupant {
+pub enum HolderSummary {
     /// Nobody: an acquire would get it, but for waiters that come before.
-    Nobody,
+    Free,
     /// Nobody, and nobody gets it for so long: its lock-delay, in ms of log time.
     Delayed {
         /// Log time left, in ms.
         left_ms: u64,
     },
     /// One holder, in mode [`Mode::Exclusive`].
-    One(Holding),
+    Exclusive(ExclusiveHolder),
     /// Holders in another mode, so many.
-    Several {
+    NonExclusive {
         /// At least 1.
         holders: usize,
     },
 }
 
-impl Occupant {
+impl HolderSummary {
     /// The same so many ms later, if nothing happened since.
     #[must_use]
-    pub fn later(mut self, ms: u64) -> Self {
+    pub fn advanced_by(mut self, ms: u64) -> Self {
         match &mut self {
-            Self::One(Holding { left_ms, .. }) => *left_ms = left_ms.saturating_sub(ms),
-            Self::Delayed { left_ms } => *left_ms = delay_later(*left_ms, ms),
-            Self::Nobody | Self::Several { .. } => {}
+            Self::Exclusive(ExclusiveHolder { left_ms, .. }) => *left_ms = left_ms.saturating_sub(ms),
+            Self::Delayed { left_ms } => *left_ms = advance_delay(*left_ms, ms),
+            Self::Free | Self::NonExclusive { .. } => {}
         }
         self
     }
 }
 
-/// See [`Occupant::One`].
+/// See [`HolderSummary::One`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holding {
+pub struct ExclusiveHolder {
     /// The grant. Owner and lease are the same as long as the token is current.
     pub token: FencingToken,
     /// Who it says it is.
@@ -116,13 +116,13 @@ pub struct Holding {
     /// What the grant hangs on.
     pub lease: LeaseId,
     /// Whether that is a session, or a lease of the grant's own.
-    pub session: bool,
+    pub is_session: bool,
     /// Grants that hang on the lease, this one included.
-    pub lease_grants: usize,
+    pub lease_grant_count: usize,
     /// Log time left of the lease, in ms.
     pub left_ms: u64,
     /// See [`crate::StateMachine::renewals`].
-    pub renewals: u32,
+    pub renewal_count: u32,
 }
 
 /// How a lock was lost. A conversion is no loss.
@@ -160,7 +160,7 @@ pub struct WaiterView {
     /// What it says about itself.
     pub metadata: String,
     /// The token of the grant that it would convert.
-    pub converts: Option<FencingToken>,
+    pub converted_token: Option<FencingToken>,
 }
 
 /// One session.
@@ -193,7 +193,7 @@ pub struct SessionView {
 impl SessionView {
     /// The same session so many ms later, if nothing happened to it since.
     #[must_use]
-    pub fn later(mut self, ms: u64) -> Self {
+    pub fn advanced_by(mut self, ms: u64) -> Self {
         (self.open_ms, self.left_ms) = (self.open_ms + ms, self.left_ms.saturating_sub(ms));
         self
     }
@@ -221,22 +221,22 @@ pub enum TokenView {
         left_ms: u64,
     },
     /// It was a token once, of this lock or of one that is forgotten.
-    Past {
+    Ended {
         /// How it was lost, where remembered.
         loss: Option<LossView>,
     },
     /// It is, or was last known as, another lock's, or was never given out.
-    Foreign,
+    Invalid,
 }
 
 impl TokenView {
     /// The same so many ms later, if nothing happened since.
     #[must_use]
-    pub fn later(mut self, ms: u64) -> Self {
+    pub fn advanced_by(mut self, ms: u64) -> Self {
         match &mut self {
             Self::Current { left_ms, .. } => *left_ms = left_ms.saturating_sub(ms),
-            Self::Past { loss: Some(loss) } => loss.ago_ms += ms,
-            Self::Past { loss: None } | Self::Foreign => {}
+            Self::Ended { loss: Some(loss) } => loss.ago_ms += ms,
+            Self::Ended { loss: None } | Self::Invalid => {}
         }
         self
     }
@@ -257,20 +257,20 @@ pub enum RequestView {
         /// The attempt applied last.
         attempt: Attempt,
         /// What it holds, with the time left now.
-        granted: Granted,
+        granted: GrantOutcome,
     },
     /// Held or waited once.
     Ended {
         /// The attempt applied last.
         attempt: Attempt,
         /// Why it ended.
-        ended: Ended,
+        ended: EndedOutcome,
     },
 }
 
 /// How much a state has in its tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sizes {
+pub struct TableSizes {
     /// Locks that are held, each as often as it is.
     pub grants: usize,
     /// Requests that wait.
@@ -283,17 +283,17 @@ pub struct Sizes {
     pub sessions: usize,
 }
 
-impl Sizes {
+impl TableSizes {
     /// What takes most of the memory: grants and waits.
     #[must_use]
-    pub fn count(&self) -> usize {
+    pub fn grants_and_waits(&self) -> usize {
         self.grants + self.waits
     }
 }
 
 /// How full a limit of the whole cluster is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClusterUse {
+pub struct ClusterUsage {
     /// Its name, as in refusals.
     pub limit: &'static str,
     /// How much there is.
@@ -304,7 +304,7 @@ pub struct ClusterUse {
 
 /// How full a namespace is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NamespaceUse {
+pub struct NamespaceUsage {
     /// Its name.
     pub namespace: Arc<str>,
     /// Its leases, with those that its waiters will make.

@@ -8,7 +8,7 @@ use leasehold_state_machine::*;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-fn sample() -> Command {
+fn sample_command() -> Command {
     Command {
         principal: Some("somebody".into()),
         not_after: Some(LogTime(123_456_789)),
@@ -33,11 +33,11 @@ fn sample() -> Command {
     }
 }
 
-fn operations() -> Vec<Operation> {
-    let Operation::Acquire(acquire) = sample().operation else { unreachable!() };
+fn sample_operations() -> Vec<Operation> {
+    let Operation::Acquire(acquire) = sample_command().operation else { unreachable!() };
     let request = acquire.request;
     vec![
-        Operation::Found(Found {
+        Operation::Found(BootstrapCluster {
             cluster: ClusterId(u128::MAX),
             counter_start: 1 << 52,
             limits: Limits::default(),
@@ -56,7 +56,7 @@ fn operations() -> Vec<Operation> {
             leases: vec![RenewLease { lease: LeaseId(u128::MAX), ttl_ms: Some(1), exact: Some(FencingToken(3)) }; 3],
             all_or_nothing: true,
         }),
-        Operation::RenewSeen(RenewSeen {
+        Operation::RenewSeen(ConditionalRenew {
             renew: Renew {
                 leases: vec![RenewLease { lease: LeaseId(1), ttl_ms: Some(1), exact: Some(FencingToken(3)) }; 2],
                 all_or_nothing: true,
@@ -92,23 +92,27 @@ fn operations() -> Vec<Operation> {
             namespace: Some("n".into()),
             changes: Limit::ALL.map(|limit| LimitChange { limit, value: Some(u64::MAX) }).to_vec(),
         }),
-        Operation::Refound(Refound {
-            found: Found { cluster: ClusterId(1), counter_start: 5, limits: Limits::default(), level: 3 },
+        Operation::Refound(RestoreCluster {
+            found: BootstrapCluster { cluster: ClusterId(1), counter_start: 5, limits: Limits::default(), level: 3 },
             own_limits: [("n".to_owned(), [(Limit::LeasesMax, 7)].into())].into(),
             quiet_ms: u64::MAX,
-            replaced: vec![Replaced { cluster: ClusterId(2), addresses: vec!["host:1".into()] }],
+            replaced: vec![ReplacedCluster { cluster: ClusterId(2), addresses: vec!["host:1".into()] }],
             access: Vec::new(),
             access_required: true,
         }),
         Operation::Open,
         Operation::RaiseCounters(RaiseCounters { to: u64::MAX }),
-        Operation::ShortenQuiet(ShortenQuiet { until: LogTime(u64::MAX) }),
+        Operation::ShortenQuiet(ShortenGracePeriod { until: LogTime(u64::MAX) }),
     ]
 }
 
 fn sample_batch() -> (Batch, Bytes) {
-    let mut commands = vec![sample()];
-    commands.extend(operations().into_iter().map(|operation| Command { principal: None, not_after: None, operation }));
+    let mut commands = vec![sample_command()];
+    commands.extend(sample_operations().into_iter().map(|operation| Command {
+        principal: None,
+        not_after: None,
+        operation,
+    }));
     let encoded: Vec<Bytes> = commands.iter().map(codec::encode_command).collect();
     let batch = Batch { at: LogTime(99), stamped_by: LeaderStamp { term: 3, node: 2 }, commands };
     let bytes = codec::encode_batch(batch.at, batch.stamped_by, &encoded);
@@ -116,14 +120,14 @@ fn sample_batch() -> (Batch, Bytes) {
 }
 
 #[test]
-fn every_operation_survives_its_bytes() {
+fn batch_of_sample_operations_round_trips() {
     let (batch, bytes) = sample_batch();
     assert_eq!(codec::decode_batch(&bytes).unwrap(), batch);
 }
 
 #[test]
-fn another_version_is_refused_by_number() {
-    let mut command = codec::encode_command(&sample()).to_vec();
+fn unknown_version_and_empty_input_are_rejected() {
+    let mut command = codec::encode_command(&sample_command()).to_vec();
     command[0] = codec::VERSION + 1;
     let unknown = DecodeError::Version { found: codec::VERSION + 1 };
     assert_eq!(codec::decode_command(&command), Err(unknown.clone()));
@@ -135,18 +139,18 @@ fn another_version_is_refused_by_number() {
 }
 
 #[test]
-fn trailing_bytes_are_refused() {
-    let mut command = codec::encode_command(&sample()).to_vec();
+fn trailing_bytes_are_rejected() {
+    let mut command = codec::encode_command(&sample_command()).to_vec();
     command.push(0);
-    assert_eq!(codec::decode_command(&command), Err(DecodeError::Trailing(1)));
+    assert_eq!(codec::decode_command(&command), Err(DecodeError::TrailingBytes(1)));
     let mut batch = sample_batch().1.to_vec();
     batch.extend([0; 5]);
-    assert_eq!(codec::decode_batch(&batch), Err(DecodeError::Trailing(5)));
+    assert_eq!(codec::decode_batch(&batch), Err(DecodeError::TrailingBytes(5)));
 }
 
 #[test]
-fn every_truncation_is_refused() {
-    let command = codec::encode_command(&sample());
+fn truncated_input_is_rejected() {
+    let command = codec::encode_command(&sample_command());
     for length in 0..command.len() {
         assert!(codec::decode_command(&command[..length]).is_err(), "{length} bytes");
     }
@@ -157,8 +161,8 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn announced_sizes_are_not_believed() {
-    let before_kib = peak_kib();
+fn huge_length_prefix_is_rejected_without_large_allocation() {
+    let before_kib = peak_rss_kib();
     let huge_batch = vec![0; codec::BATCH_BYTES_MAX + 1];
     assert!(matches!(codec::decode_batch(&huge_batch), Err(DecodeError::TooLarge { .. })));
     // A batch that announces 2^32 - 1 commands, and a text, a list and a vector that announce 2^63 items.
@@ -166,51 +170,52 @@ fn announced_sizes_are_not_believed() {
     let count = many.len() - 4;
     many[count..].fill(0xff);
     assert!(codec::decode_batch(&many).is_err());
-    let announces = |prefix: &[u8]| [&[codec::VERSION][..], prefix, &[253], &(1u64 << 63).to_le_bytes()].concat();
-    assert!(codec::decode::<String>(&announces(&[])).is_err());
-    assert!(codec::decode::<Vec<LockRequest>>(&announces(&[])).is_err());
-    assert!(codec::decode::<Vec<u128>>(&announces(&[])).is_err());
-    assert!(codec::decode::<Renew>(&announces(&[])).is_err());
+    let with_huge_length =
+        |prefix: &[u8]| [&[codec::VERSION][..], prefix, &[253], &(1u64 << 63).to_le_bytes()].concat();
+    assert!(codec::decode::<String>(&with_huge_length(&[])).is_err());
+    assert!(codec::decode::<Vec<LockRequest>>(&with_huge_length(&[])).is_err());
+    assert!(codec::decode::<Vec<u128>>(&with_huge_length(&[])).is_err());
+    assert!(codec::decode::<Renew>(&with_huge_length(&[])).is_err());
     // Just below the bound, where the length itself is credible.
-    let credible = [&[codec::VERSION, 252][..], &(15u32 << 20).to_le_bytes()].concat();
-    assert!(codec::decode::<Vec<u8>>(&credible).is_err());
-    assert!(codec::decode::<Vec<LockRequest>>(&credible).is_err());
-    assert!(peak_kib() - before_kib < 64 << 10, "{} KiB", peak_kib() - before_kib);
+    let plausible_length = [&[codec::VERSION, 252][..], &(15u32 << 20).to_le_bytes()].concat();
+    assert!(codec::decode::<Vec<u8>>(&plausible_length).is_err());
+    assert!(codec::decode::<Vec<LockRequest>>(&plausible_length).is_err());
+    assert!(peak_rss_kib() - before_kib < 64 << 10, "{} KiB", peak_rss_kib() - before_kib);
 }
 
 #[test]
-fn random_and_damaged_bytes_are_no_harm() {
+fn decoder_does_not_panic_on_corrupt_input() {
     let seed: u64 = rand::random();
     println!("seed {seed}");
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let (_, batch) = sample_batch();
-    let mut log = StateMachine::new();
-    log.apply_membership(EntryId { index: 1, ..EntryId::default() }, vec![1; 40]);
-    let rows = log.rows();
+    let mut machine = StateMachine::new();
+    machine.apply_membership(EntryId { index: 1, ..EntryId::default() }, vec![1; 40]);
+    let rows = machine.rows();
     for _ in 0..50_000 {
-        let mut bytes = vec![0; random.random_range(0..200)];
-        random.fill(&mut bytes[..]);
+        let mut bytes = vec![0; rng.random_range(0..200)];
+        rng.fill(&mut bytes[..]);
         if let Some(first) = bytes.first_mut()
-            && random.random_bool(0.9)
+            && rng.random_bool(0.9)
         {
             *first = codec::VERSION;
         }
         let _ = codec::decode_command(&bytes);
         let _ = codec::decode_batch(&bytes);
-        let _ = decode_head(&bytes);
-        let mut damaged = batch.to_vec();
-        for _ in 0..random.random_range(1..4) {
-            let at = random.random_range(0..damaged.len());
-            damaged[at] = random.random();
+        let _ = decode_header(&bytes);
+        let mut corrupt = batch.to_vec();
+        for _ in 0..rng.random_range(1..4) {
+            let offset = rng.random_range(0..corrupt.len());
+            corrupt[offset] = rng.random();
         }
-        let _ = codec::decode_batch(&damaged);
-        let key = vec![random.random_range(0..10), 1, 2, 3, 4, 5, 6, 7, 8];
+        let _ = codec::decode_batch(&corrupt);
+        let key = vec![rng.random_range(0..10), 1, 2, 3, 4, 5, 6, 7, 8];
         let _ = StateMachine::from_rows(rows.iter().cloned().chain([(key, bytes)]));
     }
 }
 
 /// Greatest resident size of this process so far.
-fn peak_kib() -> u64 {
+fn peak_rss_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()

@@ -3,26 +3,26 @@
 
 use std::path::{Path, PathBuf};
 
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_rust_files(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
+            files.push(path);
         }
     }
 }
 
 /// What a file says outside of comments and of its tests.
-fn code(path: &Path) -> String {
+fn read_non_test_code(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap();
     let text = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
     text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
 /// `(words, where they are allowed, why nowhere else)`
-const EDGES: &[(&[&str], &str, &str)] = &[
+const RESTRICTED_WORDS: &[(&[&str], &str, &str)] = &[
     (&["SystemTime", "Instant", "std::time"], "storage/", "log time is the only time"),
     (&["HashMap", "HashSet", "RandomState"], "storage/", "iteration order must not depend on a hash seed"),
     (&["rand::", "getrandom"], "storage/", "the same entries give the same state"),
@@ -36,40 +36,42 @@ const EDGES: &[(&[&str], &str, &str)] = &[
 ];
 
 #[test]
-fn sources_keep_the_hard_edges() {
+fn restricted_words_appear_only_in_allowed_modules() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = vec![];
-    sources(&root, &mut files);
+    collect_rust_files(&root, &mut files);
     assert!(files.len() > 20, "{} files", files.len());
-    let mut broken = vec![];
+    let mut violations = vec![];
     for path in &files {
-        let code = code(path);
+        let code = read_non_test_code(path);
         let name = path.strip_prefix(&root).unwrap().to_string_lossy().replace('\\', "/");
-        for (words, allowed, why) in EDGES.iter().filter(|(_, allowed, _)| !name.starts_with(allowed)) {
+        for (words, allowed, reason) in RESTRICTED_WORDS.iter().filter(|(_, allowed, _)| !name.starts_with(allowed)) {
             for word in words.iter().filter(|word| contains_word(&code, word)) {
-                broken.push(format!("src/{name} has `{word}` (allowed in {allowed}): {why}"));
+                violations.push(format!("src/{name} has `{word}` (allowed in {allowed}): {reason}"));
             }
         }
     }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 /// The words of the edges are found where they are allowed: the check can fail.
 #[test]
-fn check_sees_what_it_looks_for() {
+fn word_search_finds_known_uses_and_ignores_substrings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    assert!(contains_word(&code(&root.join("codec/value.rs")), "bincode"));
+    assert!(contains_word(&read_non_test_code(&root.join("codec/value.rs")), "bincode"));
     let mut storage = vec![];
-    sources(&root.join("storage"), &mut storage);
-    assert!(storage.iter().any(|path| contains_word(&code(path), "sled")));
+    collect_rust_files(&root.join("storage"), &mut storage);
+    assert!(storage.iter().any(|path| contains_word(&read_non_test_code(path), "sled")));
     assert!(!contains_word("called", "sled") && !contains_word("inf32x", "f32"));
 }
 
 fn contains_word(code: &str, word: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || c == '_';
-    code.match_indices(word).any(|(at, _)| {
-        let before = code[..at].chars().next_back().is_some_and(is_part) && word.starts_with(is_part);
-        let after = code[at + word.len()..].chars().next().is_some_and(is_part) && word.ends_with(is_part);
+    let is_identifier_char = |c: char| c.is_alphanumeric() || c == '_';
+    code.match_indices(word).any(|(offset, _)| {
+        let before =
+            code[..offset].chars().next_back().is_some_and(is_identifier_char) && word.starts_with(is_identifier_char);
+        let after = code[offset + word.len()..].chars().next().is_some_and(is_identifier_char)
+            && word.ends_with(is_identifier_char);
         !before && !after
     })
 }

@@ -6,58 +6,59 @@ mod log;
 
 use allocation_counter::measure;
 use leasehold_state_machine::{Bounds, EndHold, Hold, LeaseRequest, Limits, Operation, StateMachine, Wait};
-use log::{Log, acquire_of, id};
+use log::{TestLog, id, new_acquire};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 /// Hash tables double as they grow. With so many locks they are as full as with a million, which is less than half.
-const LOCKS: u64 = 125_000;
+const LOCK_COUNT: u64 = 125_000;
 /// Locks that exist before, so that only what a lock adds is counted.
-const FIRST: u64 = 1_000;
-const CLIENTS: u64 = 64;
-const PER_ENTRY: u64 = 256;
-const BYTES_MAX: i64 = 400;
+const WARMUP_COUNT: u64 = 1_000;
+const CLIENT_COUNT: u64 = 64;
+const LOCKS_PER_ENTRY: u64 = 256;
+const BYTES_PER_LOCK_MAX: i64 = 400;
 /// Nodes spread holds over 65,536 client numbers, and remember 1.8 million at 30,000 per second. This is a 32nd of each.
-const HOLD_CLIENTS: u64 = 2_048;
-const HOLDS: u64 = 56_250;
+const HOLD_CLIENT_COUNT: u64 = 2_048;
+const HOLD_COUNT: u64 = 56_250;
 const HOLDS_PER_ENTRY: u64 = 100;
 
 /// Takes locks under leases of their own, and leaves nothing to write to the checkpoint.
-fn hold(log: &mut Log, from: u64, to: u64) {
-    for first in (from..to).step_by(PER_ENTRY as usize) {
+fn acquire_locks(log: &mut TestLog, from: u64, to: u64) {
+    for first in (from..to).step_by(LOCKS_PER_ENTRY as usize) {
         let lock = |number| {
-            let request = id(number % CLIENTS, number);
-            let mut acquire = acquire_of(request, &[&format!("orders/{number:08}")], 3_600_000, Wait::Try);
+            let request = id(number % CLIENT_COUNT, number);
+            let mut acquire = new_acquire(request, &[&format!("orders/{number:08}")], 3_600_000, Wait::Try);
             acquire.owner = format!("worker-{}", request.client);
             Operation::Acquire(acquire)
         };
-        log.entry(first / 32, (first..to.min(first + PER_ENTRY)).map(lock).collect());
+        log.apply_entry(first / 32, (first..to.min(first + LOCKS_PER_ENTRY)).map(lock).collect());
     }
     log.events.clear();
-    drop(log.machine.take());
+    drop(log.machine.take_unsorted_changes());
 }
 
 #[test]
-fn a_held_lock_takes_at_most_400_bytes() {
-    let mut log = Log::founded();
-    hold(&mut log, 1, FIRST);
-    let bytes = measure(|| hold(&mut log, FIRST, LOCKS)).bytes_current / (LOCKS - FIRST).cast_signed();
-    assert!(bytes <= BYTES_MAX, "{bytes} bytes for each lock");
+fn held_lock_uses_at_most_400_bytes() {
+    let mut log = TestLog::bootstrapped();
+    acquire_locks(&mut log, 1, WARMUP_COUNT);
+    let bytes = measure(|| acquire_locks(&mut log, WARMUP_COUNT, LOCK_COUNT)).bytes_current
+        / (LOCK_COUNT - WARMUP_COUNT).cast_signed();
+    assert!(bytes <= BYTES_PER_LOCK_MAX, "{bytes} bytes for each lock");
     println!("{bytes} bytes for each lock");
 }
 
 /// Each lock used to have its own copy of the 5 KB of metadata and value.
 #[test]
-fn the_locks_of_one_request_share_its_metadata_and_value() {
+fn multi_lock_request_shares_metadata_and_value_in_memory() {
     let names: Vec<String> = (0..64).map(|number| format!("orders/{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let bytes = |metadata: usize, value: usize| {
-        let mut log = Log::founded();
-        let mut acquire = acquire_of(id(1, 1), &names, 60_000, Wait::Try);
+        let mut log = TestLog::bootstrapped();
+        let mut acquire = new_acquire(id(1, 1), &names, 60_000, Wait::Try);
         (acquire.metadata, acquire.value) = ("m".repeat(metadata), vec![7; value].into());
         let held = measure(|| {
-            log.granted(0, Operation::Acquire(acquire.clone()));
-            drop(log.machine.take());
+            log.expect_granted(0, Operation::Acquire(acquire.clone()));
+            drop(log.machine.take_unsorted_changes());
         });
         let rows = log.machine.rows();
         let restored = measure(|| log.machine = StateMachine::from_rows(rows.clone()).unwrap());
@@ -69,30 +70,31 @@ fn the_locks_of_one_request_share_its_metadata_and_value() {
 }
 
 /// Acquires and releases holds with random ids and new lock names, 30 per millisecond.
-fn cycle_holds(log: &mut Log, rng: &mut StdRng, from: u64, to: u64) {
+fn acquire_and_release_holds(log: &mut TestLog, rng: &mut StdRng, from: u64, to: u64) {
     for first in (from..to).step_by(HOLDS_PER_ENTRY as usize) {
         let (mut holds, mut ends) = (Vec::new(), Vec::new());
         for number in first..to.min(first + HOLDS_PER_ENTRY) {
-            let request = id(rng.random_range(0..HOLD_CLIENTS), rng.random_range(1..u64::MAX));
-            let mut acquire = acquire_of(request, &[&format!("orders/{number:08}")], 30_000, Wait::Try);
+            let request = id(rng.random_range(0..HOLD_CLIENT_COUNT), rng.random_range(1..u64::MAX));
+            let mut acquire = new_acquire(request, &[&format!("orders/{number:08}")], 30_000, Wait::Try);
             (acquire.owner, acquire.lease) = ("worker".to_owned(), LeaseRequest::Hold { ttl_ms: 30_000 });
             holds.push(Operation::Hold(Hold { acquire, token: None }));
             ends.push(Operation::EndHold(EndHold { request }));
         }
-        log.entry(first / 30, holds);
-        log.entry(first / 30, ends);
+        log.apply_entry(first / 30, holds);
+        log.apply_entry(first / 30, ends);
     }
     log.events.clear();
-    drop(log.machine.take());
+    drop(log.machine.take_unsorted_changes());
 }
 
 #[test]
-fn an_ended_hold_takes_at_most_100_bytes() {
+fn ended_hold_uses_at_most_100_bytes() {
     // The table of losses has a fixed size, and is full before the measurement starts.
-    let mut log = Log::founded_with(Limits::default(), Bounds { losses_max: 100, ..Bounds::default() });
+    let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { end_records_max: 100, ..Bounds::default() });
     let mut rng = StdRng::seed_from_u64(1);
-    cycle_holds(&mut log, &mut rng, 0, FIRST);
-    let bytes = measure(|| cycle_holds(&mut log, &mut rng, FIRST, HOLDS)).bytes_current / (HOLDS - FIRST).cast_signed();
+    acquire_and_release_holds(&mut log, &mut rng, 0, WARMUP_COUNT);
+    let bytes = measure(|| acquire_and_release_holds(&mut log, &mut rng, WARMUP_COUNT, HOLD_COUNT)).bytes_current
+        / (HOLD_COUNT - WARMUP_COUNT).cast_signed();
     assert!(bytes <= 100, "{bytes} bytes for each ended hold");
     println!("{bytes} bytes for each ended hold");
 }

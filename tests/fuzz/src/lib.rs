@@ -6,7 +6,7 @@
 #[allow(dead_code)]
 mod dump;
 
-mod draw;
+mod choices;
 pub mod dumps;
 pub mod redis;
 #[allow(dead_code)]
@@ -47,22 +47,22 @@ pub fn targets() -> Vec<Target> {
 /// When there is none.
 #[must_use]
 pub const fn run_of(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
-    let mut at = 0;
-    while at < targets.len() {
-        if same(targets[at].0.as_bytes(), name.as_bytes()) {
-            return targets[at].1;
+    let mut index = 0;
+    while index < targets.len() {
+        if same(targets[index].0.as_bytes(), name.as_bytes()) {
+            return targets[index].1;
         }
-        at += 1;
+        index += 1;
     }
     panic!("no target has this name")
 }
 
-const fn same(one: &[u8], other: &[u8]) -> bool {
-    let mut at = 0;
-    while at < one.len() && at < other.len() && one[at] == other[at] {
-        at += 1;
+const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {
+    let mut index = 0;
+    while index < one.len() && index < other.len() && one[index] == other[index] {
+        index += 1;
     }
-    at == one.len() && at == other.len()
+    index == one.len() && index == other.len()
 }
 
 /// The program of one target.

@@ -8,9 +8,9 @@ use std::path::Path;
 pub(crate) type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// Tells which input it was, should a target panic.
-struct Running<'a>(&'a str, String);
+struct PanicReporter<'a>(&'a str, String);
 
-impl Drop for Running<'_> {
+impl Drop for PanicReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("fuzz target {} failed on {}", self.0, self.1);
@@ -24,22 +24,22 @@ pub(crate) fn replay(fuzz_dir: &Path, targets: &[Target]) {
         let seeds = seeds();
         assert!(!seeds.is_empty(), "{name} has no seeds");
         for (number, seed) in seeds.iter().enumerate() {
-            let _running = Running(name, format!("seed {number}"));
+            let _reporter = PanicReporter(name, format!("seed {number}"));
             assert!(run(seed), "seed {number} of {name} is not understood");
         }
         let path = fuzz_dir.join(format!("corpus/{name}.txt"));
-        let kept = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        assert!(!kept.is_empty(), "{name} has no corpus");
-        for (number, line) in (1..).zip(kept.lines()) {
-            let _running = Running(name, format!("{}:{number}", path.display()));
-            run(&input(line));
+        let corpus = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        assert!(!corpus.is_empty(), "{name} has no corpus");
+        for (number, line) in (1..).zip(corpus.lines()) {
+            let _reporter = PanicReporter(name, format!("{}:{number}", path.display()));
+            run(&percent_decode(line));
         }
-        println!("{name}: {} seeds, {} inputs", seeds.len(), kept.lines().count());
+        println!("{name}: {} seeds, {} inputs", seeds.len(), corpus.lines().count());
     }
 }
 
 /// Decodes a percent-encoded line.
-fn input(line: &str) -> Vec<u8> {
+fn percent_decode(line: &str) -> Vec<u8> {
     let mut parts = line.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {

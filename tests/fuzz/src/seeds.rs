@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::{env, fs, io, process};
 
-fn write() -> io::Result<()> {
+fn write_seeds() -> io::Result<()> {
     let dir = PathBuf::from(env::var_os("SEEDS").ok_or_else(|| io::Error::other("SEEDS names no folder"))?);
     for (name, _, seeds) in leasehold_fuzz::targets() {
         let dir = dir.join(name);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-const HEAD: &str = "\
+const FILE_HEADER: &str = "\
 # Instructions per operation of each benchmark of tests/instructions (rules: docs/development.md).
 # Written by: cargo instructions --renew. Lower them whenever they can be; raise one only in a commit that says why.
 ";
@@ -19,7 +19,7 @@ pub struct Baselines {
     /// By so many percent a count may differ from its baseline.
     pub tolerance_percent: f64,
     /// What the counts depend on beside the code.
-    pub made_with: MadeWith,
+    pub made_with: Toolchain,
     /// By name of the benchmark.
     pub instructions_per_operation: BTreeMap<String, f64>,
 }
@@ -27,7 +27,7 @@ pub struct Baselines {
 /// What makes the machine code that is counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MadeWith {
+pub struct Toolchain {
     /// First line of `rustc -V`. Of another one all counts differ.
     pub rustc: String,
     /// Target triple. Of another one all counts differ.
@@ -79,12 +79,12 @@ impl Baselines {
     /// # Errors
     /// When it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), BaselinesError> {
-        let text = format!("{HEAD}{}", toml::to_string(self)?);
+        let text = format!("{FILE_HEADER}{}", toml::to_string(self)?);
         fs::write(path, text).map_err(|error| BaselinesError::Io { path: path.to_owned(), error })
     }
 }
 
-impl MadeWith {
+impl Toolchain {
     /// Whether counts of the two can be compared: the same compiler, for the same target.
     #[must_use]
     pub fn is_comparable(&self, other: &Self) -> bool {
@@ -93,16 +93,16 @@ impl MadeWith {
 
     /// What differs, one a line: the name, what the baselines were made with, what there is here.
     #[must_use]
-    pub fn differences(&self, here: &Self) -> Vec<String> {
+    pub fn differences(&self, current: &Self) -> Vec<String> {
         let all = [
-            ("rustc", &self.rustc, &here.rustc),
-            ("target", &self.target, &here.target),
-            ("cc", &self.cc, &here.cc),
-            ("libc", &self.libc, &here.libc),
-            ("valgrind", &self.valgrind, &here.valgrind),
+            ("rustc", &self.rustc, &current.rustc),
+            ("target", &self.target, &current.target),
+            ("cc", &self.cc, &current.cc),
+            ("libc", &self.libc, &current.libc),
+            ("valgrind", &self.valgrind, &current.valgrind),
         ];
-        let differ = all.into_iter().filter(|(_, baseline, here)| baseline != here);
-        differ.map(|(name, baseline, here)| format!("{name}: baselines {baseline:?}, here {here:?}")).collect()
+        let differing = all.into_iter().filter(|(_, baseline, current)| baseline != current);
+        differing.map(|(name, baseline, current)| format!("{name}: baselines {baseline:?}, here {current:?}")).collect()
     }
 }
 
@@ -110,24 +110,24 @@ impl MadeWith {
 mod tests {
     use super::*;
 
-    fn made_with() -> MadeWith {
+    fn toolchain() -> Toolchain {
         let text = |text: &str| text.to_owned();
-        MadeWith { rustc: text("rustc 1"), target: text("x"), cc: text("cc 1"), libc: text("l"), valgrind: text("v") }
+        Toolchain { rustc: text("rustc 1"), target: text("x"), cc: text("cc 1"), libc: text("l"), valgrind: text("v") }
     }
 
     #[test]
-    fn the_file_is_read_as_it_was_written() {
+    fn baselines_round_trip_through_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("baselines.toml");
         let instructions_per_operation = [("encode/command".to_owned(), 812.5), ("apply".to_owned(), 9000.0)].into();
-        let baselines = Baselines { tolerance_percent: 3.0, made_with: made_with(), instructions_per_operation };
+        let baselines = Baselines { tolerance_percent: 3.0, made_with: toolchain(), instructions_per_operation };
         baselines.write(&path).unwrap();
         assert_eq!(Baselines::read(&path).unwrap(), baselines);
         assert!(fs::read_to_string(&path).unwrap().contains("\"encode/command\" = 812.5\n"));
     }
 
     #[test]
-    fn a_malformed_file_is_refused_by_its_name() {
+    fn malformed_file_is_rejected_with_its_path() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("baselines.toml");
         assert!(matches!(Baselines::read(&path), Err(BaselinesError::Io { .. })));
@@ -137,16 +137,16 @@ mod tests {
     }
 
     #[test]
-    fn another_compiler_is_not_compared_with_and_another_libc_is_told() {
-        let here = MadeWith { libc: "m".to_owned(), ..made_with() };
-        assert!(made_with().is_comparable(&here));
-        assert_eq!(made_with().differences(&here), ["libc: baselines \"l\", here \"m\""]);
-        assert!(!made_with().is_comparable(&MadeWith { rustc: "rustc 2".to_owned(), ..made_with() }));
-        assert!(made_with().differences(&made_with()).is_empty());
+    fn different_rustc_is_incomparable_and_different_libc_is_reported() {
+        let current = Toolchain { libc: "m".to_owned(), ..toolchain() };
+        assert!(toolchain().is_comparable(&current));
+        assert_eq!(toolchain().differences(&current), ["libc: baselines \"l\", here \"m\""]);
+        assert!(!toolchain().is_comparable(&Toolchain { rustc: "rustc 2".to_owned(), ..toolchain() }));
+        assert!(toolchain().differences(&toolchain()).is_empty());
     }
 
     #[test]
-    fn the_committed_baselines_can_be_read() {
+    fn committed_baselines_parse() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("baselines.toml");
         let baselines = Baselines::read(&path).unwrap();
         assert!(baselines.tolerance_percent > 0.0 && !baselines.instructions_per_operation.is_empty());

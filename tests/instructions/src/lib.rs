@@ -9,9 +9,9 @@ mod baselines;
 mod callgrind;
 mod comparison;
 
-pub use baselines::{Baselines, BaselinesError, MadeWith};
-pub use callgrind::{CountError, Counted, count, libc_version, valgrind_version};
-pub use comparison::{Verdict, judge, spread_percent};
+pub use baselines::{Baselines, BaselinesError, Toolchain};
+pub use callgrind::{CountError, InstructionCount, count_instructions, libc_version, valgrind_version};
+pub use comparison::{Verdict, compare_to_baseline, spread_percent};
 
 /// The command that renews the baselines.
-pub const RENEW: &str = "cargo instructions --renew";
+pub const RENEW_COMMAND: &str = "cargo instructions --renew";

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use benchmarks::{ALL, Benchmark};
+use benchmarks::{BENCHMARKS, Benchmark};
 use clap::Parser;
 use leasehold_instructions::{
-    Baselines, MadeWith, RENEW, count, judge, libc_version, spread_percent, valgrind_version,
+    Baselines, RENEW_COMMAND, Toolchain, compare_to_baseline, count_instructions, libc_version, spread_percent,
+    valgrind_version,
 };
 
 /// As in the product.
@@ -46,11 +47,11 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = match &arguments.run {
-        Some(name) => find(name).and_then(run),
+    let result = match &arguments.run {
+        Some(name) => find_benchmark(name).and_then(run_benchmark),
         None => count_all(&arguments),
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -63,52 +64,54 @@ fn main() -> ExitCode {
 /// Runs a benchmark on a thread of its own. Where the stack of the first thread begins depends on the path of the
 /// program and on the environment, and how many steps it takes to copy memory depends on where it lies (0.7 % of
 /// `decode/batch`).
-fn run(benchmark: &'static Benchmark) -> anyhow::Result<bool> {
+fn run_benchmark(benchmark: &'static Benchmark) -> anyhow::Result<bool> {
     let operations = std::thread::spawn(benchmark.run).join();
     println!("operations {}", operations.map_err(|_| anyhow!("benchmark {} panicked", benchmark.name))?);
     Ok(true)
 }
 
-fn find(name: &str) -> anyhow::Result<&'static Benchmark> {
-    let found = ALL.iter().find(|benchmark| benchmark.name == name);
+fn find_benchmark(name: &str) -> anyhow::Result<&'static Benchmark> {
+    let found = BENCHMARKS.iter().find(|benchmark| benchmark.name == name);
     found.with_context(|| {
-        let names = ALL.iter().map(|benchmark| benchmark.name).collect::<Vec<_>>().join(", ");
+        let names = BENCHMARKS.iter().map(|benchmark| benchmark.name).collect::<Vec<_>>().join(", ");
         format!("there is no benchmark {name:?}; there are: {names}")
     })
 }
 
 /// Counts and compares, or renews. False: the run failed.
 fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
-    let made_with = MadeWith {
+    let made_with = Toolchain {
         rustc: env!("MADE_WITH_RUSTC").to_owned(),
         target: env!("MADE_FOR").to_owned(),
         cc: env!("MADE_WITH_CC").to_owned(),
         libc: libc_version(),
         valgrind: valgrind_version().context("valgrind cannot be started; it counts (apt-get install valgrind)")?,
     };
-    let chosen = match arguments.benchmark.as_slice() {
-        [] => ALL.iter().collect(),
-        names => names.iter().map(|name| find(name)).collect::<anyhow::Result<Vec<_>>>()?,
+    let selected = match arguments.benchmark.as_slice() {
+        [] => BENCHMARKS.iter().collect(),
+        names => names.iter().map(|name| find_benchmark(name)).collect::<anyhow::Result<Vec<_>>>()?,
     };
     let program = std::env::current_exe().context("the path of this program")?;
-    let mut counts = Vec::with_capacity(chosen.len());
-    for benchmark in chosen {
-        let counted = count_one(&program, benchmark, arguments.times)?;
-        counts.push((benchmark, counted));
+    let mut counts = Vec::with_capacity(selected.len());
+    for benchmark in selected {
+        let measured = count_one(&program, benchmark, arguments.times)?;
+        counts.push((benchmark, measured));
     }
     if arguments.renew {
-        return renew(arguments, made_with, &counts);
+        return update_baselines(arguments, made_with, &counts);
     }
     let baselines = Baselines::read(&arguments.baselines)?;
-    Ok(compare(arguments, &baselines, &made_with, &counts))
+    Ok(compare_with_baselines(arguments, &baselines, &made_with, &counts))
 }
 
 /// Counts one benchmark so many times; the least of the counts.
 fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Result<f64> {
     let name = benchmark.name;
-    let counts = (0..times).map(|_| Ok(count(program, name)?.per_operation())).collect::<anyhow::Result<Vec<_>>>()?;
-    let least = counts.iter().copied().fold(f64::INFINITY, f64::min);
-    print!("{name:<28} {least:>12.1} per {}", benchmark.operation);
+    let counts = (0..times)
+        .map(|_| Ok(count_instructions(program, name)?.per_operation()))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let min = counts.iter().copied().fold(f64::INFINITY, f64::min);
+    print!("{name:<28} {min:>12.1} per {}", benchmark.unit);
     let spread = spread_percent(&counts);
     if times > 1 {
         print!(", {times} times, {spread:.4} % apart");
@@ -116,44 +119,49 @@ fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Resul
     println!();
     ensure!(spread <= SPREAD_PERCENT_MAX, "{name}: counts differ by more than {SPREAD_PERCENT_MAX} %: {counts:?}");
     // One digit is what the file holds.
-    Ok((least * 10.0).round() / 10.0)
+    Ok((min * 10.0).round() / 10.0)
 }
 
-fn compare(arguments: &Arguments, baselines: &Baselines, made_with: &MadeWith, counts: &[(&Benchmark, f64)]) -> bool {
+fn compare_with_baselines(
+    arguments: &Arguments,
+    baselines: &Baselines,
+    made_with: &Toolchain,
+    counts: &[(&Benchmark, f64)],
+) -> bool {
     let differences = baselines.made_with.differences(made_with);
     if !baselines.made_with.is_comparable(made_with) {
         println!("\nNOT COMPARED with the baselines, because another compiler made this program:");
         differences.iter().for_each(|difference| println!("    {difference}"));
-        println!("    Baselines for this one: {RENEW}");
+        println!("    Baselines for this one: {RENEW_COMMAND}");
         return true;
     }
     let tolerance = baselines.tolerance_percent;
     let mut failed = 0;
     println!();
-    for (benchmark, counted) in counts {
+    for (benchmark, measured) in counts {
         let baseline = baselines.instructions_per_operation.get(benchmark.name).copied();
-        let verdict = judge(baseline, *counted, tolerance);
-        if let Some(message) = verdict.message(benchmark.name, baseline, *counted, tolerance) {
+        let verdict = compare_to_baseline(baseline, *measured, tolerance);
+        if let Some(message) = verdict.message(benchmark.name, baseline, *measured, tolerance) {
             println!("{message}");
         }
-        failed += usize::from(verdict.fails());
+        failed += usize::from(verdict.is_failure());
     }
     // What nobody counts any more guards nothing.
     let names = baselines.instructions_per_operation.keys();
-    for name in names.filter(|name| ALL.iter().all(|benchmark| benchmark.name != **name)) {
-        println!("FAILED {name}: there is a baseline, and no such benchmark. Renew: {RENEW}");
+    for name in names.filter(|name| BENCHMARKS.iter().all(|benchmark| benchmark.name != **name)) {
+        println!("FAILED {name}: there is a baseline, and no such benchmark. Renew: {RENEW_COMMAND}");
         failed += 1;
     }
     if failed > 0 && !differences.is_empty() {
         println!("Some of it may come from what is not the same here:");
         differences.iter().for_each(|difference| println!("    {difference}"));
     }
-    let counted = counts.len();
-    println!("{counted} benchmarks against {}: {failed} failed", arguments.baselines.display());
+    let measured = counts.len();
+    println!("{measured} benchmarks against {}: {failed} failed", arguments.baselines.display());
     failed == 0
 }
 
-fn renew(arguments: &Arguments, made_with: MadeWith, counts: &[(&Benchmark, f64)]) -> anyhow::Result<bool> {
+fn update_baselines(arguments: &Arguments, made_with: Toolchain, counts: &[(&Benchmark, f64)]) -> anyhow::Result<bool> {
     let path = &arguments.baselines;
     let mut baselines = if path.exists() { Baselines::read(path)? } else { Baselines::default() };
     if baselines.tolerance_percent <= 0.0 {
@@ -168,7 +176,7 @@ fn renew(arguments: &Arguments, made_with: MadeWith, counts: &[(&Benchmark, f64)
         );
     }
     baselines.made_with = made_with;
-    let counts = counts.iter().map(|(benchmark, counted)| (benchmark.name.to_owned(), *counted));
+    let counts = counts.iter().map(|(benchmark, measured)| (benchmark.name.to_owned(), *measured));
     baselines.instructions_per_operation.extend(counts);
     baselines.write(path)?;
     println!("\nwrote {}: commit it, and say in the message why what became more did", path.display());

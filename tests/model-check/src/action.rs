@@ -4,178 +4,211 @@ use std::fmt;
 
 use leasehold_state_machine::CALL_MS_MAX;
 
-use super::client::{CallId, Client, Phase, Session, Task};
-use super::message::{Message, last_sent, session_id};
+use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
+use super::message::{Message, last_sent_call, session_id};
+use super::scenario::{AcquirePlan, ClientPlan, LeasePlan, LockIndex, Scenario};
 use super::state::State;
-use super::world::{Ask, AskLease, ClientPlan, Lock, World};
 
 /// One step. Clients and tasks are named by their place in the plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     /// A client opens its session.
-    Open { client: u8 },
+    OpenSession { client: u8 },
     /// A client closes a lease.
-    Close { client: u8, lease: u128 },
+    CloseLease { client: u8, lease: u128 },
     /// A client stops for ever.
     Crash { client: u8 },
     /// A task sends its next ask.
-    Ask { client: u8, task: u8 },
+    Acquire { client: u8, task: u8 },
     /// A task sends the next attempt. `broken`: its call broke before, and the node cancels the attempt.
-    Retry { client: u8, task: u8, broken: bool },
+    Retry { client: u8, task: u8, after_abort: bool },
     /// A task sends its acquire through one more node, while it listens to the calls that it has sent before.
     Resend { client: u8, task: u8, call: CallId },
     /// A call of a task breaks off: dropped, timed out or cut. Its node notices that.
-    Drop { client: u8, task: u8, call: CallId },
+    AbortCall { client: u8, task: u8, call: CallId },
     /// A task gives up.
     Cancel { client: u8, task: u8 },
     /// A task hears the answer that is on its way.
-    Hear { client: u8, task: u8, call: CallId },
+    ReceiveResponse { client: u8, task: u8, call: CallId },
     /// A task releases some of what it holds.
     Release { client: u8, task: u8, tokens: Vec<u64> },
     /// A client renews a lease.
     Renew { client: u8, lease: u128 },
     /// A client looks who holds a lock, and ends that grant by force.
-    Force { client: u8, lock: Lock, token: u64 },
+    ForceRelease { client: u8, lock: LockIndex, token: u64 },
     /// A message arrives, in an entry that moves time by so many steps.
-    Deliver { message: Message, steps: u8 },
+    Deliver { message: Message, time_steps: u8 },
     /// Time moves by so many steps.
-    Tick { steps: u8 },
+    Tick { time_steps: u8 },
 }
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Deliver { message, steps: 0 } => write!(f, "arrives: {:?}", message.kind),
-            Self::Deliver { message, steps } => write!(f, "arrives with {steps} step of time: {:?}", message.kind),
-            Self::Tick { steps } => write!(f, "time moves by {steps}"),
+            Self::Deliver { message, time_steps: 0 } => write!(f, "arrives: {:?}", message.kind),
+            Self::Deliver { message, time_steps } => {
+                write!(f, "arrives with {time_steps} step of time: {:?}", message.kind)
+            }
+            Self::Tick { time_steps } => write!(f, "time moves by {time_steps}"),
             other => write!(f, "{other:?}"),
         }
     }
 }
 
 /// All that can happen next. After a broken rule nothing does.
-pub(super) fn actions(world: &World, state: &State, actions: &mut Vec<Action>) {
-    if state.flaw.is_some() {
+pub(super) fn enabled_actions(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+    if state.violation.is_some() {
         return;
     }
-    for (number, (client, plan)) in (0..).zip(state.clients.iter().zip(&world.clients)) {
+    for (client_index, (client, plan)) in (0..).zip(state.clients.iter().zip(&scenario.clients)) {
         if !client.crashed {
-            of_client(world, state, number, client, plan, actions);
+            push_client_actions(scenario, state, client_index, client, plan, actions);
         }
     }
-    let may_tick = state.now < world.steps;
-    for message in state.sent.iter().filter(|message| state.may_arrive(message)) {
-        actions.push(Action::Deliver { message: message.clone(), steps: 0 });
-        if may_tick && world.time_in_commands {
-            actions.push(Action::Deliver { message: message.clone(), steps: 1 });
+    let may_tick = state.now < scenario.steps_max;
+    for message in state.sent_messages.iter().filter(|message| state.is_deliverable(message)) {
+        actions.push(Action::Deliver { message: message.clone(), time_steps: 0 });
+        if may_tick && scenario.commands_advance_time {
+            actions.push(Action::Deliver { message: message.clone(), time_steps: 1 });
         }
     }
     if may_tick {
-        actions.push(Action::Tick { steps: 1 });
+        actions.push(Action::Tick { time_steps: 1 });
     }
 }
 
-fn of_client(world: &World, state: &State, number: u8, client: &Client, plan: &ClientPlan, to: &mut Vec<Action>) {
-    let session = session_id(number).0;
-    if client.session == Session::Unopened {
-        to.push(Action::Open { client: number });
+fn push_client_actions(
+    scenario: &Scenario,
+    state: &State,
+    client_index: u8,
+    client: &Client,
+    plan: &ClientPlan,
+    out: &mut Vec<Action>,
+) {
+    let session = session_id(client_index).0;
+    if client.session == SessionState::Unopened {
+        out.push(Action::OpenSession { client: client_index });
     }
-    if plan.closes {
-        let leases = client.leases(session);
-        to.extend(leases.into_iter().map(|lease| Action::Close { client: number, lease }));
+    if plan.may_close {
+        let leases = client.renewable_leases(session);
+        out.extend(leases.into_iter().map(|lease| Action::CloseLease { client: client_index, lease }));
     }
-    if plan.crashes {
-        to.push(Action::Crash { client: number });
+    if plan.may_crash {
+        out.push(Action::Crash { client: client_index });
     }
-    if client.renewals < plan.renewals {
-        let leases = client.leases(session);
-        to.extend(leases.into_iter().map(|lease| Action::Renew { client: number, lease }));
+    if client.renewals_sent < plan.renewals_max {
+        let leases = client.renewable_leases(session);
+        out.extend(leases.into_iter().map(|lease| Action::Renew { client: client_index, lease }));
     }
-    if let Some(lock) = plan.forces.filter(|_| !client.forced) {
-        let holders = &state.tables.picture.locks[usize::from(lock)].holders;
-        to.extend(holders.iter().map(|holder| Action::Force { client: number, lock, token: holder.token }));
+    if let Some(lock) = plan.may_force_release.filter(|_| !client.has_force_released) {
+        let holders = &state.machine_state.view.locks[usize::from(lock)].holders;
+        out.extend(holders.iter().map(|holder| Action::ForceRelease {
+            client: client_index,
+            lock,
+            token: holder.token,
+        }));
     }
     for task in 0..client.tasks.len() as u8 {
-        of_task(world, state, number, task, to);
+        push_task_actions(scenario, state, client_index, task, out);
     }
 }
 
-fn of_task(world: &World, state: &State, client: u8, task: u8, to: &mut Vec<Action>) {
-    let owner = &*state.clients[usize::from(client)];
-    let own = &owner.tasks[usize::from(task)];
-    let ask = world.ask(client, task, own.step);
-    match &own.phase {
-        Phase::Ready if may_ask(world, client, owner, task, own, own.step) => to.push(Action::Ask { client, task }),
-        Phase::Ready | Phase::Cancelling { .. } => {}
-        Phase::Asking { last, .. } => {
+fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, out: &mut Vec<Action>) {
+    let client_state = &*state.clients[usize::from(client)];
+    let task_state = &client_state.tasks[usize::from(task)];
+    let plan = scenario.acquire_plan(client, task, task_state.acquire_index);
+    match &task_state.phase {
+        AcquirePhase::Ready
+            if may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index) =>
+        {
+            out.push(Action::Acquire { client, task })
+        }
+        AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => {}
+        AcquirePhase::InFlight { last, .. } => {
             // A client does not come back to an id that it has said nothing about for longer than a call may take.
-            let in_time = world.ms(state.now - last.sent) <= CALL_MS_MAX;
-            if in_time && ask.sends > 0 {
-                resends(state, client, task, own.counter, ask, to);
-            } else if last.id.attempt < ask.attempts && in_time && may_ask(world, client, owner, task, own, own.step) {
-                to.push(Action::Retry { client, task, broken: false });
-                if ask.breaks {
-                    to.push(Action::Retry { client, task, broken: true });
+            let is_within_call_limit = scenario.steps_to_ms(state.now - last.sent_at) <= CALL_MS_MAX;
+            if is_within_call_limit && plan.sends_per_attempt > 0 {
+                push_resend_actions(state, client, task, task_state.counter, plan, out);
+            } else if last.id.attempt < plan.attempts_max
+                && is_within_call_limit
+                && may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index)
+            {
+                out.push(Action::Retry { client, task, after_abort: false });
+                if plan.may_abort {
+                    out.push(Action::Retry { client, task, after_abort: true });
                 }
             }
-            if ask.cancels {
-                to.push(Action::Cancel { client, task });
+            if plan.may_cancel {
+                out.push(Action::Cancel { client, task });
             }
-            for call in own.phase.calls() {
-                if call.mail.is_some() {
-                    to.push(Action::Hear { client, task, call: call.id });
+            for call in task_state.phase.calls() {
+                if call.response.is_some() {
+                    out.push(Action::ReceiveResponse { client, task, call: call.id });
                 }
-                if ask.sends > 0 {
-                    to.push(Action::Drop { client, task, call: call.id });
+                if plan.sends_per_attempt > 0 {
+                    out.push(Action::AbortCall { client, task, call: call.id });
                 }
             }
         }
-        Phase::Settled { attempt, got } => {
-            if !got && *attempt < ask.attempts && may_ask(world, client, owner, task, own, own.step) {
-                to.push(Action::Retry { client, task, broken: false });
+        AcquirePhase::Finished { attempt, granted } => {
+            if !granted
+                && *attempt < plan.attempts_max
+                && may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index)
+            {
+                out.push(Action::Retry { client, task, after_abort: false });
             }
-            if may_ask(world, client, owner, task, own, own.step + 1) {
-                to.push(Action::Ask { client, task });
+            if may_acquire(scenario, client, client_state, task, task_state, task_state.acquire_index + 1) {
+                out.push(Action::Acquire { client, task });
             }
         }
     }
-    if matches!(own.phase, Phase::Ready | Phase::Settled { .. }) {
-        releases(world, client, task, own, to);
+    if matches!(task_state.phase, AcquirePhase::Ready | AcquirePhase::Finished { .. }) {
+        push_release_actions(scenario, client, task, task_state, out);
     }
 }
 
 /// The very same attempt once more, as a proxy repeats it, and the next one.
-fn resends(state: &State, client: u8, task: u8, counter: u8, ask: &Ask, to: &mut Vec<Action>) {
-    let CallId { attempt, copy } = last_sent(&state.sent, (client, counter));
-    if copy + 1 < ask.sends {
-        to.push(Action::Resend { client, task, call: CallId { attempt, copy: copy + 1 } });
+fn push_resend_actions(state: &State, client: u8, task: u8, counter: u8, plan: &AcquirePlan, out: &mut Vec<Action>) {
+    let CallId { attempt, duplicate_index } = last_sent_call(&state.sent_messages, (client, counter));
+    if duplicate_index + 1 < plan.sends_per_attempt {
+        out.push(Action::Resend { client, task, call: CallId { attempt, duplicate_index: duplicate_index + 1 } });
     }
-    if attempt < ask.attempts {
-        to.push(Action::Resend { client, task, call: CallId { attempt: attempt + 1, copy: 0 } });
+    if attempt < plan.attempts_max {
+        out.push(Action::Resend { client, task, call: CallId { attempt: attempt + 1, duplicate_index: 0 } });
     }
 }
 
-fn may_ask(world: &World, client: u8, owner: &Client, task: u8, own: &Task, step: u8) -> bool {
-    let asks = &world.clients[usize::from(client)].tasks[usize::from(task)].asks;
-    let Some(ask) = asks.get(usize::from(step)) else { return false };
-    let holds = !own.holds.is_empty();
-    match ask.lease {
-        AskLease::Own(_) => holds || !ask.nested,
-        AskLease::Session => owner.has_session() && (holds || !ask.nested),
-        AskLease::Convert => {
-            let (lock, mode) = ask.locks[0];
-            let again = step == own.step && own.counter > 0;
-            own.holds.iter().any(|hold| hold.lock == lock && (again || hold.mode != mode))
+fn may_acquire(
+    scenario: &Scenario,
+    client: u8,
+    client_state: &Client,
+    task: u8,
+    task_state: &Task,
+    acquire_index: u8,
+) -> bool {
+    let plans = &scenario.clients[usize::from(client)].tasks[usize::from(task)].acquires;
+    let Some(plan) = plans.get(usize::from(acquire_index)) else { return false };
+    let holds_any = !task_state.held_grants.is_empty();
+    match plan.lease {
+        LeasePlan::Dedicated(_) => holds_any || !plan.only_while_holding,
+        LeasePlan::Session => client_state.has_session() && (holds_any || !plan.only_while_holding),
+        LeasePlan::Convert => {
+            let (lock, mode) = plan.locks[0];
+            let is_retry = acquire_index == task_state.acquire_index && task_state.counter > 0;
+            task_state.held_grants.iter().any(|held| held.lock == lock && (is_retry || held.mode != mode))
         }
     }
 }
 
 /// Each lock for itself, and all at once.
-fn releases(world: &World, client: u8, task: u8, own: &Task, to: &mut Vec<Action>) {
-    let free = own.holds.iter().filter(|hold| world.ask(client, task, hold.step).releases);
-    let tokens: Vec<u64> = free.map(|hold| hold.token).collect();
-    to.extend(tokens.iter().map(|token| Action::Release { client, task, tokens: vec![*token] }));
+fn push_release_actions(scenario: &Scenario, client: u8, task: u8, task_state: &Task, out: &mut Vec<Action>) {
+    let releasable = task_state
+        .held_grants
+        .iter()
+        .filter(|held| scenario.acquire_plan(client, task, held.acquire_index).may_release);
+    let tokens: Vec<u64> = releasable.map(|held| held.token).collect();
+    out.extend(tokens.iter().map(|token| Action::Release { client, task, tokens: vec![*token] }));
     if tokens.len() > 1 {
-        to.push(Action::Release { client, task, tokens });
+        out.push(Action::Release { client, task, tokens });
     }
 }

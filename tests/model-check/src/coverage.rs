@@ -6,98 +6,98 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names say it")]
-pub enum Seen {
-    GrantAtOnce,
+pub enum CoveragePoint {
+    ImmediateGrant,
     GrantAfterWait,
-    GrantedAgain,
-    SeveralGrantedInOneEntry,
-    RefusedAsHeld,
+    GrantReturnedToResend,
+    MultipleGrantsInOneEntry,
+    TryLockDenied,
     WaitTimedOut,
     WaitRearmed,
     AttemptSuperseded,
-    AttemptCancelledBefore,
-    AttemptEndedBefore,
+    AttemptAlreadyCancelled,
+    AttemptAlreadyEnded,
     AttemptTooLate,
-    AttemptAlreadyAnswered,
+    AttemptBelowLowWaterMark,
     GrantAfterCancel,
     CancelLeftQueue,
-    CancelUndidGrant,
-    CancelKeptConvert,
+    CancelReleasedGrant,
+    CancelKeptConversion,
     CancelSuperseded,
-    CancelFoundNothing,
+    CancelNotFound,
     Released,
     ReleasedTooLate,
     LeaseExpired,
-    LeaseOfCrashedExpired,
+    CrashedClientLeaseExpired,
     RenewedInTime,
     RenewedTooLate,
-    RenewalTellsOfForce,
+    RenewalReportsForceRelease,
     SessionOpened,
-    SessionOpenedAgain,
-    SessionStayedDead,
+    DuplicateSessionOpen,
+    EndedSessionNotReopened,
     SessionClosed,
     SessionExpiredWithWaiter,
     Upgraded,
     UpgradedAfterWait,
-    SecondUpgrader,
+    SecondUpgradeRejected,
     Downgraded,
-    ConvertOfLostGrant,
+    ConversionOfLostGrant,
     Deadlock,
-    DeadlockOfThree,
+    ThreeWayDeadlock,
     LimitConflict,
     LimitReached,
-    DelayHeldBack,
-    Forced,
-    ForcedTooLate,
-    DueItemLeft,
+    BlockedByLockDelay,
+    ForceReleased,
+    ForceReleasedTooLate,
+    ExpiryDeferred,
 }
 
-impl Seen {
+impl CoveragePoint {
     /// All of it.
     pub const ALL: &'static [Self] = &[
-        Self::GrantAtOnce,
+        Self::ImmediateGrant,
         Self::GrantAfterWait,
-        Self::GrantedAgain,
-        Self::SeveralGrantedInOneEntry,
-        Self::RefusedAsHeld,
+        Self::GrantReturnedToResend,
+        Self::MultipleGrantsInOneEntry,
+        Self::TryLockDenied,
         Self::WaitTimedOut,
         Self::WaitRearmed,
         Self::AttemptSuperseded,
-        Self::AttemptCancelledBefore,
-        Self::AttemptEndedBefore,
+        Self::AttemptAlreadyCancelled,
+        Self::AttemptAlreadyEnded,
         Self::AttemptTooLate,
-        Self::AttemptAlreadyAnswered,
+        Self::AttemptBelowLowWaterMark,
         Self::GrantAfterCancel,
         Self::CancelLeftQueue,
-        Self::CancelUndidGrant,
-        Self::CancelKeptConvert,
+        Self::CancelReleasedGrant,
+        Self::CancelKeptConversion,
         Self::CancelSuperseded,
-        Self::CancelFoundNothing,
+        Self::CancelNotFound,
         Self::Released,
         Self::ReleasedTooLate,
         Self::LeaseExpired,
-        Self::LeaseOfCrashedExpired,
+        Self::CrashedClientLeaseExpired,
         Self::RenewedInTime,
         Self::RenewedTooLate,
-        Self::RenewalTellsOfForce,
+        Self::RenewalReportsForceRelease,
         Self::SessionOpened,
-        Self::SessionOpenedAgain,
-        Self::SessionStayedDead,
+        Self::DuplicateSessionOpen,
+        Self::EndedSessionNotReopened,
         Self::SessionClosed,
         Self::SessionExpiredWithWaiter,
         Self::Upgraded,
         Self::UpgradedAfterWait,
-        Self::SecondUpgrader,
+        Self::SecondUpgradeRejected,
         Self::Downgraded,
-        Self::ConvertOfLostGrant,
+        Self::ConversionOfLostGrant,
         Self::Deadlock,
-        Self::DeadlockOfThree,
+        Self::ThreeWayDeadlock,
         Self::LimitConflict,
         Self::LimitReached,
-        Self::DelayHeldBack,
-        Self::Forced,
-        Self::ForcedTooLate,
-        Self::DueItemLeft,
+        Self::BlockedByLockDelay,
+        Self::ForceReleased,
+        Self::ForceReleasedTooLate,
+        Self::ExpiryDeferred,
     ];
 }
 
@@ -106,8 +106,8 @@ impl Seen {
 pub struct Coverage(AtomicU64);
 
 impl Coverage {
-    pub(super) fn add(&self, seen: Seen) {
-        let bit = 1 << seen as u8;
+    pub(super) fn record(&self, point: CoveragePoint) {
+        let bit = 1 << point as u8;
         // Mostly set already: a read is cheaper.
         if self.0.load(Ordering::Relaxed) & bit == 0 {
             self.0.fetch_or(bit, Ordering::Relaxed);
@@ -116,7 +116,7 @@ impl Coverage {
 
     /// Whether it was seen.
     #[must_use]
-    pub fn has(&self, seen: Seen) -> bool {
-        self.0.load(Ordering::Relaxed) & (1 << seen as u8) != 0
+    pub fn contains(&self, point: CoveragePoint) -> bool {
+        self.0.load(Ordering::Relaxed) & (1 << point as u8) != 0
     }
 }

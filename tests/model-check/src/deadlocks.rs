@@ -2,36 +2,36 @@
 
 use leasehold_state_machine::{Deadlock, Mode};
 
-use super::arrival::Arrival;
-use super::coverage::Seen;
-use super::events::{ask_of, owner_of};
-use super::message::{Kind, RequestKey, session_id};
-use super::modes::fits;
-use super::picture::Picture;
-use super::rule::Rule;
-use super::run::Run;
+use super::coverage::CoveragePoint;
+use super::delivery::Delivery;
+use super::events::{plan_position_of, request_of_token};
+use super::invariant::Invariant;
+use super::machine_state::MachineState;
+use super::message::{MessageKind, RequestKey, session_id};
+use super::modes::is_compatible;
+use super::run::CheckRun;
+use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
-use super::tables::Tables;
-use super::world::{LOCKS, World};
+use super::view::MachineView;
 
 /// A task of a client, which waits or is waited for.
-type Node = (u8, u8);
+type TaskId = (u8, u8);
 /// A task that waits for another one, and the lock.
-type Edge = (Node, Node, usize);
+type WaitEdge = (TaskId, TaskId, usize);
 
 /// All tasks that wait for others.
-pub(super) fn waits(state: &State, picture: &Picture) -> Vec<Edge> {
-    let node = |key: RequestKey| ask_of(state, key).map(|(task, _)| (key.0, task));
+pub(super) fn wait_edges(state: &State, view: &MachineView) -> Vec<WaitEdge> {
+    let node = |key: RequestKey| plan_position_of(state, key).map(|(task, _)| (key.0, task));
     let mut edges = Vec::new();
-    for (number, lock) in picture.locks.iter().enumerate() {
-        for (place, waiter) in lock.waiters.iter().enumerate() {
+    for (lock_index, lock) in view.locks.iter().enumerate() {
+        for (position, waiter) in lock.waiters.iter().enumerate() {
             let Some(from) = node(waiter.request) else { continue };
-            let holders = lock.holders.iter().filter(|holder| waiter.converts != Some(holder.token));
-            let holders = holders.map(|holder| (holder.mode, owner_of(picture, holder.token)));
-            let ahead = lock.waiters[..place].iter().map(|other| (other.mode, Some(other.request)));
+            let holders = lock.holders.iter().filter(|holder| waiter.converted_token != Some(holder.token));
+            let holders = holders.map(|holder| (holder.mode, request_of_token(view, holder.token)));
+            let ahead = lock.waiters[..position].iter().map(|other| (other.mode, Some(other.request)));
             for (mode, owner) in holders.chain(ahead) {
                 let to = owner.and_then(node);
-                edges.extend(to.filter(|_| !fits(waiter.mode, [mode])).map(|to| (from, to, number)));
+                edges.extend(to.filter(|_| !is_compatible(waiter.mode, [mode])).map(|to| (from, to, lock_index)));
             }
         }
     }
@@ -39,98 +39,113 @@ pub(super) fn waits(state: &State, picture: &Picture) -> Vec<Edge> {
 }
 
 /// A task that waits for itself.
-pub(super) fn cycle(edges: &[Edge]) -> Option<Node> {
-    edges.iter().map(|(from, _, _)| *from).find(|node| reaches(edges, *node, *node))
+pub(super) fn find_cycle(edges: &[WaitEdge]) -> Option<TaskId> {
+    edges.iter().map(|(from, _, _)| *from).find(|node| is_reachable(edges, *node, *node))
 }
 
 /// Whether a way of at least one edge leads there.
-fn reaches(edges: &[Edge], from: Node, to: Node) -> bool {
-    let mut seen = vec![from];
-    let mut at = 0;
-    while let Some(&node) = seen.get(at) {
+fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
+    let mut visited = vec![from];
+    let mut next_index = 0;
+    while let Some(&node) = visited.get(next_index) {
         for (_, next, _) in edges.iter().filter(|(from, _, _)| *from == node) {
             if *next == to {
                 return true;
             }
-            if !seen.contains(next) {
-                seen.push(*next);
+            if !visited.contains(next) {
+                visited.push(*next);
             }
         }
-        at += 1;
+        next_index += 1;
     }
     false
 }
 
 /// An acquire was answered as a deadlock, for the first time. The machine before it shows whether it would have closed
 /// a cycle, and whether the cycle of the answer is one.
-pub(super) fn check(run: &Run, state: &mut State, old: &Tables, arrival: Arrival<'_>, deadlock: &Deadlock) {
-    let Arrival { message, steps } = arrival;
-    let Kind::Acquire { client, task, step, converts, .. } = message.kind else { return };
-    let world = &run.world;
+pub(super) fn check_reported_deadlock(
+    run: &CheckRun,
+    state: &mut State,
+    before: &MachineState,
+    delivery: Delivery<'_>,
+    deadlock: &Deadlock,
+) {
+    let Delivery { message, time_steps } = delivery;
+    let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
+    let scenario = &run.scenario;
     // Time moves before the entry's command runs.
-    let moved = old.after(run, None, steps);
-    let Ok((tables, _)) = &*moved else { return };
-    let picture = &tables.picture;
-    let upgraders =
-        |lock: &&(u8, Mode)| picture.locks[usize::from(lock.0)].waiters.iter().any(|w| w.converts.is_some());
-    let ask = world.ask(client, task, step);
-    if converts.is_some() && ask.locks.iter().any(|lock| upgraders(&lock)) {
-        return run.coverage.add(Seen::SecondUpgrader);
+    let advanced = before.after_entry(run, None, time_steps);
+    let Ok((machine_state, _)) = &*advanced else { return };
+    let view = &machine_state.view;
+    let has_pending_upgrade =
+        |lock: &&(u8, Mode)| view.locks[usize::from(lock.0)].waiters.iter().any(|w| w.converted_token.is_some());
+    let plan = scenario.acquire_plan(client, task, acquire_index);
+    if converted_token.is_some() && plan.locks.iter().any(|lock| has_pending_upgrade(&lock)) {
+        return run.coverage.record(CoveragePoint::SecondUpgradeRejected);
     }
-    let mut edges = waits(state, picture);
-    add_waits_of(state, picture, (client, task), &ask.locks, converts, &mut edges);
-    run.coverage.add(if deadlock.cycle.len() > 2 { Seen::DeadlockOfThree } else { Seen::Deadlock });
-    if !reaches(&edges, (client, task), (client, task)) {
-        let what = || format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
-        return state.break_rule(Rule::DeadlocksAreReal, what);
+    let mut edges = wait_edges(state, view);
+    add_request_edges(state, view, (client, task), &plan.locks, converted_token, &mut edges);
+    run.coverage.record(if deadlock.cycle.len() > 2 {
+        CoveragePoint::ThreeWayDeadlock
+    } else {
+        CoveragePoint::Deadlock
+    });
+    if !is_reachable(&edges, (client, task), (client, task)) {
+        let describe =
+            || format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
+        return state.record_violation(Invariant::NoFalseDeadlocks, describe);
     }
-    let told: Vec<Option<(Node, usize)>> = deadlock
+    let reported: Vec<Option<(TaskId, usize)>> = deadlock
         .cycle
         .iter()
-        .map(|step| {
-            Some((node_named(world, step.lease.0, &step.actor)?, LOCKS.iter().position(|l| **l == *step.name)?))
+        .map(|acquire_index| {
+            Some((
+                find_task(scenario, acquire_index.lease.0, &acquire_index.actor)?,
+                LOCK_NAMES.iter().position(|l| **l == *acquire_index.name)?,
+            ))
         })
         .collect();
-    let next = told.iter().cycle().skip(1);
-    let real = told.iter().zip(next).all(|(from, to)| match (from, to) {
+    let next = reported.iter().cycle().skip(1);
+    let are_edges_real = reported.iter().zip(next).all(|(from, to)| match (from, to) {
         (Some((from, lock)), Some((to, _))) => edges.contains(&(*from, *to, *lock)),
         _ => false,
     });
-    let begins = told.first().copied().flatten().is_some_and(|(node, _)| node == (client, task));
-    if !real || !begins {
-        let what = || format!("the cycle {:?} that {:?} is told is none of {edges:?}", deadlock.cycle, message.kind);
-        state.break_rule(Rule::DeadlocksAreReal, what);
+    let starts_at_requester = reported.first().copied().flatten().is_some_and(|(node, _)| node == (client, task));
+    if !are_edges_real || !starts_at_requester {
+        let describe =
+            || format!("the cycle {:?} that {:?} is told is none of {edges:?}", deadlock.cycle, message.kind);
+        state.record_violation(Invariant::NoFalseDeadlocks, describe);
     }
 }
 
-fn node_named(world: &World, lease: u128, actor: &str) -> Option<Node> {
-    let client = (0..world.clients.len() as u8).find(|client| session_id(*client).0 == lease)?;
-    let tasks = &world.clients[usize::from(client)].tasks;
+fn find_task(scenario: &Scenario, lease: u128, actor: &str) -> Option<TaskId> {
+    let client = (0..scenario.clients.len() as u8).find(|client| session_id(*client).0 == lease)?;
+    let tasks = &scenario.clients[usize::from(client)].tasks;
     let task = tasks.iter().position(|task| task.actor == Some(actor))?;
     Some((client, task as u8))
 }
 
 /// The waits that there would be if the request queued.
-fn add_waits_of(
+fn add_request_edges(
     state: &State,
-    picture: &Picture,
-    from: Node,
+    view: &MachineView,
+    from: TaskId,
     locks: &[(u8, Mode)],
-    converts: Option<u64>,
-    edges: &mut Vec<Edge>,
+    converted_token: Option<u64>,
+    edges: &mut Vec<WaitEdge>,
 ) {
-    let node = |key: RequestKey| ask_of(state, key).map(|(task, _)| (key.0, task));
+    let node = |key: RequestKey| plan_position_of(state, key).map(|(task, _)| (key.0, task));
     for (lock, mode) in locks {
-        let number = usize::from(*lock);
-        let (holders, waiters) = (&picture.locks[number].holders, &picture.locks[number].waiters);
-        for holder in holders.iter().filter(|holder| Some(holder.token) != converts) {
-            let to = owner_of(picture, holder.token).and_then(node);
-            edges.extend(to.filter(|_| !fits(*mode, [holder.mode])).map(|to| (from, to, number)));
+        let lock_index = usize::from(*lock);
+        let (holders, waiters) = (&view.locks[lock_index].holders, &view.locks[lock_index].waiters);
+        for holder in holders.iter().filter(|holder| Some(holder.token) != converted_token) {
+            let to = request_of_token(view, holder.token).and_then(node);
+            edges.extend(to.filter(|_| !is_compatible(*mode, [holder.mode])).map(|to| (from, to, lock_index)));
         }
-        for waiter in waiters.iter().filter(|waiter| !fits(*mode, [waiter.mode])) {
+        for waiter in waiters.iter().filter(|waiter| !is_compatible(*mode, [waiter.mode])) {
             let Some(other) = node(waiter.request) else { continue };
             // An upgrade goes ahead of all who wait, all others behind them.
-            edges.push(if converts.is_some() { (other, from, number) } else { (from, other, number) });
+            edges.push(if converted_token.is_some() { (other, from, lock_index) } else { (from, other, lock_index) });
         }
     }
 }
@@ -140,10 +155,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_closed_ways_are_cycles() {
+    fn find_cycle_detects_only_closed_paths() {
         let (a, b, c) = ((0, 0), (1, 0), (2, 0));
-        assert_eq!(cycle(&[(a, b, 0), (b, c, 1), (a, c, 0)]), None);
-        assert_eq!(cycle(&[(a, b, 0), (b, c, 1), (c, b, 0)]), Some(b));
-        assert_eq!(cycle(&[(a, a, 0)]), Some(a));
+        assert_eq!(find_cycle(&[(a, b, 0), (b, c, 1), (a, c, 0)]), None);
+        assert_eq!(find_cycle(&[(a, b, 0), (b, c, 1), (c, b, 0)]), Some(b));
+        assert_eq!(find_cycle(&[(a, a, 0)]), Some(a));
     }
 }

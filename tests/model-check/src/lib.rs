@@ -1,6 +1,6 @@
 //! An exhaustive check of small worlds over the real lock table.
 //!
-//! A [`World`] has up to three clients and two locks. A state consists of the rows of a real
+//! A [`Scenario`] has up to three clients and two locks. A state consists of the rows of a real
 //! [`leasehold_state_machine::StateMachine`], what the clients know, and all messages that were ever sent. Each message
 //! may arrive at any time, in any order, any number of times, or never. Clients may stop, calls may break, and time
 //! moves in steps. [`check`] visits every state that can be reached, and compares it with the rules of [`Rule`]. They
@@ -17,33 +17,34 @@
 //! leasehold-model-check --test worlds` the smaller ones.
 
 mod action;
-mod answers;
-mod arrival;
 mod checker;
+mod checks;
 mod client;
 mod coverage;
 mod deadlocks;
-mod essence;
+mod delivery;
 mod events;
+mod fingerprint;
+mod invariant;
 mod liveness;
+mod machine_state;
 mod message;
 mod modes;
-mod narrate;
-mod picture;
-mod rule;
-mod rules;
+mod outcomes;
 mod run;
+mod scenario;
+pub mod scenarios;
 mod seeded;
 mod state;
-mod step;
-mod tables;
-mod world;
-pub mod worlds;
+mod trace;
+mod transition;
+mod view;
 
 pub use checker::{Report, check};
-pub use coverage::{Coverage, Seen};
-pub use rule::{Flaw, Rule};
-pub use seeded::Planted;
-pub use world::{
-    A, Ask, AskLease, B, ClientPlan, EXCLUSIVE, LOCKS, Lock, SHARED, SessionPlan, TaskPlan, World, permits,
+pub use coverage::{Coverage, CoveragePoint};
+pub use invariant::{Invariant, Violation};
+pub use scenario::{
+    AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario,
+    SessionPlan, TaskPlan, permits,
 };
+pub use seeded::SeededBug;

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, CancelAcquire, CloseLease, Command, FencingToken, ForceRelease, HeldLock, LEVEL_REPEATS,
-    LeaseId, LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REMEMBER_MS, Release, Renew, RenewLease,
-    RequestId, Wait,
+    AbandonAcquire, Acquire, CancelAcquire, CloseLease, Command, FencingToken, ForceRelease, HeldLock,
+    LEVEL_RESEND_TRACKING, LeaseId, LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REQUEST_RETENTION_MS,
+    Release, Renew, RenewLease, RequestId, Wait,
 };
 
 use super::client::CallId;
-use super::picture::Picture;
-use super::seeded::Planted;
-use super::tables::{NAMESPACE, log_time};
-use super::world::{AskLease, LOCKS, Lock, World};
+use super::machine_state::{NAMESPACE, log_time};
+use super::scenario::{LOCK_NAMES, LeasePlan, LockIndex, Scenario};
+use super::seeded::SeededBug;
+use super::view::MachineView;
 
 /// Client and counter of a request id.
 pub(super) type RequestKey = (u8, u8);
@@ -22,29 +22,29 @@ pub(super) type RequestKey = (u8, u8);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Message {
     /// The step in which it was sent, where that matters: it bounds the time at which it may still be applied.
-    pub(super) taken: u8,
+    pub(super) sent_at: u8,
     /// What it says.
-    pub(super) kind: Kind,
+    pub(super) kind: MessageKind,
 }
 
 /// See [`Message::kind`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Kind {
-    Open {
+pub(super) enum MessageKind {
+    OpenSession {
         client: u8,
     },
-    Close {
+    CloseLease {
         client: u8,
         lease: u128,
     },
     Acquire {
         client: u8,
         task: u8,
-        step: u8,
+        acquire_index: u8,
         counter: u8,
         call: CallId,
-        lowest: u8,
-        converts: Option<u64>,
+        lowest_unanswered: u8,
+        converted_token: Option<u64>,
     },
     /// What a client asks for.
     Cancel {
@@ -61,16 +61,16 @@ pub(super) enum Kind {
     },
     Release {
         client: u8,
-        locks: Vec<(Lock, u64)>,
+        locks: Vec<(LockIndex, u64)>,
     },
     Renew {
         client: u8,
         lease: u128,
-        sent: u8,
+        sent_at: u8,
     },
-    Force {
+    ForceRelease {
         client: u8,
-        lock: Lock,
+        lock: LockIndex,
         token: u64,
     },
 }
@@ -91,114 +91,123 @@ pub(super) fn request_key(id: RequestId) -> RequestKey {
 }
 
 /// The last call of a request that was sent.
-pub(super) fn last_sent(sent: &BTreeSet<Message>, request: RequestKey) -> CallId {
+pub(super) fn last_sent_call(sent: &BTreeSet<Message>, request: RequestKey) -> CallId {
     let calls = sent.iter().filter_map(|message| match message.kind {
-        Kind::Acquire { client, counter, call, .. } if (client, counter) == request => Some(call),
+        MessageKind::Acquire { client, counter, call, .. } if (client, counter) == request => Some(call),
         _ => None,
     });
-    calls.max().unwrap_or(CallId { attempt: 0, copy: 0 })
+    calls.max().unwrap_or(CallId { attempt: 0, duplicate_index: 0 })
 }
 
 impl Message {
     /// The command that a node makes of it. `picture` shows the holders of a lock at its arrival, for a mistake that
     /// can be planted.
-    pub(super) fn command(&self, world: &World, picture: &Picture) -> Command {
+    pub(super) fn to_command(&self, scenario: &Scenario, view: &MachineView) -> Command {
         let operation = match &self.kind {
-            Kind::Open { client } => open(world, *client),
-            Kind::Close { lease, .. } => Operation::CloseLease(CloseLease { lease: LeaseId(*lease) }),
-            Kind::Acquire { .. } => self.acquire(world),
-            Kind::Cancel { client, counter, attempt, .. } => Operation::CancelAcquire(CancelAcquire {
+            MessageKind::OpenSession { client } => open_session_operation(scenario, *client),
+            MessageKind::CloseLease { lease, .. } => Operation::CloseLease(CloseLease { lease: LeaseId(*lease) }),
+            MessageKind::Acquire { .. } => self.to_acquire(scenario),
+            MessageKind::Cancel { client, counter, attempt, .. } => Operation::CancelAcquire(CancelAcquire {
                 request: request_id((*client, *counter)),
                 attempt: u32::from(*attempt),
                 unless_renewed: false,
             }),
-            Kind::Abandon { client, counter, call } => {
-                let every = world.planted == Some(Planted::CancelsEveryAttempt);
+            MessageKind::Abandon { client, counter, call } => {
+                let all_attempts = scenario.seeded_bug == Some(SeededBug::CancelsEveryAttempt);
                 let request = request_id((*client, *counter));
-                let attempt = if every { u32::MAX } else { u32::from(call.attempt) };
-                if world.level >= LEVEL_REPEATS {
+                let attempt = if all_attempts { u32::MAX } else { u32::from(call.attempt) };
+                if scenario.level >= LEVEL_RESEND_TRACKING {
                     Operation::AbandonAcquire(AbandonAcquire { request, attempt })
                 } else {
                     Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })
                 }
             }
-            Kind::Release { locks, .. } => {
-                let by_name = world.planted == Some(Planted::ReleasesByName);
-                let holder = |lock: Lock| picture.locks[usize::from(lock)].holders.first().map(|holder| holder.token);
-                let token = |lock: Lock, token: u64| if by_name { holder(lock).unwrap_or(token) } else { token };
-                let held = |(lock, own): &(Lock, u64)| held(*lock, token(*lock, *own));
-                let locks = locks.iter().map(held).collect();
+            MessageKind::Release { locks, .. } => {
+                let by_name = scenario.seeded_bug == Some(SeededBug::ReleasesByName);
+                let holder = |lock: LockIndex| view.locks[usize::from(lock)].holders.first().map(|holder| holder.token);
+                let token = |lock: LockIndex, token: u64| if by_name { holder(lock).unwrap_or(token) } else { token };
+                let to_held_lock =
+                    |(lock, client_token): &(LockIndex, u64)| held_lock(*lock, token(*lock, *client_token));
+                let locks = locks.iter().map(to_held_lock).collect();
                 Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false })
             }
-            Kind::Renew { lease, .. } => {
+            MessageKind::Renew { lease, .. } => {
                 let leases = vec![RenewLease { lease: LeaseId(*lease), ttl_ms: None, exact: None }];
                 Operation::Renew(Renew { leases, all_or_nothing: false })
             }
-            Kind::Force { lock, token, .. } => Operation::ForceRelease(ForceRelease {
+            MessageKind::ForceRelease { lock, token, .. } => Operation::ForceRelease(ForceRelease {
                 namespace: NAMESPACE.into(),
-                name: LOCKS[usize::from(*lock)].into(),
+                name: LOCK_NAMES[usize::from(*lock)].into(),
                 token: FencingToken(*token),
                 reason: "the world says so".into(),
             }),
         };
-        Command { principal: None, not_after: self.not_after(world), operation }
+        Command { principal: None, not_after: self.not_after(scenario), operation }
     }
 
     /// Calls end within the time for which requests are remembered; a cancel works at any time.
-    fn not_after(&self, world: &World) -> Option<LogTime> {
-        let cancels = matches!(self.kind, Kind::Cancel { .. } | Kind::Abandon { .. });
-        let endless = cancels || world.planted == Some(Planted::CallsWithoutEnd);
-        (world.forgets() && !endless).then(|| log_time(world, self.taken).plus_ms(REMEMBER_MS))
+    fn not_after(&self, scenario: &Scenario) -> Option<LogTime> {
+        let is_cancel = matches!(self.kind, MessageKind::Cancel { .. } | MessageKind::Abandon { .. });
+        let has_no_deadline = is_cancel || scenario.seeded_bug == Some(SeededBug::OmitsCallDeadline);
+        (scenario.may_expire_request_ids() && !has_no_deadline)
+            .then(|| log_time(scenario, self.sent_at).plus_ms(REQUEST_RETENTION_MS))
     }
 
-    fn acquire(&self, world: &World) -> Operation {
-        let Kind::Acquire { client, task, step, counter, call, lowest, converts } = self.kind else {
+    fn to_acquire(&self, scenario: &Scenario) -> Operation {
+        let MessageKind::Acquire { client, task, acquire_index, counter, call, lowest_unanswered, converted_token } =
+            self.kind
+        else {
             unreachable!("only called for an acquire")
         };
-        let ask = world.ask(client, task, step);
-        let request = |(lock, mode): &(Lock, _)| LockRequest { name: LOCKS[usize::from(*lock)].into(), mode: *mode };
-        let lease = match ask.lease {
-            AskLease::Own(ttl) => LeaseRequest::Own { ttl_ms: world.ms(ttl) },
-            AskLease::Session => LeaseRequest::Session { session: session_id(client) },
-            AskLease::Convert => LeaseRequest::Convert { token: FencingToken(converts.unwrap_or_default()) },
+        let plan = scenario.acquire_plan(client, task, acquire_index);
+        let request =
+            |(lock, mode): &(LockIndex, _)| LockRequest { name: LOCK_NAMES[usize::from(*lock)].into(), mode: *mode };
+        let lease = match plan.lease {
+            LeasePlan::Dedicated(ttl) => LeaseRequest::Own { ttl_ms: scenario.steps_to_ms(ttl) },
+            LeasePlan::Session => LeaseRequest::Session { session: session_id(client) },
+            LeasePlan::Convert => LeaseRequest::Convert { token: FencingToken(converted_token.unwrap_or_default()) },
         };
-        let own = matches!(lease, LeaseRequest::Own { .. });
-        let tasks = &world.clients[usize::from(client)].tasks;
-        let actor = match world.planted {
-            Some(Planted::LosesActor) if client == 1 => None,
-            Some(Planted::TakesTasksForOne) => tasks[0].actor,
+        let has_dedicated_lease = matches!(lease, LeaseRequest::Own { .. });
+        let tasks = &scenario.clients[usize::from(client)].tasks;
+        let actor = match scenario.seeded_bug {
+            Some(SeededBug::DropsActor) if client == 1 => None,
+            Some(SeededBug::MergesSessionActors) => tasks[0].actor,
             _ => tasks[usize::from(task)].actor,
         };
-        let lock_delay = if world.planted == Some(Planted::LosesLockDelay) { 0 } else { ask.lock_delay };
+        let lock_delay = if scenario.seeded_bug == Some(SeededBug::DropsLockDelay) { 0 } else { plan.lock_delay };
         Operation::Acquire(Acquire {
             request: request_id((client, counter)),
             attempt: u32::from(call.attempt),
-            lowest_unanswered: u64::from(lowest),
+            lowest_unanswered: u64::from(lowest_unanswered),
             namespace: NAMESPACE.into(),
-            locks: ask.locks.iter().map(request).collect(),
-            owner: if own { format!("client-{client}") } else { String::new() },
+            locks: plan.locks.iter().map(request).collect(),
+            owner: if has_dedicated_lease { format!("client-{client}") } else { String::new() },
             metadata: String::new(),
             lease,
-            wait: if ask.wait == 0 { Wait::Try } else { Wait::For { wait_ms: world.ms(ask.wait) } },
+            wait: if plan.wait_steps == 0 {
+                Wait::Try
+            } else {
+                Wait::For { wait_ms: scenario.steps_to_ms(plan.wait_steps) }
+            },
             actor: actor.map(str::to_owned),
-            lock_delay_ms: world.ms(lock_delay),
+            lock_delay_ms: scenario.steps_to_ms(lock_delay),
             value: Default::default(),
         })
     }
 }
 
 /// The command that opens a client's session.
-pub(super) fn open(world: &World, client: u8) -> Operation {
-    let ttl = world.clients[usize::from(client)].session.map_or(1, |session| session.ttl);
+pub(super) fn open_session_operation(scenario: &Scenario, client: u8) -> Operation {
+    let ttl = scenario.clients[usize::from(client)].session.map_or(1, |session| session.ttl);
     Operation::OpenSession(OpenSession {
         session: session_id(client),
         namespace: NAMESPACE.into(),
-        ttl_ms: world.ms(ttl),
+        ttl_ms: scenario.steps_to_ms(ttl),
         owner: format!("client-{client}"),
         metadata: String::new(),
     })
 }
 
-fn held(lock: Lock, token: u64) -> HeldLock {
-    HeldLock { name: LOCKS[usize::from(lock)].into(), token: FencingToken(token) }
+fn held_lock(lock: LockIndex, token: u64) -> HeldLock {
+    HeldLock { name: LOCK_NAMES[usize::from(lock)].into(), token: FencingToken(token) }
 }

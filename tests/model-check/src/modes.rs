@@ -3,23 +3,23 @@
 use leasehold_state_machine::Mode;
 
 /// Whether one may hold in `mode` beside these.
-pub(super) fn fits(mode: Mode, others: impl IntoIterator<Item = Mode>) -> bool {
+pub(super) fn is_compatible(mode: Mode, others: impl IntoIterator<Item = Mode>) -> bool {
     let mut others = others.into_iter();
     match mode {
         Mode::Exclusive => others.next().is_none(),
         Mode::Shared => others.all(|other| other == Mode::Shared),
         Mode::Permits { permits, limit } => {
-            let taken = others.map(|other| match other {
+            let permits_in_use = others.map(|other| match other {
                 Mode::Permits { permits, .. } => Some(permits),
                 Mode::Exclusive | Mode::Shared => None,
             });
-            taken.sum::<Option<u32>>().is_some_and(|taken| taken + permits <= limit)
+            permits_in_use.sum::<Option<u32>>().is_some_and(|permits_in_use| permits_in_use + permits <= limit)
         }
     }
 }
 
 /// Whether `held` allows all that `used` does.
-pub(super) fn covers(held: Mode, used: Mode) -> bool {
+pub(super) fn is_at_least_as_strong(held: Mode, used: Mode) -> bool {
     held == used || held == Mode::Exclusive
 }
 
@@ -28,14 +28,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_fit_as_the_lock_model_says() {
+    fn mode_compatibility_matches_specification() {
         let permits = |permits| Mode::Permits { permits, limit: 3 };
-        assert!(fits(Mode::Exclusive, []));
-        assert!(!fits(Mode::Exclusive, [Mode::Shared]));
-        assert!(fits(Mode::Shared, [Mode::Shared, Mode::Shared]));
-        assert!(!fits(Mode::Shared, [permits(1)]));
-        assert!(fits(permits(1), [permits(1), permits(1)]));
-        assert!(!fits(permits(2), [permits(1), permits(1)]));
-        assert!(!fits(permits(1), [Mode::Exclusive]));
+        assert!(is_compatible(Mode::Exclusive, []));
+        assert!(!is_compatible(Mode::Exclusive, [Mode::Shared]));
+        assert!(is_compatible(Mode::Shared, [Mode::Shared, Mode::Shared]));
+        assert!(!is_compatible(Mode::Shared, [permits(1)]));
+        assert!(is_compatible(permits(1), [permits(1), permits(1)]));
+        assert!(!is_compatible(permits(2), [permits(1), permits(1)]));
+        assert!(!is_compatible(permits(1), [Mode::Exclusive]));
     }
 }

@@ -4,64 +4,64 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::coverage::Coverage;
-use super::tables::Tables;
-use super::world::World;
+use super::machine_state::MachineState;
+use super::scenario::Scenario;
 
-const SHARDS: usize = 64;
+const SHARD_COUNT: usize = 64;
 
 /// What every step of a search needs.
 #[derive(Debug)]
-pub(super) struct Run {
-    pub(super) world: World,
+pub(super) struct CheckRun {
+    pub(super) scenario: Scenario,
     pub(super) coverage: Coverage,
-    machines: Machines,
+    state_cache: MachineStateCache,
 }
 
-impl Run {
-    pub(super) fn new(world: World) -> Self {
-        Self { world, coverage: Coverage::default(), machines: Machines::default() }
+impl CheckRun {
+    pub(super) fn new(scenario: Scenario) -> Self {
+        Self { scenario, coverage: Coverage::default(), state_cache: MachineStateCache::default() }
     }
 
     /// These tables, or equal ones that are known already. Many states differ only in their clients, so the effect of
     /// an entry on their machine is computed once.
-    pub(super) fn known(&self, tables: Tables) -> Arc<Tables> {
-        self.machines.known(tables)
+    pub(super) fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
+        self.state_cache.intern(machine_state)
     }
 }
 
 /// Tables that some state has, by their identity.
 #[derive(Debug)]
-struct Machines([Mutex<Shard>; SHARDS]);
+struct MachineStateCache([Mutex<CacheShard>; SHARD_COUNT]);
 
 #[derive(Debug, Default)]
-struct Shard {
-    tables: HashMap<u128, Weak<Tables>>,
-    purge_at: usize,
+struct CacheShard {
+    states: HashMap<u128, Weak<MachineState>>,
+    purge_threshold: usize,
 }
 
-impl Default for Machines {
+impl Default for MachineStateCache {
     fn default() -> Self {
         Self(std::array::from_fn(|_| Mutex::default()))
     }
 }
 
-impl Machines {
-    fn known(&self, tables: Tables) -> Arc<Tables> {
-        let mut shard = locked(&self.0[tables.identity as usize % SHARDS]);
-        if let Some(known) = shard.tables.get(&tables.identity).and_then(Weak::upgrade) {
-            return known;
+impl MachineStateCache {
+    fn intern(&self, machine_state: MachineState) -> Arc<MachineState> {
+        let mut shard = lock_ignoring_poison(&self.0[machine_state.exact_hash as usize % SHARD_COUNT]);
+        if let Some(existing) = shard.states.get(&machine_state.exact_hash).and_then(Weak::upgrade) {
+            return existing;
         }
-        if shard.tables.len() >= shard.purge_at {
-            shard.tables.retain(|_, tables| tables.strong_count() > 0);
-            shard.purge_at = 1024.max(2 * shard.tables.len());
+        if shard.states.len() >= shard.purge_threshold {
+            shard.states.retain(|_, machine_state| machine_state.strong_count() > 0);
+            shard.purge_threshold = 1024.max(2 * shard.states.len());
         }
-        let tables = Arc::new(tables);
-        shard.tables.insert(tables.identity, Arc::downgrade(&tables));
-        tables
+        let machine_state = Arc::new(machine_state);
+        shard.states.insert(machine_state.exact_hash, Arc::downgrade(&machine_state));
+        machine_state
     }
 }
 
 /// A panic elsewhere leaves these maps whole.
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,130 +4,135 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::client::{CallId, Client, Phase, Session, Task};
-use super::message::{Kind, Message, RequestKey};
-use super::rule::{Flaw, Rule};
-use super::run::Run;
-use super::tables::{self, Tables};
-use super::world::{LOCKS, World};
+use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
+use super::invariant::{Invariant, Violation};
+use super::machine_state::{self, MachineState};
+use super::message::{Message, MessageKind, RequestKey};
+use super::run::CheckRun;
+use super::scenario::{LOCK_NAMES, Scenario};
 
 /// The machine, the clients and the network between them.
 #[derive(Debug, Clone)]
 pub(super) struct State {
     /// The real machine.
-    pub(super) tables: Arc<Tables>,
+    pub(super) machine_state: Arc<MachineState>,
     /// Steps that log time has taken.
     pub(super) now: u8,
     /// In the order of the world's plan.
     pub(super) clients: Vec<Arc<Client>>,
     /// All that was ever sent.
-    pub(super) sent: Arc<BTreeSet<Message>>,
+    pub(super) sent_messages: Arc<BTreeSet<Message>>,
     /// What the rules remember of the way here.
-    pub(super) ghost: Arc<Ghost>,
+    pub(super) ghost: Arc<GhostState>,
     /// The rule that the last step broke.
-    pub(super) flaw: Option<Flaw>,
+    pub(super) violation: Option<Violation>,
 }
 
 /// What the rules remember, beside the machine and without it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Ghost {
+pub(super) struct GhostState {
     /// Of requests.
-    pub(super) requests: BTreeMap<RequestKey, Past>,
+    pub(super) requests: BTreeMap<RequestKey, RequestHistory>,
     /// Tokens whose grants were ended by force.
-    pub(super) forced: BTreeSet<u64>,
+    pub(super) force_released_tokens: BTreeSet<u64>,
     /// Lock-delays by lock: the last step of each.
-    pub(super) delays: [Option<u8>; LOCKS.len()],
+    pub(super) lock_delay_deadlines: [Option<u8>; LOCK_NAMES.len()],
     /// Sessions that have ended, by client.
     pub(super) ended_sessions: BTreeSet<u8>,
     /// The last step of open sessions, by client.
-    pub(super) sessions_until: BTreeMap<u8, u8>,
+    pub(super) session_deadlines: BTreeMap<u8, u8>,
     /// The greatest token so far.
-    pub(super) top_token: u64,
+    pub(super) highest_token: u64,
 }
 
 /// What the rules remember of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Past {
+pub(super) struct RequestHistory {
     /// The greatest attempt that was applied, or cancelled.
-    pub(super) applied: u32,
+    pub(super) applied_attempt: u32,
     /// The greatest attempt whose sender was told that it has nothing.
-    pub(super) refused: u32,
+    pub(super) rejected_attempt: u32,
     /// The last step of its wait.
-    pub(super) waits_until: Option<u8>,
+    pub(super) wait_deadline: Option<u8>,
     /// The last attempt that was granted.
-    pub(super) granted: Option<u32>,
+    pub(super) granted_attempt: Option<u32>,
     /// That grant was undone by a cancel.
-    pub(super) undone: bool,
+    pub(super) is_grant_cancelled: bool,
     /// Calls whose nodes know that they got something that is to be given up if they break off.
-    pub(super) got: BTreeSet<CallId>,
+    pub(super) abandonable_calls: BTreeSet<CallId>,
 }
 
 impl State {
     /// The beginning of a world.
-    pub(super) fn first(run: &Run) -> Self {
-        let world = &run.world;
-        let clients = world.clients.iter().map(|plan| Client {
+    pub(super) fn initial(run: &CheckRun) -> Self {
+        let scenario = &run.scenario;
+        let clients = scenario.clients.iter().map(|plan| Client {
             crashed: false,
             session: match plan.session {
-                None => Session::Absent,
-                Some(session) if session.open => Session::Open { through: Some(session.ttl.min(world.steps)) },
-                Some(_) => Session::Unopened,
+                None => SessionState::Unused,
+                Some(session) if session.initially_open => {
+                    SessionState::Open { local_deadline: Some(session.ttl.min(scenario.steps_max)) }
+                }
+                Some(_) => SessionState::Unopened,
             },
-            tasks: vec![Task { step: 0, counter: 0, phase: Phase::Ready, holds: Vec::new() }; plan.tasks.len()],
-            renewals: 0,
-            forced: false,
-            losses: BTreeMap::new(),
+            tasks: vec![
+                Task { acquire_index: 0, counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
+                plan.tasks.len()
+            ],
+            renewals_sent: 0,
+            has_force_released: false,
+            known_force_releases: BTreeMap::new(),
             next_counter: 1,
         });
-        let open = (0..).zip(&world.clients).filter_map(|(client, plan)| {
-            let session = plan.session.filter(|session| session.open)?;
-            Some((client, session.ttl.min(world.steps)))
+        let open_sessions = (0..).zip(&scenario.clients).filter_map(|(client, plan)| {
+            let session = plan.session.filter(|session| session.initially_open)?;
+            Some((client, session.ttl.min(scenario.steps_max)))
         });
         Self {
-            tables: tables::found(run),
+            machine_state: machine_state::initial_state(run),
             now: 0,
             clients: clients.map(Arc::new).collect(),
-            sent: Arc::default(),
-            ghost: Arc::new(Ghost { sessions_until: open.collect(), ..Ghost::default() }),
-            flaw: None,
+            sent_messages: Arc::default(),
+            ghost: Arc::new(GhostState { session_deadlines: open_sessions.collect(), ..GhostState::default() }),
+            violation: None,
         }
     }
 
     /// The last step of something that lasts so long from `sent` on. None if it has passed. All steps beyond the end of
     /// the world are one, so that states that differ in nothing else are equal.
-    pub(super) fn through(&self, world: &World, sent: u8, ms: u64) -> Option<u8> {
-        let through = u64::from(sent) + ms / world.step_ms;
-        let through = through.min(u64::from(world.steps)) as u8;
-        (through >= self.now).then_some(through)
+    pub(super) fn last_valid_step(&self, scenario: &Scenario, sent_at: u8, ms: u64) -> Option<u8> {
+        let last_step = u64::from(sent_at) + ms / scenario.step_ms;
+        let last_step = last_step.min(u64::from(scenario.steps_max)) as u8;
+        (last_step >= self.now).then_some(last_step)
     }
 
     pub(super) fn client_mut(&mut self, client: u8) -> &mut Client {
         Arc::make_mut(&mut self.clients[usize::from(client)])
     }
 
-    pub(super) fn ghost_mut(&mut self) -> &mut Ghost {
+    pub(super) fn ghost_mut(&mut self) -> &mut GhostState {
         Arc::make_mut(&mut self.ghost)
     }
 
     /// Tokens of all grants, as one who looks is told.
-    pub(super) fn held(&self) -> Vec<u64> {
-        self.tables.picture.locks.iter().flat_map(|lock| &lock.holders).map(|holder| holder.token).collect()
+    pub(super) fn live_tokens(&self) -> Vec<u64> {
+        self.machine_state.view.locks.iter().flat_map(|lock| &lock.holders).map(|holder| holder.token).collect()
     }
 
     /// Whether a message may arrive: of all that was sent, a node only gives up what it knows that it got.
-    pub(super) fn may_arrive(&self, message: &Message) -> bool {
-        let Kind::Abandon { client, counter, call } = message.kind else { return true };
-        self.ghost.requests.get(&(client, counter)).is_some_and(|past| past.got.contains(&call))
+    pub(super) fn is_deliverable(&self, message: &Message) -> bool {
+        let MessageKind::Abandon { client, counter, call } = message.kind else { return true };
+        self.ghost.requests.get(&(client, counter)).is_some_and(|history| history.abandonable_calls.contains(&call))
     }
 
-    pub(super) fn past_mut(&mut self, request: RequestKey) -> &mut Past {
+    pub(super) fn request_history_mut(&mut self, request: RequestKey) -> &mut RequestHistory {
         self.ghost_mut().requests.entry(request).or_default()
     }
 
     /// Notes that a rule is broken; the first one stays.
-    pub(super) fn break_rule(&mut self, rule: Rule, what: impl FnOnce() -> String) {
-        if self.flaw.is_none() {
-            self.flaw = Some(Flaw { rule, what: what() });
+    pub(super) fn record_violation(&mut self, invariant: Invariant, describe: impl FnOnce() -> String) {
+        if self.violation.is_none() {
+            self.violation = Some(Violation { invariant, message: describe() });
         }
     }
 }
@@ -135,20 +140,20 @@ impl State {
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         self.now == other.now
-            && self.tables == other.tables
+            && self.machine_state == other.machine_state
             && self.clients == other.clients
-            && self.sent == other.sent
+            && self.sent_messages == other.sent_messages
             && self.ghost == other.ghost
-            && self.flaw == other.flaw
+            && self.violation == other.violation
     }
 }
 
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.tables.hash(hasher);
+        self.machine_state.hash(hasher);
         self.clients.hash(hasher);
-        self.sent.hash(hasher);
+        self.sent_messages.hash(hasher);
         self.ghost.hash(hasher);
-        self.flaw.hash(hasher);
+        self.violation.hash(hasher);
     }
 }

@@ -2,29 +2,29 @@
 
 #![allow(clippy::print_stdout)]
 
-use leasehold_model_check::worlds::{self, Size};
-use leasehold_model_check::{Planted, Rule, Seen, World, check};
+use leasehold_model_check::scenarios::{self, ScenarioSize};
+use leasehold_model_check::{CoveragePoint, Invariant, Scenario, SeededBug, check};
 
-fn threads() -> usize {
+fn thread_count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn search(worlds: Vec<World>) {
-    let reports: Vec<_> = worlds
+fn assert_scenarios_pass(scenario_list: Vec<Scenario>) {
+    let reports: Vec<_> = scenario_list
         .into_iter()
-        .map(|world| {
-            let report = check(world, threads());
-            println!("{}", report.text());
+        .map(|scenario| {
+            let report = check(scenario, thread_count());
+            println!("{}", report.summary());
             report
         })
         .collect();
-    let failed: Vec<_> = reports.iter().filter(|report| !report.passed()).map(|report| report.text()).collect();
+    let failed: Vec<_> = reports.iter().filter(|report| !report.passed()).map(|report| report.summary()).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
 /// These take longer than all others together, a minute on two cores. The long evidence has a slice for them
 /// (docs/development.md).
-const SLOW: [&str; 9] = [
+const SLOW_SCENARIOS: [&str; 9] = [
     "permits",
     "several locks",
     "upgrades",
@@ -39,103 +39,158 @@ const SLOW: [&str; 9] = [
 /// This takes some 15 s, because it searches 900,000 states. To see its numbers, run `cargo test -p
 /// leasehold-model-check --test worlds -- --nocapture every_state`.
 #[test]
-fn every_state_of_the_small_worlds_keeps_every_rule() {
-    let (slow, quick): (Vec<World>, _) =
-        worlds::all(Size::Small).into_iter().partition(|world| SLOW.contains(&world.name));
-    assert_eq!(slow.len(), SLOW.len(), "a world has another name now");
-    search(quick);
+fn small_scenarios_satisfy_all_invariants() {
+    let (slow, quick): (Vec<Scenario>, _) =
+        scenarios::all(ScenarioSize::Small).into_iter().partition(|scenario| SLOW_SCENARIOS.contains(&scenario.name));
+    assert_eq!(slow.len(), SLOW_SCENARIOS.len(), "a world has another name now");
+    assert_scenarios_pass(quick);
 }
 
 #[test]
 #[ignore = "takes long and some gigabytes: cargo run --release -p leasehold-model-check --bin model-check"]
-fn every_state_of_the_large_worlds_keeps_every_rule() {
-    search(worlds::all(Size::Large));
+fn large_scenarios_satisfy_all_invariants() {
+    assert_scenarios_pass(scenarios::all(ScenarioSize::Large));
 }
 
 /// The worlds say what they show, and the search fails when one does not: here, that together they leave nothing out.
 #[test]
-fn worlds_show_everything_together() {
-    let shown = worlds::shown(&worlds::all(Size::Small));
-    let missing: Vec<_> = Seen::ALL.iter().filter(|seen| !shown.contains(seen)).collect();
+fn every_coverage_point_is_required_by_some_scenario() {
+    let covered = scenarios::required_coverage(&scenarios::all(ScenarioSize::Small));
+    let missing: Vec<_> = CoveragePoint::ALL.iter().filter(|point| !covered.contains(point)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
 /// A mistake that is planted around the machine breaks one of these rules.
-fn finds(world: World, planted: Planted, rules: &[Rule]) {
-    let report = check(world.with_planted(planted), threads());
-    let Some((flaw, script)) = &report.broken else { panic!("{planted:?} was not found: {}", report.text()) };
-    assert!(rules.contains(&flaw.rule), "{planted:?} broke {:?}: {}\n{script}", flaw.rule, flaw.what);
-    println!("{planted:?} broke {:?}: {}\n{script}", flaw.rule, flaw.what);
+fn assert_bug_detected(scenario: Scenario, seeded_bug: SeededBug, invariants: &[Invariant]) {
+    let report = check(scenario.with_seeded_bug(seeded_bug), thread_count());
+    let Some((violation, trace)) = &report.violation else {
+        panic!("{seeded_bug:?} was not found: {}", report.summary())
+    };
+    assert!(
+        invariants.contains(&violation.invariant),
+        "{seeded_bug:?} broke {:?}: {}\n{trace}",
+        violation.invariant,
+        violation.message
+    );
+    println!("{seeded_bug:?} broke {:?}: {}\n{trace}", violation.invariant, violation.message);
 }
 
 #[test]
-fn lease_counted_from_the_answer_is_found() {
-    finds(worlds::own_leases(Size::Small), Planted::CountsFromAnswer, &[Rule::BeliefsAreTrue]);
+fn detects_lease_measured_from_response() {
+    assert_bug_detected(
+        scenarios::dedicated_leases(ScenarioSize::Small),
+        SeededBug::MeasuresLeaseFromResponse,
+        &[Invariant::AssumedGrantsAreHeld],
+    );
 }
 
 #[test]
-fn grant_after_a_wait_that_is_counted_on_unconfirmed_is_found() {
-    finds(worlds::queue(Size::Small), Planted::TrustsGrantAfterWait, &[Rule::BeliefsAreTrue]);
+fn detects_use_of_unconfirmed_grant() {
+    assert_bug_detected(
+        scenarios::three_client_queue(ScenarioSize::Small),
+        SeededBug::SkipsGrantConfirmation,
+        &[Invariant::AssumedGrantsAreHeld],
+    );
 }
 
 #[test]
-fn cancel_of_whatever_attempt_is_found() {
-    finds(worlds::own_leases(Size::Small), Planted::CancelsEveryAttempt, &[Rule::NothingIsTakenBack]);
+fn detects_abort_that_cancels_all_attempts() {
+    assert_bug_detected(
+        scenarios::dedicated_leases(ScenarioSize::Small),
+        SeededBug::CancelsEveryAttempt,
+        &[Invariant::AbandonSparesOtherCalls],
+    );
 }
 
 #[test]
-fn wait_that_is_answered_before_its_own_send_was_applied_is_found() {
-    finds(worlds::repeated_sends(Size::Small), Planted::AnswersBeforeItsSend, &[Rule::NothingIsTakenBack]);
+fn detects_response_before_own_send_is_applied() {
+    assert_bug_detected(
+        scenarios::duplicate_sends(ScenarioSize::Small),
+        SeededBug::RespondsBeforeOwnSendIsApplied,
+        &[Invariant::AbandonSparesOtherCalls],
+    );
 }
 
 #[test]
-fn release_of_whoever_holds_is_found() {
-    finds(worlds::own_leases(Size::Small), Planted::ReleasesByName, &[Rule::BeliefsAreTrue]);
+fn detects_release_by_name_instead_of_token() {
+    assert_bug_detected(
+        scenarios::dedicated_leases(ScenarioSize::Small),
+        SeededBug::ReleasesByName,
+        &[Invariant::AssumedGrantsAreHeld],
+    );
 }
 
 #[test]
-fn calls_that_outlive_what_is_remembered_are_found() {
-    let rules = [Rule::OneEffectPerRequest, Rule::NoIsFinal];
-    finds(worlds::forgetting(Size::Small), Planted::CallsWithoutEnd, &rules);
+fn detects_calls_that_outlive_request_id_retention() {
+    let invariants = [Invariant::OneEffectPerRequest, Invariant::RejectionIsFinal];
+    assert_bug_detected(scenarios::request_id_expiry(ScenarioSize::Small), SeededBug::OmitsCallDeadline, &invariants);
 }
 
 #[test]
-fn time_that_stands_still_is_found() {
-    finds(worlds::queue(Size::Small), Planted::TimeStands, &[Rule::TimeFreesEverything]);
+fn detects_frozen_log_time() {
+    assert_bug_detected(
+        scenarios::three_client_queue(ScenarioSize::Small),
+        SeededBug::FreezesLogTime,
+        &[Invariant::EverythingEventuallyExpires],
+    );
 }
 
 #[test]
-fn request_that_loses_its_actor_is_found() {
-    finds(worlds::deadlocks(Size::Small), Planted::LosesActor, &[Rule::NoCycleStands]);
+fn detects_deadlock_missed_due_to_dropped_actor() {
+    assert_bug_detected(
+        scenarios::deadlocks(ScenarioSize::Small),
+        SeededBug::DropsActor,
+        &[Invariant::NoUndetectedDeadlocks],
+    );
 }
 
 #[test]
-fn false_deadlock_between_tasks_of_one_session_is_found() {
-    finds(worlds::tasks_of_one_session(Size::Small), Planted::TakesTasksForOne, &[Rule::DeadlocksAreReal]);
+fn detects_false_deadlock_between_actors_in_one_session() {
+    assert_bug_detected(
+        scenarios::actors_in_one_session(ScenarioSize::Small),
+        SeededBug::MergesSessionActors,
+        &[Invariant::NoFalseDeadlocks],
+    );
 }
 
 #[test]
-fn downgrade_that_is_not_minded_at_once_is_found() {
-    finds(worlds::downgrades(Size::Small), Planted::DowngradesLate, &[Rule::BeliefsAreTrue]);
+fn detects_exclusive_use_after_sending_downgrade() {
+    assert_bug_detected(
+        scenarios::downgrades(ScenarioSize::Small),
+        SeededBug::AppliesDowngradeLate,
+        &[Invariant::AssumedGrantsAreHeld],
+    );
 }
 
 #[test]
-fn lost_lock_delay_is_found() {
-    finds(worlds::delays(Size::Small), Planted::LosesLockDelay, &[Rule::DelaysAreKept]);
+fn detects_dropped_lock_delay() {
+    assert_bug_detected(
+        scenarios::lock_delays(ScenarioSize::Small),
+        SeededBug::DropsLockDelay,
+        &[Invariant::LockDelaysAreEnforced],
+    );
 }
 
 #[test]
-fn forced_loss_that_a_session_does_not_mind_is_found() {
-    finds(worlds::force(Size::Small), Planted::IgnoresForce, &[Rule::BeliefsAreCompatible]);
+fn detects_client_that_ignores_force_release() {
+    assert_bug_detected(
+        scenarios::force_releases(ScenarioSize::Small),
+        SeededBug::IgnoresForceRelease,
+        &[Invariant::AssumedGrantsAreCompatible],
+    );
 }
 
 #[test]
-fn request_id_that_is_used_twice_is_found() {
-    finds(worlds::several_locks(Size::Small), Planted::ReusesIds, &[Rule::HonestCommandsAreServed]);
+fn detects_reused_request_id() {
+    assert_bug_detected(
+        scenarios::multi_lock_requests(ScenarioSize::Small),
+        SeededBug::ReusesRequestIds,
+        &[Invariant::ValidCommandsAreAccepted],
+    );
 }
 
 #[test]
-fn restored_backup_is_found() {
-    let rules = [Rule::TokensGrow, Rule::BeliefsAreTrue, Rule::NoIsFinal];
-    finds(worlds::queue(Size::Small), Planted::RestoresBackup, &rules);
+fn detects_state_rollback() {
+    let invariants = [Invariant::TokensIncrease, Invariant::AssumedGrantsAreHeld, Invariant::RejectionIsFinal];
+    assert_bug_detected(scenarios::three_client_queue(ScenarioSize::Small), SeededBug::RollsBackState, &invariants);
 }

@@ -1,12 +1,12 @@
 //! Acquire. A known id is answered from what is known of it. A new one is granted, queued or refused.
 
 use leasehold_state_machine::{
-    Acquire, DEADLOCK_REPEATED_MAX, EventKind, FencingToken, Held, LeaseId, LeaseRequest, LogTime, LossReason, Mode,
-    Outcome, Queued, Refusal, Wait,
+    Acquire, DEADLOCK_RECORDED_STEPS_MAX, EventKind, FencingToken, HeldOutcome, LeaseId, LeaseRequest, LogTime,
+    LossReason, Mode, Outcome, QueueOutcome, Rejection, Wait,
 };
 
-use crate::check::is_bad_wait;
 use crate::rows::{Claim, GrantLease, LockKey, RequestState, Waiter};
+use crate::validate::is_invalid_wait;
 use crate::{Model, invalid, limit_reached};
 
 impl Model {
@@ -21,157 +21,159 @@ impl Model {
         if acquire.lowest_unanswered > id.counter {
             return invalid("lowest_unanswered");
         }
-        self.touch_request(id);
-        if let Some(mark) = self.mark_above(id) {
-            return Outcome::Refused(Refusal::AlreadyAnswered { counter: id.counter, mark });
+        self.expire_request_if_due(id);
+        if let Some(mark) = self.covering_low_water_mark(id) {
+            return Outcome::Refused(Rejection::AlreadyAnswered { counter: id.counter, mark });
         }
-        if self.tables.records.contains_key(&id) { self.acquire_known(acquire) } else { self.acquire_new(acquire) }
+        if self.tables.requests.contains_key(&id) { self.acquire_resent(acquire) } else { self.acquire_new(acquire) }
     }
 
-    fn acquire_known(&mut self, acquire: &Acquire) -> Outcome {
+    fn acquire_resent(&mut self, acquire: &Acquire) -> Outcome {
         let id = acquire.request;
-        let record = self.tables.records[&id].clone();
-        if self.is_of_another(&record, acquire) {
-            return Outcome::Refused(Refusal::BodyMismatch);
+        let record = self.tables.requests[&id].clone();
+        if self.is_body_mismatch(&record, acquire) {
+            return Outcome::Refused(Rejection::BodyMismatch);
         }
         let cancelled =
             matches!(&record.state, RequestState::Ended { ended, .. } if ended.reason == LossReason::Cancelled);
         if acquire.attempt < record.attempt && !cancelled {
-            return Outcome::Refused(Refusal::Superseded { attempt: acquire.attempt, by: record.attempt });
+            return Outcome::Refused(Rejection::Superseded { attempt: acquire.attempt, by: record.attempt });
         }
-        let later = acquire.attempt > record.attempt;
+        let is_later_attempt = acquire.attempt > record.attempt;
         let attempt = record.attempt.max(acquire.attempt);
-        let until = self.remember_until();
+        let retention_deadline = self.retention_deadline();
         match record.state {
-            RequestState::Waiting(number) => self.wait_on(acquire, number, later),
+            RequestState::Waiting(waiter_id) => self.rearm_wait(acquire, waiter_id, is_later_attempt),
             RequestState::Granted { .. } => {
-                self.put_record(id, attempt, record.body, record.state);
-                self.note_repeat(id);
-                self.refresh_mark(id.client, acquire.lowest_unanswered);
-                Outcome::Granted(self.granted(id))
+                self.upsert_request(id, attempt, record.body, record.state);
+                self.record_resend(id);
+                self.update_low_water_mark(id.client, acquire.lowest_unanswered);
+                Outcome::Granted(self.grant_outcome(id))
             }
-            RequestState::Held { .. } | RequestState::Refused { .. } if later => self.acquire_new(acquire),
-            RequestState::Held { .. } => self.tell_held(acquire),
-            RequestState::Refused { with, .. } => self.refuse_for_good(acquire, with),
-            RequestState::Ended { ended, .. } if later && (cancelled || ended.token.is_none()) => {
+            RequestState::Held { .. } | RequestState::Rejected { .. } if is_later_attempt => self.acquire_new(acquire),
+            RequestState::Held { .. } => self.deny_try_lock(acquire),
+            RequestState::Rejected { outcome: recorded, .. } => self.record_rejection(acquire, recorded),
+            RequestState::Ended { ended, .. } if is_later_attempt && (cancelled || ended.token.is_none()) => {
                 self.acquire_new(acquire)
             }
             RequestState::Ended { ended, .. } => {
-                self.put_record(id, attempt, record.body, RequestState::Ended { ended, until });
-                self.refresh_mark(id.client, acquire.lowest_unanswered);
+                self.upsert_request(id, attempt, record.body, RequestState::Ended { ended, retention_deadline });
+                self.update_low_water_mark(id.client, acquire.lowest_unanswered);
                 Outcome::Ended(ended)
             }
         }
     }
 
     /// Another send of a request that waits. A later attempt waits anew in its old place, or gives it up as a try.
-    fn wait_on(&mut self, acquire: &Acquire, number: u64, later: bool) -> Outcome {
-        if later {
+    fn rearm_wait(&mut self, acquire: &Acquire, waiter_id: u64, is_later_attempt: bool) -> Outcome {
+        if is_later_attempt {
             match acquire.wait {
                 Wait::Try => {
-                    self.end_wait(number, LossReason::Cancelled, false);
-                    self.hand_over();
-                    return self.tell_held(acquire);
+                    self.end_wait(waiter_id, LossReason::Cancelled, false);
+                    self.grant_freed_locks();
+                    return self.deny_try_lock(acquire);
                 }
-                Wait::For { wait_ms } if is_bad_wait(wait_ms, self.limits_of(&acquire.namespace)) => {
+                Wait::For { wait_ms } if is_invalid_wait(wait_ms, self.limits_of(&acquire.namespace)) => {
                     return invalid("wait_ms");
                 }
                 Wait::For { wait_ms } => {
-                    self.tables.rearm(number, self.now + wait_ms);
-                    self.put_record(
+                    self.tables.set_waiter_deadline(waiter_id, self.now + wait_ms);
+                    self.upsert_request(
                         acquire.request,
                         acquire.attempt,
-                        Some(self.body_of(acquire)),
-                        RequestState::Waiting(number),
+                        Some(self.request_body(acquire)),
+                        RequestState::Waiting(waiter_id),
                     );
                     if !matches!(acquire.lease, LeaseRequest::Hold { .. }) {
-                        self.emit_queued(acquire, number);
+                        self.emit_queued(acquire, waiter_id);
                     }
                 }
             }
         } else {
-            self.note_repeat(acquire.request);
+            self.record_resend(acquire.request);
         }
-        self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
-        self.tell_queued(number)
+        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        self.queue_outcome(waiter_id)
     }
 
-    pub(crate) fn tell_queued(&self, number: u64) -> Outcome {
-        let waiter = &self.tables.waiters[&number];
-        let ahead_at = |key| self.tables.queue(&key).take_while(|(other, _)| *other != number).count();
-        let ahead = waiter.claim.keys().map(ahead_at).max().unwrap_or(0) as u32;
-        Outcome::Queued(Queued { ahead, deadline: LogTime(waiter.deadline) })
+    pub(crate) fn queue_outcome(&self, waiter_id: u64) -> Outcome {
+        let waiter = &self.tables.waiters[&waiter_id];
+        let ahead_at = |key| self.tables.queue(&key).take_while(|(other, _)| *other != waiter_id).count();
+        let ahead = waiter.claim.lock_keys().map(ahead_at).max().unwrap_or(0) as u32;
+        Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(waiter.deadline) })
     }
 
     pub(crate) fn acquire_new(&mut self, acquire: &Acquire) -> Outcome {
-        if let Some(refused) = self.refuse_bad(&self.check_acquire(acquire)) {
-            return refused;
+        if let Some(rejection) = self.reject_invalid_fields(&self.validate_acquire(acquire)) {
+            return rejection;
         }
         if let LeaseRequest::Convert { token } = acquire.lease {
-            self.touch_token(token.0);
-            if let Err(refused) = self.resolve(acquire) {
-                return refused;
+            self.expire_grant_if_due(token.0);
+            if let Err(rejection) = self.resolve_claim(acquire) {
+                return rejection;
             }
         }
         if let LeaseRequest::Session { session } = acquire.lease {
-            self.touch_lease(session);
-            self.hand_over();
+            self.expire_lease_if_due(session);
+            self.grant_freed_locks();
         }
         for lock in &acquire.locks {
-            self.touch_lock(&(acquire.namespace.clone(), lock.name.clone()), lock.mode);
+            self.expire_due_on_lock(&(acquire.namespace.clone(), lock.name.clone()), lock.mode);
         }
-        self.hand_over();
-        if let Some(refused) = self.no_room(acquire.request) {
-            return refused;
+        self.grant_freed_locks();
+        if let Some(rejection) = self.check_request_capacity(acquire.request) {
+            return rejection;
         }
-        if let Some(refused) = self.closed() {
-            return self.refuse_for_good(acquire, refused);
+        if let Some(rejection) = self.grace_period_rejection() {
+            return self.record_rejection(acquire, rejection);
         }
-        let claim = match self.resolve(acquire) {
+        let claim = match self.resolve_claim(acquire) {
             Ok(claim) => claim,
             // The session may be opened later, and then a copy of this attempt must not get the lock. A token that is
             // not held never will be again, so its refusal is not recorded.
-            Err(refused @ Outcome::Refused(Refusal::NoSession { .. })) => {
-                return self.refuse_for_good(acquire, refused);
+            Err(rejection @ Outcome::Refused(Rejection::NoSession { .. })) => {
+                return self.record_rejection(acquire, rejection);
             }
-            Err(refused) => return refused,
+            Err(rejection) => return rejection,
         };
-        if let Some(refused) = self.limit_conflict(&claim) {
-            return self.refuse_for_good(acquire, refused);
+        if let Some(rejection) = self.permit_limit_conflict(&claim) {
+            return self.record_rejection(acquire, rejection);
         }
-        let free = self.may_go(&claim, None);
-        if !free && acquire.wait == Wait::Try {
-            return self.tell_held(acquire);
+        let is_grantable = self.is_grantable(&claim, None);
+        if !is_grantable && acquire.wait == Wait::Try {
+            return self.deny_try_lock(acquire);
         }
-        let refused = self.at_capacity(&claim).or_else(|| if free { None } else { self.may_not_queue(&claim) });
-        if let Some(refused) = refused {
-            return self.refuse_for_good(acquire, refused);
+        let rejection = self
+            .check_capacity_limits(&claim)
+            .or_else(|| if is_grantable { None } else { self.check_may_queue(&claim) });
+        if let Some(rejection) = rejection {
+            return self.record_rejection(acquire, rejection);
         }
-        self.admit(acquire, claim, free)
+        self.grant_or_enqueue(acquire, claim, is_grantable)
     }
 
     /// Grants or queues a request that has passed all checks.
-    fn admit(&mut self, acquire: &Acquire, claim: Claim, free: bool) -> Outcome {
+    fn grant_or_enqueue(&mut self, acquire: &Acquire, claim: Claim, is_grantable: bool) -> Outcome {
         let id = acquire.request;
-        let ahead = if claim.converts().is_some() { 0 } else { self.longest_queue(&claim) };
-        self.put_record(id, acquire.attempt, Some(self.body_of(acquire)), RequestState::Waiting(0));
-        self.refresh_mark(id.client, acquire.lowest_unanswered);
-        if free {
-            self.grant_claim(&claim, None, self.taker());
-            return Outcome::Granted(self.granted(id));
+        let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim) };
+        self.upsert_request(id, acquire.attempt, Some(self.request_body(acquire)), RequestState::Waiting(0));
+        self.update_low_water_mark(id.client, acquire.lowest_unanswered);
+        if is_grantable {
+            self.grant_claim(&claim, None, self.acquiring_identity());
+            return Outcome::Granted(self.grant_outcome(id));
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not wait") };
         let deadline = self.now + wait_ms;
-        let is_upgrade = claim.converts().is_some();
-        let waiter = Waiter { claim, since: self.now, deadline, taken_by: self.taker() };
-        let number = self.tables.add_waiter(waiter, is_upgrade);
-        self.tables.set_fate(id, RequestState::Waiting(number));
-        self.emit_queued(acquire, number);
-        Outcome::Queued(Queued { ahead, deadline: LogTime(deadline) })
+        let is_upgrade = claim.converted_token().is_some();
+        let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.acquiring_identity() };
+        let waiter_id = self.tables.add_waiter(waiter, is_upgrade);
+        self.tables.set_request_state(id, RequestState::Waiting(waiter_id));
+        self.emit_queued(acquire, waiter_id);
+        Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(deadline) })
     }
 
     /// What the request itself asks for.
-    fn asked(&self, acquire: &Acquire) -> Claim {
+    fn unresolved_claim(&self, acquire: &Acquire) -> Claim {
         Claim {
             request: acquire.request,
             namespace: acquire.namespace.clone(),
@@ -179,11 +181,11 @@ impl Model {
             owner: acquire.owner.clone(),
             metadata: acquire.metadata.clone(),
             actor: acquire.actor.clone(),
-            principal: self.sender_name(),
-            delay_ms: acquire.lock_delay_ms,
+            principal: self.principal_name(),
+            lock_delay_ms: acquire.lock_delay_ms,
             value: acquire.value.clone(),
             grant_lease: match acquire.lease {
-                LeaseRequest::Own { ttl_ms } => GrantLease::Own { ttl_ms },
+                LeaseRequest::Own { ttl_ms } => GrantLease::Dedicated { ttl_ms },
                 LeaseRequest::Hold { ttl_ms } => GrantLease::Hold { ttl_ms },
                 LeaseRequest::Session { session } => GrantLease::Session(session),
                 LeaseRequest::Convert { token } => GrantLease::Convert { token: token.0, lease: LeaseId::default() },
@@ -192,14 +194,14 @@ impl Model {
     }
 
     /// The same with its session or its grant looked up.
-    fn resolve(&self, acquire: &Acquire) -> Result<Claim, Outcome> {
-        let mut claim = self.asked(acquire);
+    fn resolve_claim(&self, acquire: &Acquire) -> Result<Claim, Outcome> {
+        let mut claim = self.unresolved_claim(acquire);
         match claim.grant_lease {
-            GrantLease::Own { .. } | GrantLease::Hold { .. } => {}
+            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } => {}
             GrantLease::Session(session) => {
                 let Some(lease) = self.tables.leases.get(&session).filter(|lease| lease.session.is_some()) else {
-                    let reason = self.lease_end(session);
-                    return Err(Outcome::Refused(Refusal::NoSession { session, reason }));
+                    let reason = self.lease_end_reason(session);
+                    return Err(Outcome::Refused(Rejection::NoSession { session, reason }));
                 };
                 if lease.namespace != acquire.namespace {
                     return Err(invalid("session"));
@@ -208,17 +210,17 @@ impl Model {
                     claim.owner.clone_from(&lease.owner);
                 }
             }
-            GrantLease::Convert { token, .. } => self.resolve_convert(&mut claim, token)?,
+            GrantLease::Convert { token, .. } => self.resolve_conversion(&mut claim, token)?,
         }
         Ok(claim)
     }
 
-    fn resolve_convert(&self, claim: &mut Claim, token: u64) -> Result<(), Outcome> {
+    fn resolve_conversion(&self, claim: &mut Claim, token: u64) -> Result<(), Outcome> {
         let key = (claim.namespace.clone(), claim.locks[0].name.clone());
-        self.check_authority(&key, token)?;
+        self.check_token_matches_lock(&key, token)?;
         let Some(grant) = self.tables.grants.get(&token) else {
-            let (token, name, reason) = (FencingToken(token), key.1.clone(), self.why_lost(&key, token));
-            return Err(Outcome::Refused(Refusal::NotHeld { token, name, reason }));
+            let (token, name, reason) = (FencingToken(token), key.1.clone(), self.loss_reason(&key, token));
+            return Err(Outcome::Refused(Rejection::NotHeld { token, name, reason }));
         };
         if grant.mode == claim.locks[0].mode || matches!(grant.mode, Mode::Permits { .. }) {
             return Err(invalid("locks[0].mode"));
@@ -234,18 +236,18 @@ impl Model {
     }
 
     /// Refuses another limit of permits than the lock has.
-    fn limit_conflict(&self, claim: &Claim) -> Option<Outcome> {
+    fn permit_limit_conflict(&self, claim: &Claim) -> Option<Outcome> {
         for lock in &claim.locks {
             let Mode::Permits { limit: asked, .. } = lock.mode else { continue };
             let key = (claim.namespace.clone(), lock.name.clone());
             let holders = self.tables.holders(&key).map(|(_, grant)| grant.mode);
-            let waiters = self.tables.queue(&key).map(|(_, waiter)| waiter.claim.mode_at(&key.1));
+            let waiters = self.tables.queue(&key).map(|(_, waiter)| waiter.claim.mode_for(&key.1));
             for mode in holders.chain(waiters) {
                 if let Mode::Permits { limit, .. } = mode
                     && limit != asked
                 {
                     let name = lock.name.clone();
-                    return Some(Outcome::Refused(Refusal::LimitConflict { name, limit, asked }));
+                    return Some(Outcome::Refused(Rejection::LimitConflict { name, limit, asked }));
                 }
             }
         }
@@ -253,88 +255,90 @@ impl Model {
     }
 
     /// Refuses a request that has no room, now or when it is granted. A convert needs none.
-    fn at_capacity(&self, claim: &Claim) -> Option<Outcome> {
+    fn check_capacity_limits(&self, claim: &Claim) -> Option<Outcome> {
         let limits = self.limits_of(&claim.namespace);
         match claim.grant_lease {
-            GrantLease::Own { .. } | GrantLease::Hold { .. }
-                if self.tables.leases_in(&claim.namespace) >= limits.leases_max =>
+            GrantLease::Dedicated { .. } | GrantLease::Hold { .. }
+                if self.tables.lease_count_in(&claim.namespace) >= limits.leases_max =>
             {
                 return Some(limit_reached("leases_max", limits.leases_max));
             }
             GrantLease::Session(session) => {
                 let lease = &self.tables.leases[&session];
-                let waiters = lease.waiters.iter().map(|number| &self.tables.waiters[number].claim);
+                let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
                 // The lock of an upgrade counts with the grant that it converts.
-                let awaited = waiters.filter(|claim| claim.converts().is_none()).map(|claim| claim.locks.len());
-                let locks = lease.grants.len() + awaited.sum::<usize>() + claim.locks.len();
+                let queued_counts =
+                    waiters.filter(|claim| claim.converted_token().is_none()).map(|claim| claim.locks.len());
+                let locks = lease.grants.len() + queued_counts.sum::<usize>() + claim.locks.len();
                 let max = u64::from(limits.locks_per_lease_max);
                 if locks as u64 > max {
                     return Some(limit_reached("locks_per_lease_max", max));
                 }
             }
-            GrantLease::Own { .. } | GrantLease::Hold { .. } | GrantLease::Convert { .. } => {}
+            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } | GrantLease::Convert { .. } => {}
         }
         let max = self.bounds.lock_delays_max;
-        let over = claim.delay_ms > 0 && self.tables.delays_in_sight() + claim.locks.len() > max;
-        over.then(|| limit_reached("lock_delays_max", max as u64))
+        let is_over_limit =
+            claim.lock_delay_ms > 0 && self.tables.reserved_lock_delay_count() + claim.locks.len() > max;
+        is_over_limit.then(|| limit_reached("lock_delays_max", max as u64))
     }
 
-    fn may_not_queue(&self, claim: &Claim) -> Option<Outcome> {
-        if let Some(rival) = self.rival_upgrade(claim) {
-            return Some(Outcome::Deadlock(rival));
+    fn check_may_queue(&self, claim: &Claim) -> Option<Outcome> {
+        if let Some(deadlock) = self.upgrade_deadlock(claim) {
+            return Some(Outcome::Deadlock(deadlock));
         }
         let max = self.limits_of(&claim.namespace).waiters_per_lock_max;
-        if self.longest_queue(claim) >= max {
+        if self.longest_queue_len(claim) >= max {
             return Some(limit_reached("waiters_per_lock_max", max.into()));
         }
-        self.deadlock(claim).map(Outcome::Deadlock)
+        self.find_deadlock(claim).map(Outcome::Deadlock)
     }
 
     /// Records the refusal, so that this attempt and earlier ones stay refused.
-    fn refuse_for_good(&mut self, acquire: &Acquire, refused: Outcome) -> Outcome {
-        let mut with = refused.clone();
-        if let Outcome::Deadlock(deadlock) = &mut with {
-            let left_out = deadlock.cycle.drain(deadlock.cycle.len().min(DEADLOCK_REPEATED_MAX)..).count();
-            deadlock.more += left_out as u32;
+    fn record_rejection(&mut self, acquire: &Acquire, rejection: Outcome) -> Outcome {
+        let mut recorded = rejection.clone();
+        if let Outcome::Deadlock(deadlock) = &mut recorded {
+            let omitted = deadlock.cycle.drain(deadlock.cycle.len().min(DEADLOCK_RECORDED_STEPS_MAX)..).count();
+            deadlock.more += omitted as u32;
         }
-        let state = RequestState::Refused { with, until: self.remember_until() };
-        self.put_record(acquire.request, acquire.attempt, Some(self.body_of(acquire)), state);
-        self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
-        refused
+        let state = RequestState::Rejected { outcome: recorded, retention_deadline: self.retention_deadline() };
+        self.upsert_request(acquire.request, acquire.attempt, Some(self.request_body(acquire)), state);
+        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        rejection
     }
 
-    pub(crate) fn tell_held(&mut self, acquire: &Acquire) -> Outcome {
-        let state = RequestState::Held { until: self.remember_until() };
-        self.put_record(acquire.request, acquire.attempt, Some(self.body_of(acquire)), state);
-        self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
-        Outcome::Held(self.in_the_way(acquire))
+    pub(crate) fn deny_try_lock(&mut self, acquire: &Acquire) -> Outcome {
+        let state = RequestState::Held { retention_deadline: self.retention_deadline() };
+        self.upsert_request(acquire.request, acquire.attempt, Some(self.request_body(acquire)), state);
+        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        Outcome::Held(self.held_outcome(acquire))
     }
 
     /// The first lock that blocks the request now. For a repeated answer that may be none, then the first lock.
-    fn in_the_way(&self, acquire: &Acquire) -> Held {
-        let claim = self.asked(acquire);
-        let keys: Vec<LockKey> = claim.keys().collect();
-        let key = keys.iter().find(|key| !self.fits_at(&claim, key, None)).unwrap_or(&keys[0]);
-        let asks = match acquire.lease {
+    fn held_outcome(&self, acquire: &Acquire) -> HeldOutcome {
+        let claim = self.unresolved_claim(acquire);
+        let keys: Vec<LockKey> = claim.lock_keys().collect();
+        let key = keys.iter().find(|key| !self.is_grantable_on_lock(&claim, key, None)).unwrap_or(&keys[0]);
+        let requester_lease = match acquire.lease {
             LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
             LeaseRequest::Session { session } => Some(session),
             LeaseRequest::Convert { token } => self.tables.grants.get(&token.0).map(|grant| grant.lease),
         };
-        Held {
+        HeldOutcome {
             name: key.1.clone(),
-            holders: self.held_by(key),
+            holders: self.listed_holders(key),
             waiters: self.tables.queue_length(key) as u32,
-            by_self: self.tables.holders(key).any(|(_, grant)| Some(grant.lease) == asks),
+            by_self: self.tables.holders(key).any(|(_, grant)| Some(grant.lease) == requester_lease),
             delay_left_ms: self.delay_left_ms(key),
         }
     }
 
-    fn longest_queue(&self, claim: &Claim) -> u32 {
-        claim.keys().map(|key| self.tables.queue_length(&key)).max().unwrap_or(0) as u32
+    fn longest_queue_len(&self, claim: &Claim) -> u32 {
+        claim.lock_keys().map(|key| self.tables.queue_length(&key)).max().unwrap_or(0) as u32
     }
 
-    fn emit_queued(&mut self, acquire: &Acquire, number: u64) {
-        let claim = self.tables.waiters[&number].claim.clone();
+    fn emit_queued(&mut self, acquire: &Acquire, waiter_id: u64) {
+        let claim = self.tables.waiters[&waiter_id].claim.clone();
         let lease = claim.lease();
         let kind = EventKind::Queued {
             request: claim.request,

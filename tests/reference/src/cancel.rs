@@ -1,7 +1,7 @@
 //! `CancelAcquire` ends an attempt and those before it. `AbandonAcquire` ends only what no other call may count on.
 
 use leasehold_state_machine::{
-    AbandonAcquire, CancelAcquire, Cancelled, Ended, FencingToken, LossReason, Outcome, RequestId,
+    AbandonAcquire, CancelAcquire, CancelOutcome, EndedOutcome, FencingToken, LossReason, Outcome, RequestId,
 };
 
 use crate::rows::RequestState;
@@ -16,45 +16,51 @@ impl Model {
         if attempt == 0 {
             return invalid("attempt");
         }
-        self.touch_request(id);
-        let nothing = Ended { reason: LossReason::Cancelled, token: None };
-        let Some(record) = self.tables.records.get(&id).cloned() else {
-            if self.mark_above(id).is_none() {
-                if let Some(refused) = self.no_room(id) {
-                    return refused;
+        self.expire_request_if_due(id);
+        let cancelled_without_grant = EndedOutcome { reason: LossReason::Cancelled, token: None };
+        let Some(record) = self.tables.requests.get(&id).cloned() else {
+            if self.covering_low_water_mark(id).is_none() {
+                if let Some(rejection) = self.check_request_capacity(id) {
+                    return rejection;
                 }
-                let state = RequestState::Ended { ended: nothing, until: self.remember_until() };
-                self.put_record(id, attempt, None, state);
+                let state = RequestState::Ended {
+                    ended: cancelled_without_grant,
+                    retention_deadline: self.retention_deadline(),
+                };
+                self.upsert_request(id, attempt, None, state);
             }
-            self.refresh_mark(id.client, 0);
-            return Outcome::Cancelled(Cancelled::NotFound);
+            self.update_low_water_mark(id.client, 0);
+            return Outcome::Cancelled(CancelOutcome::NotFound);
         };
         if attempt < record.attempt {
-            return Outcome::Cancelled(Cancelled::Superseded);
+            return Outcome::Cancelled(CancelOutcome::Superseded);
         }
-        self.refresh_mark(id.client, 0);
+        self.update_low_water_mark(id.client, 0);
         let (cancelled, ended) = match record.state {
-            RequestState::Waiting(number) => {
-                self.end_wait(number, LossReason::Cancelled, false);
-                (Cancelled::LeftQueue, nothing)
+            RequestState::Waiting(waiter_id) => {
+                self.end_wait(waiter_id, LossReason::Cancelled, false);
+                (CancelOutcome::LeftQueue, cancelled_without_grant)
             }
-            RequestState::Granted { first } => {
-                if let Some(kept) = self.kept(id, first, unless_renewed) {
-                    return Outcome::Cancelled(kept);
+            RequestState::Granted { first_token } => {
+                if let Some(kept_outcome) = self.kept_grant_outcome(id, first_token, unless_renewed) {
+                    return Outcome::Cancelled(kept_outcome);
                 }
                 for token in self.tokens_of(id) {
                     self.end_grant(token, LossReason::Cancelled, "");
                 }
-                (Cancelled::UndidGrant, Ended { token: Some(FencingToken(first)), ..nothing })
+                (
+                    CancelOutcome::UndidGrant,
+                    EndedOutcome { token: Some(FencingToken(first_token)), ..cancelled_without_grant },
+                )
             }
-            RequestState::Ended { ended, .. } if ended.token.is_some() => (Cancelled::NotFound, ended),
-            RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Refused { .. } => {
-                (Cancelled::NotFound, nothing)
+            RequestState::Ended { ended, .. } if ended.token.is_some() => (CancelOutcome::NotFound, ended),
+            RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Rejected { .. } => {
+                (CancelOutcome::NotFound, cancelled_without_grant)
             }
         };
-        if self.mark_above(id).is_none() {
-            let state = RequestState::Ended { ended, until: self.remember_until() };
-            self.put_record(id, attempt, record.body, state);
+        if self.covering_low_water_mark(id).is_none() {
+            let state = RequestState::Ended { ended, retention_deadline: self.retention_deadline() };
+            self.upsert_request(id, attempt, record.body, state);
         }
         Outcome::Cancelled(cancelled)
     }
@@ -62,24 +68,24 @@ impl Model {
     /// The call of this attempt broke off. Another send of the request may have its answer.
     pub(crate) fn abandon(&mut self, abandon: AbandonAcquire) -> Outcome {
         let AbandonAcquire { request, attempt } = abandon;
-        self.touch_request(request);
-        match self.tables.records.get(&request) {
-            None => Outcome::Cancelled(Cancelled::NotFound),
-            Some(record) if record.again || record.attempt != attempt => Outcome::Cancelled(Cancelled::Superseded),
+        self.expire_request_if_due(request);
+        match self.tables.requests.get(&request) {
+            None => Outcome::Cancelled(CancelOutcome::NotFound),
+            Some(record) if record.resent || record.attempt != attempt => Outcome::Cancelled(CancelOutcome::Superseded),
             Some(_) => self.cancel(CancelAcquire { request, attempt, unless_renewed: true }),
         }
     }
 
     /// A granted convert is kept, because the lock was held before it. So is a renewed lease, if the command asks for
     /// that.
-    fn kept(&self, id: RequestId, first: u64, unless_renewed: bool) -> Option<Cancelled> {
-        let token = if self.tables.grants.get(&first).is_some_and(|grant| grant.converted) {
-            first
+    fn kept_grant_outcome(&self, id: RequestId, first_token: u64, unless_renewed: bool) -> Option<CancelOutcome> {
+        let token = if self.tables.grants.get(&first_token).is_some_and(|grant| grant.is_converted) {
+            first_token
         } else {
             let held = *self.tokens_of(id).first()?;
             let lease = &self.tables.leases[&self.tables.grants[&held].lease];
-            (unless_renewed && lease.renewals > 0 && lease.session.is_none()).then_some(held)?
+            (unless_renewed && lease.renewal_count > 0 && lease.session.is_none()).then_some(held)?
         };
-        Some(Cancelled::Kept { token: FencingToken(token), mode: self.tables.grants[&token].mode })
+        Some(CancelOutcome::Kept { token: FencingToken(token), mode: self.tables.grants[&token].mode })
     }
 }

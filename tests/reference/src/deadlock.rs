@@ -10,33 +10,35 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use leasehold_state_machine::{DEADLOCK_CYCLE_MAX, Deadlock, DeadlockStep, LeaseId, Outcome};
 
 use crate::Model;
-use crate::queue::go_together;
+use crate::queue::are_compatible;
 use crate::rows::{Claim, GrantLease, LockKey};
 
-type Node = (LeaseId, String);
+type ActorRef = (LeaseId, String);
 
-const ALL_HOLDS: LeaseId = LeaseId(0);
+const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 
 /// A request that waits for a node, at one lock.
-struct Edge {
+struct WaitEdge {
     step: DeadlockStep,
-    to: Node,
+    to: ActorRef,
     /// It belongs to the request that is about to wait.
-    of_new: bool,
+    is_from_new_request: bool,
 }
 
-type Graph = BTreeMap<Node, Vec<Edge>>;
+type WaitGraph = BTreeMap<ActorRef, Vec<WaitEdge>>;
 
 impl Model {
     /// The cycle that a request would close if it waited. Of several, the one that the log names if it is right,
     /// otherwise a shortest one.
-    pub(crate) fn deadlock(&self, claim: &Claim) -> Option<Deadlock> {
-        let start = self.node(claim)?;
-        let graph = self.graph(claim);
-        let upgrade = claim.converts().is_some();
-        let shortest = way_back(&graph, &start, |edge| upgrade || edge.of_new)?;
-        match &self.observed {
-            Some(Outcome::Deadlock(observed)) if observed.more == 0 && is_cycle(&graph, &start, observed, upgrade) => {
+    pub(crate) fn find_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
+        let start = self.actor_ref_of(claim)?;
+        let graph = self.build_wait_graph(claim);
+        let is_upgrade = claim.converted_token().is_some();
+        let shortest = find_shortest_cycle(&graph, &start, |edge| is_upgrade || edge.is_from_new_request)?;
+        match &self.observed_outcome {
+            Some(Outcome::Deadlock(observed))
+                if observed.more == 0 && is_valid_cycle(&graph, &start, observed, is_upgrade) =>
+            {
                 Some(observed.clone())
             }
             _ => Some(shortest),
@@ -44,41 +46,46 @@ impl Model {
     }
 
     /// Two upgrades of one lock wait for each other, with or without actors.
-    pub(crate) fn rival_upgrade(&self, claim: &Claim) -> Option<Deadlock> {
-        claim.converts()?;
-        let key = claim.keys().next()?;
-        let (_, rival) = self.tables.queue(&key).find(|(_, waiter)| waiter.claim.converts().is_some())?;
-        Some(Deadlock { cycle: vec![step(claim, &key.1), step(&rival.claim, &key.1)], more: 0 })
+    pub(crate) fn upgrade_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
+        claim.converted_token()?;
+        let key = claim.lock_keys().next()?;
+        let (_, other_upgrade) =
+            self.tables.queue(&key).find(|(_, waiter)| waiter.claim.converted_token().is_some())?;
+        Some(Deadlock {
+            cycle: vec![describe_step(claim, &key.1), describe_step(&other_upgrade.claim, &key.1)],
+            more: 0,
+        })
     }
 
     /// The graph with the new request in its place, which is at the end of its queues, or ahead of all for an upgrade.
-    fn graph(&self, new: &Claim) -> Graph {
-        let mut graph = Graph::new();
-        let mut locks: BTreeSet<LockKey> = self.tables.queued.clone();
-        locks.extend(new.keys());
+    fn build_wait_graph(&self, new: &Claim) -> WaitGraph {
+        let mut graph = WaitGraph::new();
+        let mut locks: BTreeSet<LockKey> = self.tables.contended_locks.clone();
+        locks.extend(new.lock_keys());
         for key in locks {
             let waiting = self.tables.queue(&key).filter(|(_, waiter)| waiter.deadline >= self.now);
             let mut queue: VecDeque<&Claim> = waiting.map(|(_, waiter)| &waiter.claim).collect();
-            if new.keys().any(|wanted| wanted == key) {
-                if new.converts().is_some() { queue.push_front(new) } else { queue.push_back(new) }
+            if new.lock_keys().any(|requested| requested == key) {
+                if new.converted_token().is_some() { queue.push_front(new) } else { queue.push_back(new) }
             }
-            for (place, waiting) in queue.iter().enumerate() {
-                let Some(from) = self.node(waiting) else { continue };
-                let mode = waiting.mode_at(&key.1);
-                let lives = |lease: LeaseId| self.tables.leases[&lease].deadline >= self.now;
-                let holders = self.tables.holders(&key).filter(|(token, _)| Some(*token) != waiting.converts());
-                let holders = holders.filter(|(_, grant)| lives(grant.lease));
+            for (position, waiting) in queue.iter().enumerate() {
+                let Some(from) = self.actor_ref_of(waiting) else { continue };
+                let mode = waiting.mode_for(&key.1);
+                let is_alive = |lease: LeaseId| self.tables.leases[&lease].deadline >= self.now;
+                let holders = self.tables.holders(&key).filter(|(token, _)| Some(*token) != waiting.converted_token());
+                let holders = holders.filter(|(_, grant)| is_alive(grant.lease));
                 let holders = holders
-                    .filter_map(|(_, grant)| Some((grant.mode, (self.party(grant.lease), grant.actor.clone()?))));
-                let ahead = queue.iter().take(place).filter(|claim| claim.lease().is_none_or(lives));
-                let ahead = ahead.filter_map(|claim| Some((claim.mode_at(&key.1), self.node(claim)?)));
+                    .filter_map(|(_, grant)| Some((grant.mode, (self.actor_scope(grant.lease), grant.actor.clone()?))));
+                let ahead = queue.iter().take(position).filter(|claim| claim.lease().is_none_or(is_alive));
+                let ahead = ahead.filter_map(|claim| Some((claim.mode_for(&key.1), self.actor_ref_of(claim)?)));
                 // What the same actor waited for before is over, as far as holds can tell.
-                let is_over = |to: &Node| waiting.request == new.request && from.0 == ALL_HOLDS && *to == from;
-                let ahead = ahead.filter(|(_, to)| !is_over(to));
-                for (_, to) in holders.chain(ahead).filter(|(other, _)| !go_together(mode, *other)) {
-                    let of_new = waiting.request == new.request;
-                    let step = DeadlockStep { lease: from.0, ..step(waiting, &key.1) };
-                    let edge = Edge { step, to, of_new };
+                let is_own_earlier_wait =
+                    |to: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *to == from;
+                let ahead = ahead.filter(|(_, to)| !is_own_earlier_wait(to));
+                for (_, to) in holders.chain(ahead).filter(|(other, _)| !are_compatible(mode, *other)) {
+                    let is_from_new_request = waiting.request == new.request;
+                    let step = DeadlockStep { lease: from.0, ..describe_step(waiting, &key.1) };
+                    let edge = WaitEdge { step, to, is_from_new_request };
                     graph.entry(from.clone()).or_default().push(edge);
                 }
             }
@@ -87,22 +94,22 @@ impl Model {
     }
 
     /// None: it names no actor, or has no lease yet.
-    fn node(&self, claim: &Claim) -> Option<Node> {
-        let party = match claim.grant_lease {
-            GrantLease::Own { .. } => return None,
-            GrantLease::Hold { .. } => ALL_HOLDS,
-            GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => self.party(lease),
+    fn actor_ref_of(&self, claim: &Claim) -> Option<ActorRef> {
+        let scope = match claim.grant_lease {
+            GrantLease::Dedicated { .. } => return None,
+            GrantLease::Hold { .. } => HOLD_ACTOR_SCOPE,
+            GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => self.actor_scope(lease),
         };
-        Some((party, claim.actor.clone()?))
+        Some((scope, claim.actor.clone()?))
     }
 
     /// An actor that uses holds is the same one in all of them.
-    fn party(&self, lease: LeaseId) -> LeaseId {
-        if self.tables.leases[&lease].of_hold { ALL_HOLDS } else { lease }
+    fn actor_scope(&self, lease: LeaseId) -> LeaseId {
+        if self.tables.leases[&lease].is_hold { HOLD_ACTOR_SCOPE } else { lease }
     }
 }
 
-fn step(claim: &Claim, name: &str) -> DeadlockStep {
+fn describe_step(claim: &Claim, name: &str) -> DeadlockStep {
     DeadlockStep {
         lease: claim.lease().unwrap_or_default(),
         actor: claim.actor.clone().unwrap_or_default(),
@@ -112,16 +119,21 @@ fn step(claim: &Claim, name: &str) -> DeadlockStep {
 }
 
 /// A shortest way from a node back to itself, breadth first.
-fn way_back(graph: &Graph, start: &Node, may_begin: impl Fn(&Edge) -> bool) -> Option<Deadlock> {
-    let edges = |node: &Node| graph.get(node).into_iter().flatten();
-    let first = edges(start).filter(|edge| may_begin(edge));
-    let mut paths: VecDeque<(&Edge, Vec<DeadlockStep>)> = first.map(|edge| (edge, vec![edge.step.clone()])).collect();
-    let mut reached: BTreeSet<&Node> = BTreeSet::new();
+fn find_shortest_cycle(
+    graph: &WaitGraph,
+    start: &ActorRef,
+    is_first_edge_allowed: impl Fn(&WaitEdge) -> bool,
+) -> Option<Deadlock> {
+    let edges = |node: &ActorRef| graph.get(node).into_iter().flatten();
+    let first = edges(start).filter(|edge| is_first_edge_allowed(edge));
+    let mut paths: VecDeque<(&WaitEdge, Vec<DeadlockStep>)> =
+        first.map(|edge| (edge, vec![edge.step.clone()])).collect();
+    let mut visited: BTreeSet<&ActorRef> = BTreeSet::new();
     while let Some((last, path)) = paths.pop_front() {
         if last.to == *start {
             return Some(Deadlock { cycle: path, more: 0 });
         }
-        if path.len() < DEADLOCK_CYCLE_MAX && reached.insert(&last.to) {
+        if path.len() < DEADLOCK_CYCLE_MAX && visited.insert(&last.to) {
             for edge in edges(&last.to) {
                 let longer = path.iter().cloned().chain([edge.step.clone()]);
                 paths.push_back((edge, longer.collect()));
@@ -133,18 +145,18 @@ fn way_back(graph: &Graph, start: &Node, may_begin: impl Fn(&Edge) -> bool) -> O
 
 /// Whether each step waits for the next one and the last one for the first. No node may come twice. The first edge must
 /// be new, except for an upgrade.
-fn is_cycle(graph: &Graph, start: &Node, observed: &Deadlock, upgrade: bool) -> bool {
-    let nodes: Vec<Node> = observed.cycle.iter().map(|step| (step.lease, step.actor.clone())).collect();
+fn is_valid_cycle(graph: &WaitGraph, start: &ActorRef, observed: &Deadlock, is_upgrade: bool) -> bool {
+    let nodes: Vec<ActorRef> = observed.cycle.iter().map(|step| (step.lease, step.actor.clone())).collect();
     let distinct = nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len();
-    let edges = |at: usize| {
-        let next = nodes[(at + 1) % nodes.len()].clone();
-        let edges = graph.get(&nodes[at]).into_iter().flatten();
-        edges.filter(move |edge| edge.step == observed.cycle[at] && edge.to == next)
+    let edges = |index: usize| {
+        let next = nodes[(index + 1) % nodes.len()].clone();
+        let edges = graph.get(&nodes[index]).into_iter().flatten();
+        edges.filter(move |edge| edge.step == observed.cycle[index] && edge.to == next)
     };
     if nodes.is_empty() {
         return false;
     }
-    let is_new = upgrade || edges(0).any(|edge| edge.of_new);
-    let waits = (0..nodes.len()).all(|at| edges(at).next().is_some());
-    nodes[0] == *start && distinct && nodes.len() <= DEADLOCK_CYCLE_MAX && waits && is_new
+    let is_new = is_upgrade || edges(0).any(|edge| edge.is_from_new_request);
+    let all_edges_exist = (0..nodes.len()).all(|index| edges(index).next().is_some());
+    nodes[0] == *start && distinct && nodes.len() <= DEADLOCK_CYCLE_MAX && all_edges_exist && is_new
 }

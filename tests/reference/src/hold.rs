@@ -1,29 +1,30 @@
 //! `Hold` and `EndHold`: an acquire that is repeated for as long as its client wants the locks.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Denied, EARLY_RELEASES_SHARE, EndHold, Ended, FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest,
-    LossReason, Outcome, REMEMBER_EARLY_RELEASE_MS, Refusal, Released, RenewLease, Renewed, RequestId, Wait,
+    Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
+    FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease,
+    RenewOutcome, RequestId, Wait,
 };
 
-use crate::rows::{Body, GrantLease, Record, RequestState};
+use crate::rows::{GrantLease, RequestBody, RequestRecord, RequestState};
 use crate::{Model, invalid};
 
 impl Model {
     pub(crate) fn hold(&mut self, hold: &Hold) -> Outcome {
-        let asked = &hold.acquire;
-        let LeaseRequest::Hold { ttl_ms } = asked.lease else { return invalid("lease") };
-        let id = asked.request;
-        self.touch_request(id);
-        self.hand_over();
-        let known = self.tables.records.get(&id).cloned();
-        if let Some(record) = &known {
-            if self.is_of_another(record, asked) {
-                return Outcome::Refused(Refusal::BodyMismatch);
+        let acquire = &hold.acquire;
+        let LeaseRequest::Hold { ttl_ms } = acquire.lease else { return invalid("lease") };
+        let id = acquire.request;
+        self.expire_request_if_due(id);
+        self.grant_freed_locks();
+        let existing = self.tables.requests.get(&id).cloned();
+        if let Some(record) = &existing {
+            if self.is_body_mismatch(record, acquire) {
+                return Outcome::Refused(Rejection::BodyMismatch);
             }
             match &record.state {
-                RequestState::Granted { .. } => return self.hold_on(id, ttl_ms),
+                RequestState::Granted { .. } => return self.renew_hold(id, ttl_ms),
                 RequestState::Ended { ended, .. } if record.attempt == Attempt::MAX || ended.token.is_some() => {
-                    self.end_for_good(id, record.body.clone(), *ended);
+                    self.record_hold_end(id, record.body.clone(), *ended);
                     return Outcome::Ended(*ended);
                 }
                 _ => {}
@@ -31,16 +32,16 @@ impl Model {
         }
         if let Some(token) = hold.token {
             // It had the locks, so it must not get them anew.
-            let lock = self.tables.losses.lock_of(token.0);
-            let reason = lock.and_then(|lock| self.why_lost(lock, token.0));
-            let name = asked.locks.first().map_or_else(String::new, |lock| lock.name.clone());
-            return Outcome::Refused(Refusal::NotHeld { token, name, reason });
+            let lock = self.tables.losses.lock_of_token(token.0);
+            let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
+            let name = acquire.locks.first().map_or_else(String::new, |lock| lock.name.clone());
+            return Outcome::Refused(Rejection::NotHeld { token, name, reason });
         }
-        if let Some(record) = known.as_ref().filter(|_| self.level >= LEVEL_HOLD_ORDER) {
-            return self.by_send(asked, ttl_ms, record);
+        if let Some(record) = existing.as_ref().filter(|_| self.level >= LEVEL_HOLD_ORDER) {
+            return self.resend_hold(acquire, ttl_ms, record);
         }
-        let attempt = match (asked.attempt, known) {
-            (attempt, Some(record)) if attempt == 0 || matches!(asked.wait, Wait::For { .. }) => {
+        let attempt = match (acquire.attempt, existing) {
+            (attempt, Some(record)) if attempt == 0 || matches!(acquire.wait, Wait::For { .. }) => {
                 record.attempt.saturating_add(1).min(Attempt::MAX - 1)
             }
             (0, None) => 1,
@@ -49,55 +50,56 @@ impl Model {
         if attempt == Attempt::MAX {
             return invalid("send");
         }
-        self.acquire(&Acquire { attempt, ..asked.clone() })
+        self.acquire(&Acquire { attempt, ..acquire.clone() })
     }
 
     /// A further request for locks that the hold does not have. One with a lower `send` than the record's decides nothing.
-    fn by_send(&mut self, asked: &Acquire, ttl_ms: u64, record: &Record) -> Outcome {
-        if asked.attempt == Attempt::MAX {
+    fn resend_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
+        if acquire.attempt == Attempt::MAX {
             return invalid("send");
         }
-        let decides = asked.attempt == 0 || asked.attempt >= record.attempt;
-        let newest = Acquire { attempt: asked.attempt.max(record.attempt), ..asked.clone() };
-        let number = match (&record.state, decides) {
-            (RequestState::Waiting(number), _) => *number,
+        let is_latest_send = acquire.attempt == 0 || acquire.attempt >= record.attempt;
+        let newest = Acquire { attempt: acquire.attempt.max(record.attempt), ..acquire.clone() };
+        let waiter_id = match (&record.state, is_latest_send) {
+            (RequestState::Waiting(waiter_id), _) => *waiter_id,
             (RequestState::Ended { .. }, false) => {
-                return Outcome::Refused(Refusal::Superseded { attempt: asked.attempt, by: record.attempt });
+                return Outcome::Refused(Rejection::Superseded { attempt: acquire.attempt, by: record.attempt });
             }
             (RequestState::Ended { .. }, true) => return self.acquire_new(&newest),
-            (_, true) if asked.attempt != record.attempt || asked.wait != Wait::Try => {
+            (_, true) if acquire.attempt != record.attempt || acquire.wait != Wait::Try => {
                 return self.acquire_new(&newest);
             }
             _ => return self.acquire(&newest),
         };
-        if let Some(refused) = self.refuse_bad(&self.check_acquire(&newest)) {
-            return refused;
+        if let Some(rejection) = self.reject_invalid_fields(&self.validate_acquire(&newest)) {
+            return rejection;
         }
-        if let Wait::For { wait_ms } = asked.wait {
-            self.tables.rearm(number, self.tables.waiters[&number].deadline.max(self.now + wait_ms));
-        } else if decides {
-            self.end_wait(number, LossReason::Cancelled, false);
-            self.hand_over();
-            let held = self.tell_held(&newest);
-            self.tables.records.get_mut(&asked.request).expect("it was recorded").body.clone_from(&record.body);
+        if let Wait::For { wait_ms } = acquire.wait {
+            self.tables
+                .set_waiter_deadline(waiter_id, self.tables.waiters[&waiter_id].deadline.max(self.now + wait_ms));
+        } else if is_latest_send {
+            self.end_wait(waiter_id, LossReason::Cancelled, false);
+            self.grant_freed_locks();
+            let held = self.deny_try_lock(&newest);
+            self.tables.requests.get_mut(&acquire.request).expect("it was recorded").body.clone_from(&record.body);
             return held;
         }
-        if decides {
-            self.tables.waiters.get_mut(&number).expect("it waits").claim.grant_lease = GrantLease::Hold { ttl_ms };
+        if is_latest_send {
+            self.tables.waiters.get_mut(&waiter_id).expect("it waits").claim.grant_lease = GrantLease::Hold { ttl_ms };
         }
-        self.tables.set_record(asked.request, Record { attempt: newest.attempt, ..record.clone() });
-        self.refresh_mark(asked.request.client, asked.lowest_unanswered);
-        self.tell_queued(number)
+        self.tables.set_request(acquire.request, RequestRecord { attempt: newest.attempt, ..record.clone() });
+        self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+        self.queue_outcome(waiter_id)
     }
 
-    fn hold_on(&mut self, id: RequestId, ttl_ms: u64) -> Outcome {
-        let renewal = RenewLease { lease: self.granted(id).lease, ttl_ms: Some(ttl_ms), exact: None };
-        match self.cannot_renew(&renewal) {
+    fn renew_hold(&mut self, id: RequestId, ttl_ms: u64) -> Outcome {
+        let renewal = RenewLease { lease: self.grant_outcome(id).lease, ttl_ms: Some(ttl_ms), exact: None };
+        match self.renewal_failure(&renewal) {
             None => self.renew_one(&renewal),
-            Some(Renewed::TtlOutOfRange { .. }) => return invalid("ttl_ms"),
-            Some(_) => return Outcome::Refused(Refusal::Denied(Denied::NotOwner)),
+            Some(RenewOutcome::TtlOutOfRange { .. }) => return invalid("ttl_ms"),
+            Some(_) => return Outcome::Refused(Rejection::Denied(DenialReason::NotOwner)),
         };
-        Outcome::Granted(self.granted(id))
+        Outcome::Granted(self.grant_outcome(id))
     }
 
     pub(crate) fn end_hold(&mut self, end: EndHold) -> Outcome {
@@ -105,46 +107,54 @@ impl Model {
         if id.counter == 0 {
             return invalid("request_id.counter");
         }
-        self.touch_request(id);
-        self.hand_over();
-        let known = self.tables.records.get(&id).cloned();
-        let mut ended = Ended { reason: LossReason::Released, token: None };
-        match known.as_ref().map(|record| &record.state) {
+        self.expire_request_if_due(id);
+        self.grant_freed_locks();
+        let existing = self.tables.requests.get(&id).cloned();
+        let mut ended = EndedOutcome { reason: LossReason::Released, token: None };
+        match existing.as_ref().map(|record| &record.state) {
             None => {
-                if let Some(refused) = self.no_room(id) {
-                    return refused;
+                if let Some(rejection) = self.check_request_capacity(id) {
+                    return rejection;
                 }
             }
-            Some(RequestState::Waiting(number)) => self.end_wait(*number, LossReason::Released, false),
-            Some(RequestState::Granted { first }) => {
+            Some(RequestState::Waiting(waiter_id)) => self.end_wait(*waiter_id, LossReason::Released, false),
+            Some(RequestState::Granted { first_token }) => {
                 for token in self.tokens_of(id) {
                     self.end_grant(token, LossReason::Released, "");
                 }
-                ended.token = Some(FencingToken(*first));
+                ended.token = Some(FencingToken(*first_token));
             }
             Some(RequestState::Ended { ended: before, .. }) if before.token.is_some() => ended = *before,
-            Some(RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Refused { .. }) => {}
+            Some(RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Rejected { .. }) => {}
         }
-        let body = known.and_then(|record| record.body);
-        let was_seen = body.is_some() || self.level < LEVEL_HOLD_ORDER;
-        self.end_for_good(id, body, ended);
-        let by_release = ended.reason == LossReason::Released;
-        let reason = (!by_release).then_some(ended.reason);
-        Outcome::Released(vec![Released { released: by_release && was_seen, reason, still_held: false }])
+        let body = existing.and_then(|record| record.body);
+        let was_requested = body.is_some() || self.level < LEVEL_HOLD_ORDER;
+        self.record_hold_end(id, body, ended);
+        let ended_by_release = ended.reason == LossReason::Released;
+        let reason = (!ended_by_release).then_some(ended.reason);
+        Outcome::Released(vec![ReleaseOutcome {
+            released: ended_by_release && was_requested,
+            reason,
+            still_held: false,
+        }])
     }
 
     /// No attempt comes after the last one that there can be.
-    fn end_for_good(&mut self, id: RequestId, body: Option<Body>, ended: Ended) {
-        if self.mark_above(id).is_none() {
-            let mut until = self.remember_until();
+    fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, ended: EndedOutcome) {
+        if self.covering_low_water_mark(id).is_none() {
+            let mut retention_deadline = self.retention_deadline();
             if body.is_none() && self.level >= LEVEL_HOLD_ORDER {
-                let has_room = self.tables.records.len() < self.bounds.requests_max / EARLY_RELEASES_SHARE;
-                let before = self.tables.records.get(&id).and_then(|record| record.state.until());
-                until = if has_room { self.now + REMEMBER_EARLY_RELEASE_MS } else { until.max(before.unwrap_or(0)) };
+                let has_room = self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR;
+                let before = self.tables.requests.get(&id).and_then(|record| record.state.retention_deadline());
+                retention_deadline = if has_room {
+                    self.now + EARLY_RELEASE_RETENTION_MS
+                } else {
+                    retention_deadline.max(before.unwrap_or(0))
+                };
             }
-            let state = RequestState::Ended { ended, until };
-            self.put_record(id, Attempt::MAX, body, state);
+            let state = RequestState::Ended { ended, retention_deadline };
+            self.upsert_request(id, Attempt::MAX, body, state);
         }
-        self.refresh_mark(id.client, 0);
+        self.update_low_water_mark(id.client, 0);
     }
 }

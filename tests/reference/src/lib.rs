@@ -6,33 +6,33 @@
 //! model takes the choice of the log, once it has checked that it is a right one.
 //!
 //! All tables are ordered maps, searched in the plainest way that does not make a replay quadratic. The modules follow
-//! the life of a request: `acquire` and its checks, `queue`, `deadlock`, `endings`. The others have one command each.
+//! the life of a request: `acquire` and its checks, `queue`, `deadlock`, `termination`. The others have one command each.
 
 mod access;
 mod acquire;
 mod cancel;
-mod check;
 mod deadlock;
-mod endings;
+mod dedup;
+mod end_records;
 mod expiry;
 mod hold;
-mod losses;
 mod queue;
 mod renew;
-mod requests;
 mod rows;
 mod sessions;
 mod settings;
 mod tables;
+mod termination;
 mod tokens;
+mod validate;
 mod views;
 
-pub use queue::go_together;
+pub use queue::are_compatible;
 
 use leasehold_state_machine::{
-    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_COUNTERS, LEVEL_FIRST, LEVEL_HOLDS,
-    LEVEL_LIMITS, LEVEL_REFOUND, LEVEL_RENEWALS, LEVEL_REPEATS, LEVEL_SHORTER_QUIET, LeaseRequest, Limits, LogTime,
-    Mode, Operation, Outcome, Refusal, Revision,
+    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_HOLDS, LEVEL_MIN,
+    LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SHORTEN_GRACE_PERIOD,
+    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ use tables::Tables;
 
 /// The results of one entry, by the model.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Effects {
+pub struct ModelEffects {
     /// One for each command. The texts of [`Refusal::Invalid`] are empty, because they are for people.
     pub outcomes: Vec<Outcome>,
     /// In apply order.
@@ -52,19 +52,19 @@ pub struct Effects {
 pub struct Model {
     bounds: Bounds,
     now: u64,
-    founded: bool,
+    is_bootstrapped: bool,
     index: u64,
     level: u32,
     next_token: u64,
     next_lease: u64,
     limits: Limits,
-    own_limits: BTreeMap<String, settings::OwnLimits>,
+    limit_overrides: BTreeMap<String, settings::LimitOverrides>,
     /// The last moment at which nothing is granted, until the cluster is opened.
-    quiet_until: Option<u64>,
+    grace_period_end: Option<u64>,
     tables: Tables,
-    access: access::Access,
+    access: access::AccessTable,
     /// Who sent the command that runs.
-    who: access::Who,
+    identity: access::ClientIdentity,
     /// When each token was released that a release ended.
     released_at: BTreeMap<u64, u64>,
     /// How many more side effects the entry that is being applied may have.
@@ -72,7 +72,7 @@ pub struct Model {
     /// Events of the entry that is being applied.
     events: Vec<Event>,
     /// The outcome that the log has for the command that runs.
-    observed: Option<Outcome>,
+    observed_outcome: Option<Outcome>,
 }
 
 impl Model {
@@ -82,27 +82,27 @@ impl Model {
         Self {
             bounds,
             now: 0,
-            founded: false,
+            is_bootstrapped: false,
             index: 0,
-            level: LEVEL_FIRST,
+            level: LEVEL_MIN,
             next_token: 0,
             next_lease: 0,
             limits: Limits::default(),
-            own_limits: BTreeMap::new(),
-            quiet_until: None,
+            limit_overrides: BTreeMap::new(),
+            grace_period_end: None,
             tables: Tables::default(),
-            access: access::Access::default(),
-            who: access::Who::Nobody,
+            access: access::AccessTable::default(),
+            identity: access::ClientIdentity::Anonymous,
             released_at: BTreeMap::new(),
             side_effects_left: 0,
             events: Vec::new(),
-            observed: None,
+            observed_outcome: None,
         }
     }
 
     /// Applies an ordinary entry. `observed` are the outcomes to compare with, for the choices that the model leaves
     /// open.
-    pub fn apply(&mut self, entry: EntryId, batch: &Batch, observed: &[Outcome]) -> Effects {
+    pub fn apply(&mut self, entry: EntryId, batch: &Batch, observed: &[Outcome]) -> ModelEffects {
         self.index = entry.index;
         if batch.stamped_by == entry.leader {
             self.now = self.now.max(batch.at.0);
@@ -112,44 +112,44 @@ impl Model {
         if let [first, ..] = &batch.commands[..]
             && matches!(first.operation, Operation::RaiseCounters(_))
         {
-            self.run(first);
+            self.apply_command(first);
         }
-        self.expire(&batch.commands);
-        self.hand_over();
+        self.expire_due(&batch.commands);
+        self.grant_freed_locks();
         let mut outcomes = Vec::new();
-        for (at, command) in batch.commands.iter().enumerate() {
-            self.observed = observed.get(at).cloned();
-            outcomes.push(self.run(command));
-            self.hand_over();
+        for (index, command) in batch.commands.iter().enumerate() {
+            self.observed_outcome = observed.get(index).cloned();
+            outcomes.push(self.apply_command(command));
+            self.grant_freed_locks();
         }
-        Effects { outcomes, events: std::mem::take(&mut self.events) }
+        ModelEffects { outcomes, events: std::mem::take(&mut self.events) }
     }
 
-    fn run(&mut self, command: &Command) -> Outcome {
+    fn apply_command(&mut self, command: &Command) -> Outcome {
         let operation = &command.operation;
-        if !self.founded && !matches!(operation, Operation::Found(_) | Operation::Refound(_)) {
-            return Outcome::Refused(Refusal::NotFounded);
+        if !self.is_bootstrapped && !matches!(operation, Operation::Found(_) | Operation::Refound(_)) {
+            return Outcome::Refused(Rejection::NotFounded);
         }
         if let Some(not_after) = command.not_after.filter(|not_after| self.now > not_after.0) {
-            return Outcome::Refused(Refusal::TooLate { not_after, now: LogTime(self.now) });
+            return Outcome::Refused(Rejection::TooLate { not_after, now: LogTime(self.now) });
         }
-        let needed = level_of(operation);
-        if self.founded && needed > self.level {
-            return Outcome::Refused(Refusal::Level { needed, level: self.level });
+        let needed = required_level(operation);
+        if self.is_bootstrapped && needed > self.level {
+            return Outcome::Refused(Rejection::Level { needed, level: self.level });
         }
-        if self.founded
-            && let Err(denied) = self.admit_caller(command)
+        if self.is_bootstrapped
+            && let Err(denied) = self.authorize(command)
         {
-            return Outcome::Refused(Refusal::Denied(denied));
+            return Outcome::Refused(Rejection::Denied(denied));
         }
         match operation {
-            Operation::Found(found) => self.found(found),
+            Operation::Found(bootstrap) => self.bootstrap(bootstrap),
             Operation::Acquire(acquire) => self.acquire(acquire),
             Operation::CancelAcquire(cancel) => self.cancel(*cancel),
             Operation::Release(release) => self.release(release),
             Operation::Renew(renew) => self.renew(renew, &BTreeSet::new()),
-            Operation::RenewSeen(renew) => self.renew_seen(renew),
-            Operation::CloseLease(close) => self.close(close.lease),
+            Operation::RenewSeen(renew) => self.renew_conditionally(renew),
+            Operation::CloseLease(close) => self.close_lease(close.lease),
             Operation::Tick => Outcome::Done,
             Operation::SetLimits(set) => self.set_limits(set),
             Operation::SetLevel(set) => self.set_level(set.level),
@@ -158,13 +158,13 @@ impl Model {
             Operation::ForceRelease(force) => self.force_release(force),
             Operation::AbandonAcquire(abandon) => self.abandon(*abandon),
             Operation::ChangeLimits(change) => self.change_limits(change),
-            Operation::Refound(refound) => self.refound(refound),
-            Operation::Open => self.open(),
+            Operation::Refound(restore) => self.restore_cluster(restore),
+            Operation::Open => self.end_grace_period(),
             Operation::ChangeAccess(change) => self.change_access(change),
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.to),
-            Operation::ShortenQuiet(shorten) => self.shorten_quiet(shorten.until.0),
+            Operation::ShortenQuiet(shorten) => self.shorten_grace_period(shorten.until.0),
         }
     }
 
@@ -177,8 +177,8 @@ impl Model {
 /// Level 1 has exclusive locks under leases of their own, releases of one token, and renewals that never shorten. Level
 /// 3 knows which calls may be abandoned, changes limits one by one, notices exact renewals that come late, takes the
 /// place of lost clusters, asks who calls, and has holds. Level 4 raises its counters.
-fn level_of(operation: &Operation) -> u32 {
-    let whole_model = match operation {
+fn required_level(operation: &Operation) -> u32 {
+    let needs_level_2 = match operation {
         Operation::Acquire(acquire) if matches!(acquire.lease, LeaseRequest::Hold { .. }) => return LEVEL_HOLDS,
         Operation::Acquire(acquire) => {
             !matches!(acquire.lease, LeaseRequest::Own { .. })
@@ -188,7 +188,7 @@ fn level_of(operation: &Operation) -> u32 {
                 || !acquire.value.is_empty()
         }
         Operation::Release(release) => release.all_or_nothing || release.locks.len() != 1,
-        Operation::Renew(renew) => renew.all_or_nothing || renew.leases.iter().any(|one| one.exact.is_some()),
+        Operation::Renew(renew) => renew.all_or_nothing || renew.leases.iter().any(|renewal| renewal.exact.is_some()),
         Operation::OpenSession(_) | Operation::SetValue(_) | Operation::ForceRelease(_) => true,
         Operation::Found(_)
         | Operation::CancelAcquire(_)
@@ -196,22 +196,22 @@ fn level_of(operation: &Operation) -> u32 {
         | Operation::Tick
         | Operation::SetLimits(_)
         | Operation::SetLevel(_) => false,
-        Operation::AbandonAcquire(_) => return LEVEL_REPEATS,
-        Operation::ChangeLimits(_) => return LEVEL_LIMITS,
-        Operation::RenewSeen(_) => return LEVEL_RENEWALS,
-        Operation::Refound(_) | Operation::Open => return LEVEL_REFOUND,
+        Operation::AbandonAcquire(_) => return LEVEL_RESEND_TRACKING,
+        Operation::ChangeLimits(_) => return LEVEL_CHANGE_LIMITS,
+        Operation::RenewSeen(_) => return LEVEL_RENEWAL_COUNTS,
+        Operation::Refound(_) | Operation::Open => return LEVEL_RESTORE,
         Operation::ChangeAccess(_) => return LEVEL_ACCESS,
         Operation::Hold(_) | Operation::EndHold(_) => return LEVEL_HOLDS,
-        Operation::RaiseCounters(_) => return LEVEL_COUNTERS,
-        Operation::ShortenQuiet(_) => return LEVEL_SHORTER_QUIET,
+        Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
+        Operation::ShortenQuiet(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
     };
-    if whole_model { 2 } else { 1 }
+    if needs_level_2 { 2 } else { 1 }
 }
 
 fn invalid(field: impl Into<String>) -> Outcome {
-    Outcome::Refused(Refusal::Invalid { field: field.into(), problem: String::new() })
+    Outcome::Refused(Rejection::Invalid { field: field.into(), problem: String::new() })
 }
 
 fn limit_reached(limit: &str, max: u64) -> Outcome {
-    Outcome::Refused(Refusal::LimitReached { limit: limit.to_owned(), max })
+    Outcome::Refused(Rejection::LimitReached { limit: limit.to_owned(), max })
 }

@@ -3,89 +3,92 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    LEVEL_RENEWALS, LossReason, Outcome, RENEWALS_MAX, Renew, RenewLease, RenewSeen, Renewed,
+    ConditionalRenew, LEVEL_RENEWAL_COUNTS, LossReason, Outcome, RENEWALS_MAX, Renew, RenewLease, RenewOutcome,
 };
 
 use crate::{Model, invalid};
 
 impl Model {
     /// An exact renewal is late if its lease was renewed since somebody looked at it.
-    pub(crate) fn renew_seen(&mut self, command: &RenewSeen) -> Outcome {
-        let RenewSeen { renew, seen } = command;
+    pub(crate) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Outcome {
+        let ConditionalRenew { renew, seen } = command;
         if seen.len() != renew.leases.len() {
             return invalid("seen");
         }
-        let mut late = BTreeSet::new();
-        for (at, one) in renew.leases.iter().enumerate() {
-            if one.exact.is_some() && self.renewals(one.lease) != seen[at] {
-                late.insert(at);
+        let mut stale = BTreeSet::new();
+        for (index, renewal) in renew.leases.iter().enumerate() {
+            if renewal.exact.is_some() && self.renewal_count(renewal.lease) != seen[index] {
+                stale.insert(index);
             }
         }
-        self.renew(renew, &late)
+        self.renew(renew, &stale)
     }
 
     /// `late` are the places of renewals that must do nothing.
-    pub(crate) fn renew(&mut self, renew: &Renew, late: &BTreeSet<usize>) -> Outcome {
+    pub(crate) fn renew(&mut self, renew: &Renew, stale: &BTreeSet<usize>) -> Outcome {
         if renew.leases.len() > RENEWALS_MAX {
             return invalid("leases");
         }
-        if let Some(at) = renew.leases.iter().position(|one| one.exact.is_some() && one.ttl_ms.is_none()) {
-            return invalid(format!("leases[{at}].ttl_ms"));
+        if let Some(index) = renew.leases.iter().position(|renewal| renewal.exact.is_some() && renewal.ttl_ms.is_none())
+        {
+            return invalid(format!("leases[{index}].ttl_ms"));
         }
         let mut renewed = Vec::new();
-        for (at, one) in renew.leases.iter().enumerate() {
+        for (index, renewal) in renew.leases.iter().enumerate() {
             if self.side_effects_left > 0 {
-                self.touch_lease(one.lease);
+                self.expire_lease_if_due(renewal.lease);
             }
-            renewed.push(match self.cannot_renew(one) {
-                Some(no @ (Renewed::Gone { .. } | Renewed::Denied)) => no,
-                _ if late.contains(&at) => Renewed::Untouched,
-                Some(obstacle) => obstacle,
-                None if renew.all_or_nothing => Renewed::Untouched,
-                None => self.renew_one(one),
+            renewed.push(match self.renewal_failure(renewal) {
+                Some(failure @ (RenewOutcome::Gone { .. } | RenewOutcome::Denied)) => failure,
+                _ if stale.contains(&index) => RenewOutcome::Untouched,
+                Some(invalid_ttl) => invalid_ttl,
+                None if renew.all_or_nothing => RenewOutcome::Untouched,
+                None => self.renew_one(renewal),
             });
         }
-        if renew.all_or_nothing && late.is_empty() && renewed.iter().all(|one| *one == Renewed::Untouched) {
+        if renew.all_or_nothing && stale.is_empty() && renewed.iter().all(|renewal| *renewal == RenewOutcome::Untouched)
+        {
             // As it was checked, because one lease may be named twice.
-            let ttl_ms = |one: &RenewLease| one.ttl_ms.unwrap_or(self.tables.leases[&one.lease].ttl_ms);
-            let looked_at = renew.leases.iter().map(|one| RenewLease { ttl_ms: Some(ttl_ms(one)), ..*one });
-            renewed = looked_at.collect::<Vec<_>>().iter().map(|one| self.renew_one(one)).collect();
+            let ttl_ms = |renewal: &RenewLease| renewal.ttl_ms.unwrap_or(self.tables.leases[&renewal.lease].ttl_ms);
+            let validated = renew.leases.iter().map(|renewal| RenewLease { ttl_ms: Some(ttl_ms(renewal)), ..*renewal });
+            renewed = validated.collect::<Vec<_>>().iter().map(|renewal| self.renew_one(renewal)).collect();
         }
         Outcome::Renewed(renewed)
     }
 
-    pub(crate) fn cannot_renew(&self, one: &RenewLease) -> Option<Renewed> {
-        let Some(lease) = self.tables.leases.get(&one.lease) else {
-            return Some(Renewed::Gone { reason: self.lease_end(one.lease) });
+    pub(crate) fn renewal_failure(&self, renewal: &RenewLease) -> Option<RenewOutcome> {
+        let Some(lease) = self.tables.leases.get(&renewal.lease) else {
+            return Some(RenewOutcome::Gone { reason: self.lease_end_reason(renewal.lease) });
         };
         if lease.deadline < self.now {
-            return Some(Renewed::Gone { reason: Some(LossReason::Expired) });
+            return Some(RenewOutcome::Gone { reason: Some(LossReason::Expired) });
         }
-        if !self.may_renew(one.lease) {
-            return Some(Renewed::Denied);
+        if !self.may_renew(renewal.lease) {
+            return Some(RenewOutcome::Denied);
         }
-        if let Some(token) = one.exact
+        if let Some(token) = renewal.exact
             && !lease.grants.contains(&token.0)
         {
-            let lock = self.tables.losses.lock_of(token.0);
-            let reason = lock.and_then(|lock| self.why_lost(lock, token.0));
-            return Some(Renewed::Gone { reason });
+            let lock = self.tables.losses.lock_of_token(token.0);
+            let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
+            return Some(RenewOutcome::Gone { reason });
         }
         let limits = self.limits_of(&lease.namespace);
         let (min_ms, max_ms) = (limits.ttl_ms_min, limits.ttl_ms_max);
-        let changed = one.ttl_ms.filter(|ttl_ms| *ttl_ms != lease.ttl_ms)?;
-        (changed < min_ms || changed > max_ms).then_some(Renewed::TtlOutOfRange { min_ms, max_ms })
+        let changed = renewal.ttl_ms.filter(|ttl_ms| *ttl_ms != lease.ttl_ms)?;
+        (changed < min_ms || changed > max_ms).then_some(RenewOutcome::TtlOutOfRange { min_ms, max_ms })
     }
 
-    pub(crate) fn renew_one(&mut self, one: &RenewLease) -> Renewed {
-        let lease = self.tables.leases.get_mut(&one.lease).expect("the lease is alive");
-        lease.ttl_ms = one.ttl_ms.unwrap_or(lease.ttl_ms);
-        lease.confirm = false;
-        lease.renewals = if self.level >= LEVEL_RENEWALS { lease.renewals + 1 } else { 1 };
-        let forced = lease.forced;
-        let asked = self.now + lease.ttl_ms;
-        let deadline = if one.exact.is_some() { asked } else { lease.deadline.max(asked) };
-        self.tables.set_deadline(one.lease, deadline);
-        Renewed::Alive { left_ms: deadline - self.now, forced }
+    pub(crate) fn renew_one(&mut self, renewal: &RenewLease) -> RenewOutcome {
+        let lease = self.tables.leases.get_mut(&renewal.lease).expect("the lease is alive");
+        lease.ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
+        lease.needs_confirmation = false;
+        lease.renewal_count = if self.level >= LEVEL_RENEWAL_COUNTS { lease.renewal_count + 1 } else { 1 };
+        let forced = lease.forced_releases;
+        let requested_deadline = self.now + lease.ttl_ms;
+        let deadline =
+            if renewal.exact.is_some() { requested_deadline } else { lease.deadline.max(requested_deadline) };
+        self.tables.set_lease_deadline(renewal.lease, deadline);
+        RenewOutcome::Alive { left_ms: deadline - self.now, forced }
     }
 }

@@ -1,35 +1,36 @@
 //! `OpenSession`, and the end of a lease by `CloseLease`.
 
 use leasehold_state_machine::{
-    Closed, EventKind, LeaseId, LossReason, NAMESPACE_BYTES_MAX, OpenSession, Opened, Outcome, Refusal,
+    CloseLeaseOutcome, EventKind, LeaseId, LossReason, NAMESPACE_BYTES_MAX, OpenSession, OpenSessionOutcome, Outcome,
+    Rejection,
 };
 
-use crate::check::{BadFields, is_bad_text};
 use crate::rows::Lease;
+use crate::validate::{InvalidFields, is_invalid_text};
 use crate::{Model, limit_reached};
 
 impl Model {
     pub(crate) fn open_session(&mut self, open: &OpenSession) -> Outcome {
         // What is known of the id decides first, so that a repeated command gets the same answer after the limits have
         // changed.
-        self.touch_lease(open.session);
+        self.expire_lease_if_due(open.session);
         if let Some(lease) = self.tables.leases.get(&open.session) {
-            if lease.session.as_ref() != Some(open) || lease.sender != self.sender() {
-                return Outcome::Refused(Refusal::BodyMismatch);
+            if lease.session.as_ref() != Some(open) || lease.principal_id != self.principal_id() {
+                return Outcome::Refused(Rejection::BodyMismatch);
             }
-            return Outcome::Opened(Opened { left_ms: lease.deadline - self.now });
+            return Outcome::Opened(OpenSessionOutcome { left_ms: lease.deadline - self.now });
         }
-        if let Some(reason) = self.lease_end(open.session) {
-            return Outcome::Refused(Refusal::NoSession { session: open.session, reason: Some(reason) });
+        if let Some(reason) = self.lease_end_reason(open.session) {
+            return Outcome::Refused(Rejection::NoSession { session: open.session, reason: Some(reason) });
         }
-        if let Some(refused) = self.refuse_bad(&self.check_session(open)) {
-            return refused;
+        if let Some(rejection) = self.reject_invalid_fields(&self.validate_session(open)) {
+            return rejection;
         }
-        if let Some(refused) = self.closed() {
-            return refused;
+        if let Some(rejection) = self.grace_period_rejection() {
+            return rejection;
         }
         let limits = self.limits_of(&open.namespace);
-        if self.tables.leases_in(&open.namespace) >= limits.leases_max {
+        if self.tables.lease_count_in(&open.namespace) >= limits.leases_max {
             return limit_reached("leases_max", limits.leases_max);
         }
         if self.tables.leases.len() >= self.bounds.leases_max {
@@ -42,38 +43,38 @@ impl Model {
                 owner: open.owner.clone(),
                 ttl_ms: open.ttl_ms,
                 deadline: self.now + open.ttl_ms,
-                confirm: false,
-                renewals: 0,
-                since: self.now,
-                forced: 0,
-                of_hold: false,
+                needs_confirmation: false,
+                renewal_count: 0,
+                created_at: self.now,
+                forced_releases: 0,
+                is_hold: false,
                 session: Some(open.clone()),
                 grants: Default::default(),
                 waiters: Default::default(),
-                taken_by: self.taker(),
-                sender: self.sender(),
+                acquired_by: self.acquiring_identity(),
+                principal_id: self.principal_id(),
             },
         );
         self.emit(&open.namespace, EventKind::SessionOpened { lease: open.session, owner: open.owner.as_str().into() });
-        Outcome::Opened(Opened { left_ms: open.ttl_ms })
+        Outcome::Opened(OpenSessionOutcome { left_ms: open.ttl_ms })
     }
 
-    fn check_session(&self, open: &OpenSession) -> BadFields {
+    fn validate_session(&self, open: &OpenSession) -> InvalidFields {
         let limits = self.limits_of(&open.namespace);
-        let mut bad = BadFields::default();
-        bad.note(!open.session.is_session(), "session");
-        bad.note(is_bad_text(&open.namespace, NAMESPACE_BYTES_MAX), "namespace");
-        bad.note(open.ttl_ms < limits.ttl_ms_min || open.ttl_ms > limits.ttl_ms_max, "ttl_ms");
-        bad.note(is_bad_text(&open.owner, limits.owner_bytes_max as usize), "owner");
-        bad.note(open.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
-        bad
+        let mut invalid_fields = InvalidFields::default();
+        invalid_fields.add_if(!open.session.is_session(), "session");
+        invalid_fields.add_if(is_invalid_text(&open.namespace, NAMESPACE_BYTES_MAX), "namespace");
+        invalid_fields.add_if(open.ttl_ms < limits.ttl_ms_min || open.ttl_ms > limits.ttl_ms_max, "ttl_ms");
+        invalid_fields.add_if(is_invalid_text(&open.owner, limits.owner_bytes_max as usize), "owner");
+        invalid_fields.add_if(open.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
+        invalid_fields
     }
 
-    pub(crate) fn close(&mut self, id: LeaseId) -> Outcome {
-        self.touch_lease(id);
+    pub(crate) fn close_lease(&mut self, id: LeaseId) -> Outcome {
+        self.expire_lease_if_due(id);
         let lease = self.tables.leases.get(&id);
         let (closed, grants_ended) = (lease.is_some(), lease.map_or(0, |lease| lease.grants.len() as u32));
         self.end_lease(id, LossReason::LeaseClosed);
-        Outcome::Closed(Closed { closed, grants_ended })
+        Outcome::Closed(CloseLeaseOutcome { closed, grants_ended })
     }
 }

@@ -3,70 +3,70 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    ChangeLimits, Found, LEVEL_REFOUND, Limit, LimitChanged, Limits, NAMESPACE_BYTES_MAX, Outcome, Refound, Refusal,
-    SetLimits,
+    BootstrapCluster, ChangeLimits, LEVEL_RESTORE, Limit, LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome,
+    Rejection, RestoreCluster, SetLimits,
 };
 
-use crate::check::is_bad_text;
+use crate::validate::is_invalid_text;
 use crate::{Model, invalid, limit_reached};
 
 /// What is in force for a namespace with limits of its own, and which of them these are.
 #[derive(Debug, Clone)]
-pub(crate) struct OwnLimits {
-    in_force: Limits,
-    own: BTreeSet<Limit>,
+pub(crate) struct LimitOverrides {
+    effective: Limits,
+    overridden: BTreeSet<Limit>,
 }
 
 impl Model {
-    pub(crate) fn found(&mut self, found: &Found) -> Outcome {
-        if !self.founded {
-            self.founded = true;
-            self.next_token = found.counter_start.max(1);
-            self.next_lease = found.counter_start.max(1);
-            self.limits = found.limits.clone();
-            self.level = found.level;
+    pub(crate) fn bootstrap(&mut self, command: &BootstrapCluster) -> Outcome {
+        if !self.is_bootstrapped {
+            self.is_bootstrapped = true;
+            self.next_token = command.counter_start.max(1);
+            self.next_lease = command.counter_start.max(1);
+            self.limits = command.limits.clone();
+            self.level = command.level;
         }
         Outcome::Founded
     }
 
     /// Like `found`, with limits of namespaces, and closed at first.
-    pub(crate) fn refound(&mut self, refound: &Refound) -> Outcome {
-        if !self.founded {
-            self.found(&refound.found);
-            self.level = self.level.max(LEVEL_REFOUND);
-            for (namespace, limits) in refound.own_limits.iter().filter(|(_, limits)| !limits.is_empty()) {
-                let mut in_force = self.limits.clone();
-                limits.iter().for_each(|(limit, value)| set(&mut in_force, *limit, *value));
-                let own = OwnLimits { in_force, own: limits.keys().copied().collect() };
-                self.own_limits.insert(namespace.clone(), own);
+    pub(crate) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
+        if !self.is_bootstrapped {
+            self.bootstrap(&command.found);
+            self.level = self.level.max(LEVEL_RESTORE);
+            for (namespace, limits) in command.own_limits.iter().filter(|(_, limits)| !limits.is_empty()) {
+                let mut effective = self.limits.clone();
+                limits.iter().for_each(|(limit, value)| set_limit(&mut effective, *limit, *value));
+                let overrides = LimitOverrides { effective, overridden: limits.keys().copied().collect() };
+                self.limit_overrides.insert(namespace.clone(), overrides);
             }
-            self.access.take_over(&refound.access, refound.access_required, self.now);
-            self.quiet_until = Some(self.now + refound.quiet_ms);
+            self.access.import_entries(&command.access, command.access_required, self.now);
+            self.grace_period_end = Some(self.now + command.quiet_ms);
         }
         Outcome::Founded
     }
 
-    pub(crate) fn open(&mut self) -> Outcome {
-        if let Some(left_ms) = self.quiet_left_ms().filter(|left| *left > 0) {
-            return Outcome::Refused(Refusal::Quiet { left_ms });
+    pub(crate) fn end_grace_period(&mut self) -> Outcome {
+        if let Some(left_ms) = self.grace_period_left_ms().filter(|left| *left > 0) {
+            return Outcome::Refused(Rejection::Quiet { left_ms });
         }
-        self.quiet_until = None;
+        self.grace_period_end = None;
         Outcome::Done
     }
 
-    pub(crate) fn shorten_quiet(&mut self, until: u64) -> Outcome {
-        self.quiet_until = self.quiet_until.map(|end| end.min(until));
+    pub(crate) fn shorten_grace_period(&mut self, until: u64) -> Outcome {
+        self.grace_period_end = self.grace_period_end.map(|end| end.min(until));
         Outcome::Done
     }
 
     /// The refusal of all new rights while the cluster is closed.
-    pub(crate) fn closed(&self) -> Option<Outcome> {
-        self.quiet_left_ms().map(|left_ms| Outcome::Refused(Refusal::Quiet { left_ms }))
+    pub(crate) fn grace_period_rejection(&self) -> Option<Outcome> {
+        self.grace_period_left_ms().map(|left_ms| Outcome::Refused(Rejection::Quiet { left_ms }))
     }
 
     pub(crate) fn set_level(&mut self, level: u32) -> Outcome {
         if level < self.level {
-            return Outcome::Refused(Refusal::Level { needed: level, level: self.level });
+            return Outcome::Refused(Rejection::Level { needed: level, level: self.level });
         }
         self.level = level;
         Outcome::Done
@@ -88,34 +88,34 @@ impl Model {
             return invalid("limits.ttl_ms_max");
         }
         let Some(namespace) = &set.namespace else {
-            Limit::ALL.into_iter().for_each(|limit| self.set_for_all(limit, limit.of(&set.limits)));
+            Limit::ALL.into_iter().for_each(|limit| self.set_cluster_limit(limit, limit.get(&set.limits)));
             return Outcome::Done;
         };
-        if is_bad_text(namespace, NAMESPACE_BYTES_MAX) {
+        if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) {
             return invalid("namespace");
         }
-        let own = OwnLimits { in_force: set.limits.clone(), own: Limit::ALL.into() };
-        self.put_own(namespace, own).unwrap_or(Outcome::Done)
+        let overrides = LimitOverrides { effective: set.limits.clone(), overridden: Limit::ALL.into() };
+        self.set_limit_overrides(namespace, overrides).unwrap_or(Outcome::Done)
     }
 
     /// Sets a limit of the cluster, and of the namespaces that follow it there.
-    fn set_for_all(&mut self, limit: Limit, value: u64) {
-        set(&mut self.limits, limit, value);
-        let followers = self.own_limits.values_mut().filter(|known| !known.own.contains(&limit));
-        followers.for_each(|known| set(&mut known.in_force, limit, value));
+    fn set_cluster_limit(&mut self, limit: Limit, value: u64) {
+        set_limit(&mut self.limits, limit, value);
+        let inheriting = self.limit_overrides.values_mut().filter(|overrides| !overrides.overridden.contains(&limit));
+        inheriting.for_each(|overrides| set_limit(&mut overrides.effective, limit, value));
     }
 
     /// Replaces the limits of a namespace. Returns the refusal if there are too many such namespaces.
-    fn put_own(&mut self, namespace: &str, own: OwnLimits) -> Option<Outcome> {
-        if own.own.is_empty() {
-            self.own_limits.remove(namespace);
+    fn set_limit_overrides(&mut self, namespace: &str, overrides: LimitOverrides) -> Option<Outcome> {
+        if overrides.overridden.is_empty() {
+            self.limit_overrides.remove(namespace);
             return None;
         }
         let max = self.bounds.limited_namespaces_max;
-        if !self.own_limits.contains_key(namespace) && self.own_limits.len() >= max {
+        if !self.limit_overrides.contains_key(namespace) && self.limit_overrides.len() >= max {
             return Some(limit_reached("limited_namespaces_max", max as u64));
         }
-        self.own_limits.insert(namespace.to_owned(), own);
+        self.limit_overrides.insert(namespace.to_owned(), overrides);
         None
     }
 
@@ -123,52 +123,56 @@ impl Model {
         if change.changes.is_empty() || change.changes.len() > 14 {
             return invalid("changes");
         }
-        for (at, one) in change.changes.iter().enumerate() {
-            let (lowest, highest) = range(one.limit);
-            if one.value.map_or(change.namespace.is_none(), |value| value < lowest || value > highest) {
-                return invalid(format!("changes[{at}].value"));
+        for (index, requested) in change.changes.iter().enumerate() {
+            let (lowest, highest) = allowed_range(requested.limit);
+            if requested.value.map_or(change.namespace.is_none(), |value| value < lowest || value > highest) {
+                return invalid(format!("changes[{index}].value"));
             }
         }
         let (before, now) = match &change.namespace {
             None => {
                 let before = self.limits.clone();
-                for one in &change.changes {
-                    one.value.into_iter().for_each(|value| self.set_for_all(one.limit, value));
+                for requested in &change.changes {
+                    requested.value.into_iter().for_each(|value| self.set_cluster_limit(requested.limit, value));
                 }
                 (before, self.limits.clone())
             }
-            Some(namespace) if is_bad_text(namespace, NAMESPACE_BYTES_MAX) => return invalid("namespace"),
+            Some(namespace) if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) => return invalid("namespace"),
             Some(namespace) => {
                 let before = self.limits_of(namespace).clone();
-                let of_cluster = OwnLimits { in_force: self.limits.clone(), own: BTreeSet::new() };
-                let mut known = self.own_limits.get(namespace).cloned().unwrap_or(of_cluster);
-                for one in &change.changes {
-                    if one.value.is_some() {
-                        known.own.insert(one.limit);
+                let inherited = LimitOverrides { effective: self.limits.clone(), overridden: BTreeSet::new() };
+                let mut overrides = self.limit_overrides.get(namespace).cloned().unwrap_or(inherited);
+                for requested in &change.changes {
+                    if requested.value.is_some() {
+                        overrides.overridden.insert(requested.limit);
                     } else {
-                        known.own.remove(&one.limit);
+                        overrides.overridden.remove(&requested.limit);
                     }
-                    set(&mut known.in_force, one.limit, one.value.unwrap_or(one.limit.of(&self.limits)));
+                    set_limit(
+                        &mut overrides.effective,
+                        requested.limit,
+                        requested.value.unwrap_or(requested.limit.get(&self.limits)),
+                    );
                 }
-                if let Some(refusal) = self.put_own(namespace, known) {
-                    return refusal;
+                if let Some(rejection) = self.set_limit_overrides(namespace, overrides) {
+                    return rejection;
                 }
                 (before, self.limits_of(namespace).clone())
             }
         };
-        let changed = |limit: Limit| LimitChanged { limit, before: limit.of(&before), now: limit.of(&now) };
-        Outcome::LimitsChanged(change.changes.iter().map(|one| changed(one.limit)).collect())
+        let changed = |limit: Limit| LimitChangeOutcome { limit, before: limit.get(&before), now: limit.get(&now) };
+        Outcome::LimitsChanged(change.changes.iter().map(|requested| changed(requested.limit)).collect())
     }
 
     /// Limits in force for a namespace.
     #[must_use]
     pub fn limits_of(&self, namespace: &str) -> &Limits {
-        self.own_limits.get(namespace).map_or(&self.limits, |known| &known.in_force)
+        self.limit_overrides.get(namespace).map_or(&self.limits, |overrides| &overrides.effective)
     }
 }
 
 /// The lowest and the highest value that a limit can be set to.
-fn range(limit: Limit) -> (u64, u64) {
+fn allowed_range(limit: Limit) -> (u64, u64) {
     match limit {
         Limit::NameBytesMax => (64, 512),
         Limit::OwnerBytesMax => (128, 256),
@@ -187,22 +191,22 @@ fn range(limit: Limit) -> (u64, u64) {
     }
 }
 
-fn set(limits: &mut Limits, limit: Limit, value: u64) {
-    let short = value as u32;
+fn set_limit(limits: &mut Limits, limit: Limit, value: u64) {
+    let value_u32 = value as u32;
     match limit {
-        Limit::NameBytesMax => limits.name_bytes_max = short,
-        Limit::OwnerBytesMax => limits.owner_bytes_max = short,
-        Limit::ActorBytesMax => limits.actor_bytes_max = short,
-        Limit::ReasonBytesMax => limits.reason_bytes_max = short,
-        Limit::MetadataBytesMax => limits.metadata_bytes_max = short,
-        Limit::ValueBytesMax => limits.value_bytes_max = short,
+        Limit::NameBytesMax => limits.name_bytes_max = value_u32,
+        Limit::OwnerBytesMax => limits.owner_bytes_max = value_u32,
+        Limit::ActorBytesMax => limits.actor_bytes_max = value_u32,
+        Limit::ReasonBytesMax => limits.reason_bytes_max = value_u32,
+        Limit::MetadataBytesMax => limits.metadata_bytes_max = value_u32,
+        Limit::ValueBytesMax => limits.value_bytes_max = value_u32,
         Limit::TtlMsMin => limits.ttl_ms_min = value,
         Limit::TtlMsMax => limits.ttl_ms_max = value,
         Limit::WaitMsMax => limits.wait_ms_max = value,
         Limit::LockDelayMsMax => limits.lock_delay_ms_max = value,
         Limit::LeasesMax => limits.leases_max = value,
-        Limit::LocksPerLeaseMax => limits.locks_per_lease_max = short,
-        Limit::LocksPerAcquireMax => limits.locks_per_acquire_max = short,
-        Limit::WaitersPerLockMax => limits.waiters_per_lock_max = short,
+        Limit::LocksPerLeaseMax => limits.locks_per_lease_max = value_u32,
+        Limit::LocksPerAcquireMax => limits.locks_per_acquire_max = value_u32,
+        Limit::WaitersPerLockMax => limits.waiters_per_lock_max = value_u32,
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    FencingToken, HELD_HOLDERS_MAX, HolderView, LISTED_MAX, LeaseId, LockView, LogTime, LossReason, LossView,
+    FencingToken, HOLDER_LIST_LEN_MAX, HolderView, LISTED_MAX, LeaseId, LockView, LogTime, LossReason, LossView,
     OpenSession, RequestId, RequestView, SessionGrantView, SessionView, TokenView, WaiterView,
 };
 
 use crate::Model;
-use crate::losses::Loss;
+use crate::end_records::LossRecord;
 use crate::rows::{Grant, LockKey, RequestState, Waiter};
 
 impl Model {
@@ -39,41 +39,47 @@ impl Model {
     /// The earliest deadline of anything, the end of a quiet time included.
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
-        let quiet = self.quiet_until.filter(|until| *until >= self.now);
-        self.tables.earliest().map(|(deadline, _)| *deadline).into_iter().chain(quiet).min().map(LogTime)
+        let grace_period_end = self.grace_period_end.filter(|until| *until >= self.now);
+        self.tables
+            .earliest_deadline()
+            .map(|(deadline, _)| *deadline)
+            .into_iter()
+            .chain(grace_period_end)
+            .min()
+            .map(LogTime)
     }
 
     /// How long the cluster stays closed at least. None: it is open.
     #[must_use]
-    pub fn quiet_left_ms(&self) -> Option<u64> {
-        self.quiet_until.map(|until| (until + 1).saturating_sub(self.now))
+    pub fn grace_period_left_ms(&self) -> Option<u64> {
+        self.grace_period_end.map(|until| (until + 1).saturating_sub(self.now))
     }
 
     /// Every grant, in token order: its token, its namespace and name.
-    pub fn held(&self) -> impl Iterator<Item = (FencingToken, &str, &str)> {
+    pub fn held_locks(&self) -> impl Iterator<Item = (FencingToken, &str, &str)> {
         self.tables.grants.iter().map(|(token, grant)| (FencingToken(*token), &*grant.lock.0, &*grant.lock.1))
     }
 
     /// A grant.
     #[must_use]
     pub fn grant(&self, token: FencingToken) -> Option<HolderView> {
-        self.tables.grants.get(&token.0).map(|grant| self.holder(token.0, grant))
+        self.tables.grants.get(&token.0).map(|grant| self.holder_view(token.0, grant))
     }
 
     /// The lock that a token is remembered to have been lost by: its namespace and name.
     #[must_use]
-    pub fn lost_lock(&self, token: FencingToken) -> Option<(String, String)> {
-        self.tables.losses.lock_of(token.0).cloned()
+    pub fn lock_of_lost_token(&self, token: FencingToken) -> Option<(String, String)> {
+        self.tables.losses.lock_of_token(token.0).cloned()
     }
 
     /// Tokens of the grants that hang on a lease.
-    pub fn tokens_under(&self, lease: LeaseId) -> impl Iterator<Item = FencingToken> {
+    pub fn tokens_of_lease(&self, lease: LeaseId) -> impl Iterator<Item = FencingToken> {
         self.tables.leases.get(&lease).into_iter().flat_map(|lease| &lease.grants).map(|token| FencingToken(*token))
     }
 
     /// The command that opened a session which is still open.
     #[must_use]
-    pub fn opened_as(&self, session: LeaseId) -> Option<&OpenSession> {
+    pub fn open_session_command(&self, session: LeaseId) -> Option<&OpenSession> {
         self.tables.leases.get(&session)?.session.as_ref()
     }
 
@@ -90,14 +96,14 @@ impl Model {
 
     /// How often a lease was renewed.
     #[must_use]
-    pub fn renewals(&self, lease: LeaseId) -> u32 {
-        self.tables.leases.get(&lease).map_or(0, |lease| lease.renewals)
+    pub fn renewal_count(&self, lease: LeaseId) -> u32 {
+        self.tables.leases.get(&lease).map_or(0, |lease| lease.renewal_count)
     }
 
     /// Why a lease ended, where remembered.
     #[must_use]
-    pub fn lease_end(&self, lease: LeaseId) -> Option<LossReason> {
-        let released = self.tables.released.contains(&lease) && self.is_release_remembered(lease);
+    pub fn lease_end_reason(&self, lease: LeaseId) -> Option<LossReason> {
+        let released = self.tables.released_leases.contains(&lease) && self.is_release_retained(lease);
         self.tables.lease_ends.reason(lease).or(released.then_some(LossReason::Released))
     }
 
@@ -106,14 +112,16 @@ impl Model {
     pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
         let key = (namespace.to_owned(), name.to_owned());
         let holders: Vec<HolderView> =
-            self.tables.holders(&key).map(|(token, grant)| self.holder(token, grant)).collect();
+            self.tables.holders(&key).map(|(token, grant)| self.holder_view(token, grant)).collect();
         let queue = self.tables.queue(&key).zip(1..);
         let waiters: Vec<WaiterView> =
-            queue.map(|((_, waiter), position)| self.waiter(waiter, name, position)).collect();
-        let last_lost = self.tables.losses.of_lock(&key).map(|loss| self.loss(loss));
-        let known =
-            !holders.is_empty() || !waiters.is_empty() || last_lost.is_some() || self.tables.delays.contains_key(&key);
-        known.then(|| LockView {
+            queue.map(|((_, waiter), position)| self.waiter_view(waiter, name, position)).collect();
+        let last_lost = self.tables.losses.get_by_lock(&key).map(|loss| self.loss_view(loss));
+        let exists = !holders.is_empty()
+            || !waiters.is_empty()
+            || last_lost.is_some()
+            || self.tables.lock_delays.contains_key(&key);
+        exists.then(|| LockView {
             namespace: key.0.clone(),
             name: key.1.clone(),
             waiter_count: waiters.len(),
@@ -128,28 +136,30 @@ impl Model {
     /// Locks of a namespace with a holder, a waiter or a lock-delay, in name order.
     #[must_use]
     pub fn locks(&self, namespace: &str) -> Vec<LockView> {
-        let keys: BTreeSet<&LockKey> = self.tables.locks.keys().chain(self.tables.delays.keys()).collect();
+        let keys: BTreeSet<&LockKey> = self.tables.locks.keys().chain(self.tables.lock_delays.keys()).collect();
         keys.into_iter().filter(|key| key.0 == namespace).filter_map(|key| self.lock(&key.0, &key.1)).collect()
     }
 
     pub(crate) fn delay_left_ms(&self, key: &LockKey) -> u64 {
         // It runs until its last millisecond is over.
-        self.tables.delays.get(key).map_or(0, |delay| (delay.until + 1).saturating_sub(self.now))
+        self.tables.lock_delays.get(key).map_or(0, |delay| (delay.until + 1).saturating_sub(self.now))
     }
 
     /// The holders that a refusal lists.
-    pub(crate) fn held_by(&self, key: &LockKey) -> Vec<HolderView> {
-        let holders = self.tables.holders(key).take(HELD_HOLDERS_MAX);
-        holders.map(|(token, grant)| HolderView { principal: String::new(), ..self.holder(token, grant) }).collect()
+    pub(crate) fn listed_holders(&self, key: &LockKey) -> Vec<HolderView> {
+        let holders = self.tables.holders(key).take(HOLDER_LIST_LEN_MAX);
+        holders
+            .map(|(token, grant)| HolderView { principal: String::new(), ..self.holder_view(token, grant) })
+            .collect()
     }
 
-    fn holder(&self, token: u64, grant: &Grant) -> HolderView {
+    fn holder_view(&self, token: u64, grant: &Grant) -> HolderView {
         HolderView {
             token: FencingToken(token),
             owner: grant.owner.clone(),
             lease: grant.lease,
             mode: grant.mode,
-            held_ms: self.now - grant.since,
+            held_ms: self.now - grant.granted_at,
             left_ms: self.lease_left_ms(grant.lease).unwrap_or(0),
             metadata: grant.metadata.clone(),
             actor: grant.actor.clone().unwrap_or_default(),
@@ -159,24 +169,24 @@ impl Model {
         }
     }
 
-    fn waiter(&self, waiter: &Waiter, name: &str, position: u32) -> WaiterView {
+    fn waiter_view(&self, waiter: &Waiter, name: &str, position: u32) -> WaiterView {
         let claim = &waiter.claim;
         WaiterView {
             position,
             request: claim.request,
             owner: claim.owner.clone(),
-            mode: claim.mode_at(name),
-            waited_ms: self.now - waiter.since,
+            mode: claim.mode_for(name),
+            waited_ms: self.now - waiter.queued_at,
             left_ms: waiter.deadline.saturating_sub(self.now),
             lease: claim.lease(),
             actor: claim.actor.clone().unwrap_or_default(),
             metadata: claim.metadata.clone(),
-            converts: claim.converts().map(FencingToken),
+            converted_token: claim.converted_token().map(FencingToken),
         }
     }
 
-    fn loss(&self, loss: &Loss) -> LossView {
-        let Loss { token, reason, note, at } = loss;
+    fn loss_view(&self, loss: &LossRecord) -> LossView {
+        let LossRecord { token, reason, note, at } = loss;
         LossView { token: FencingToken(*token), reason: *reason, note: note.clone(), ago_ms: self.now - at }
     }
 
@@ -196,11 +206,11 @@ impl Model {
             metadata: open.metadata.clone(),
             ttl_ms: lease.ttl_ms,
             left_ms: lease.deadline.saturating_sub(self.now),
-            open_ms: self.now - lease.since,
+            open_ms: self.now - lease.created_at,
             grants: grants.take(LISTED_MAX).collect(),
             grant_count: lease.grants.len(),
             waits: lease.waiters.len(),
-            forced: lease.forced,
+            forced: lease.forced_releases,
         })
     }
 
@@ -208,16 +218,16 @@ impl Model {
     #[must_use]
     pub fn check_token(&self, namespace: &str, name: &str, token: FencingToken) -> TokenView {
         let key = (namespace.to_owned(), name.to_owned());
-        if self.check_authority(&key, token.0).is_err() {
-            return TokenView::Foreign;
+        if self.check_token_matches_lock(&key, token.0).is_err() {
+            return TokenView::Invalid;
         }
         match self.tables.grants.get(&token.0) {
             Some(grant) => {
                 TokenView::Current { mode: grant.mode, left_ms: self.lease_left_ms(grant.lease).unwrap_or(0) }
             }
             None => {
-                let loss = self.tables.losses.of_lock(&key).filter(|loss| loss.token == token.0);
-                TokenView::Past { loss: loss.map(|loss| self.loss(loss)) }
+                let loss = self.tables.losses.get_by_lock(&key).filter(|loss| loss.token == token.0);
+                TokenView::Ended { loss: loss.map(|loss| self.loss_view(loss)) }
             }
         }
     }
@@ -225,12 +235,12 @@ impl Model {
     /// What became of a request. A request that was refused has had no effect, so it is unknown here.
     #[must_use]
     pub fn request(&self, id: RequestId) -> RequestView {
-        let Some(record) = self.tables.records.get(&id) else { return RequestView::Unknown };
+        let Some(record) = self.tables.requests.get(&id) else { return RequestView::Unknown };
         let attempt = record.attempt;
         match &record.state {
             RequestState::Waiting(_) => RequestView::Waiting { attempt },
-            RequestState::Granted { .. } => RequestView::Granted { attempt, granted: self.granted(id) },
-            RequestState::Held { .. } | RequestState::Refused { .. } => RequestView::Unknown,
+            RequestState::Granted { .. } => RequestView::Granted { attempt, granted: self.grant_outcome(id) },
+            RequestState::Held { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
             RequestState::Ended { ended, .. } => RequestView::Ended { attempt, ended: *ended },
         }
     }

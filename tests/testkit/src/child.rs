@@ -11,7 +11,7 @@ use crate::clock::Moment;
 
 /// The cargo that runs this, or the one on the path, without the variables that describe the running package. The build
 /// script of `ring` watches those, so everything above `ring` would be built again, and once more by the next cargo.
-pub(crate) fn cargo() -> std::process::Command {
+pub(crate) fn cargo_command() -> std::process::Command {
     let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
@@ -24,8 +24,8 @@ pub(crate) fn cargo() -> std::process::Command {
 }
 
 /// Runs it in a process group of its own, and ends the whole group with it. No status: it was killed at the limit.
-pub(crate) async fn run_to_end(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
-    let began = Moment::now();
+pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
+    let started = Moment::now();
     let mut child = command
         .stdin(std::process::Stdio::null())
         .process_group(0)
@@ -37,7 +37,7 @@ pub(crate) async fn run_to_end(command: &mut Command, limit: Duration) -> Result
         Ok(status) => Some(status?),
         Err(_) => None,
     };
-    let took = began.elapsed();
+    let elapsed = started.elapsed();
     if let Some(group) = group {
         // Nobody is left in it, mostly.
         let _ = kill_process_group(group, Signal::KILL);
@@ -45,5 +45,5 @@ pub(crate) async fn run_to_end(command: &mut Command, limit: Duration) -> Result
     if status.is_none() {
         child.wait().await?;
     }
-    Ok((status, took))
+    Ok((status, elapsed))
 }

@@ -14,15 +14,15 @@ pub struct NodeLog {
     /// Which node.
     pub node: u64,
     /// In index order. The first ones may be missing: purged behind a snapshot. Logs of one cluster may share them.
-    pub entries: Vec<Arc<Entry>>,
+    pub entries: Vec<Arc<DumpEntry>>,
     /// The snapshot that they follow, under the id of the last entry that it includes. None: they were replayed from
     /// nothing.
-    pub snapshot: Option<Entry>,
+    pub snapshot: Option<DumpEntry>,
 }
 
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Entry {
+pub struct DumpEntry {
     /// Log index.
     pub index: u64,
     /// Raft term of the leader under which it lies in the log.
@@ -30,7 +30,7 @@ pub struct Entry {
     /// That leader.
     pub leader: u64,
     /// What it is.
-    pub kind: Kind,
+    pub kind: DumpEntryKind,
     /// The stamp of log time.
     #[serde(default)]
     pub at: Option<u64>,
@@ -43,20 +43,20 @@ pub struct Entry {
     #[serde(default)]
     pub commands: Vec<Command>,
     /// One for each command.
-    #[serde(default, deserialize_with = "null_is_nothing")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub outcomes: Vec<Outcome>,
     /// Log time after the entry.
-    #[serde(default, deserialize_with = "null_is_nothing")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub now: u64,
     /// State hash after the entry. Empty: the entry lies before the snapshot that the replay began with.
-    #[serde(default, deserialize_with = "null_is_nothing")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub hash: String,
 }
 
 /// What an entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum DumpEntryKind {
     /// A batch of commands with a stamp.
     Normal,
     /// A new leader's first entry.
@@ -67,11 +67,11 @@ pub enum Kind {
     Snapshot,
 }
 
-fn null_is_nothing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-impl Entry {
+impl DumpEntry {
     /// Its place in the log.
     #[must_use]
     pub fn id(&self) -> EntryId {
@@ -81,61 +81,62 @@ impl Entry {
     /// Whether its stamp moves log time.
     #[must_use]
     pub fn is_stamped_by_its_leader(&self) -> bool {
-        self.kind == Kind::Normal && self.stamped == Some(self.id().leader)
+        self.kind == DumpEntryKind::Normal && self.stamped == Some(self.id().leader)
     }
 }
 
 impl NodeLog {
     /// Reads the output of `leasehold debug log`. Entries that it could not replay are left out.
     pub fn read(node: u64, from: impl BufRead) -> io::Result<Self> {
-        Self::read_beside(node, from, &[])
+        Self::read_deduplicated(node, from, &[])
     }
 
     /// The same. What the logs of other nodes have already is not kept twice: of a long run they would not fit into
     /// memory.
-    pub fn read_beside(node: u64, from: impl BufRead, others: &[Self]) -> io::Result<Self> {
+    pub fn read_deduplicated(node: u64, from: impl BufRead, others: &[Self]) -> io::Result<Self> {
         let (mut entries, mut snapshot) = (Vec::new(), None);
         for line in from.lines() {
             let line = line?;
-            let entry: Entry = serde_json::from_str(&line)
+            let entry: DumpEntry = serde_json::from_str(&line)
                 .map_err(|error| io::Error::other(format!("node {node}, `{line}`: {error}")))?;
-            if entry.kind == Kind::Snapshot {
+            if entry.kind == DumpEntryKind::Snapshot {
                 snapshot = Some(entry);
             } else if !entry.hash.is_empty() {
-                let known = others.iter().filter_map(|log| log.at(entry.index)).find(|known| ***known == entry);
-                entries.push(known.cloned().unwrap_or_else(|| Arc::new(entry)));
+                let shared =
+                    others.iter().filter_map(|log| log.entry_at(entry.index)).find(|shared| ***shared == entry);
+                entries.push(shared.cloned().unwrap_or_else(|| Arc::new(entry)));
             }
         }
         Ok(Self { node, entries, snapshot })
     }
 
     /// The committed entries.
-    pub fn committed(&self) -> impl Iterator<Item = &Entry> {
+    pub fn committed(&self) -> impl Iterator<Item = &DumpEntry> {
         self.entries.iter().map(|entry| &**entry).filter(|entry| entry.committed)
     }
 
     /// What the node has come to, as far as that is known to be committed: after its last entry, or in a snapshot that
     /// no entry follows.
     #[must_use]
-    pub fn end(&self) -> Option<&Entry> {
+    pub fn last_committed(&self) -> Option<&DumpEntry> {
         self.committed().last().into_iter().chain(&self.snapshot).max_by_key(|end| end.index)
     }
 
     /// The entry of this index.
     #[must_use]
-    pub fn at(&self, index: u64) -> Option<&Arc<Entry>> {
-        let at = self.entries.binary_search_by_key(&index, |entry| entry.index).ok()?;
-        self.entries.get(at)
+    pub fn entry_at(&self, index: u64) -> Option<&Arc<DumpEntry>> {
+        let position = self.entries.binary_search_by_key(&index, |entry| entry.index).ok()?;
+        self.entries.get(position)
     }
 
     /// What one node knows to be committed is so on all that have the same entry: a node that was killed may not have
     /// noted it.
-    pub fn share_commits(logs: &mut [Self]) {
+    pub fn propagate_commits(logs: &mut [Self]) {
         let last = logs.iter().filter_map(|log| log.committed().last()).max_by_key(|entry| entry.index);
         let Some((index, term)) = last.map(|entry| (entry.index, entry.term)) else { return };
         for log in logs {
             // Logs that agree in one entry agree in all before it (Raft, log matching).
-            if log.at(index).is_some_and(|entry| entry.term == term) {
+            if log.entry_at(index).is_some_and(|entry| entry.term == term) {
                 for entry in log.entries.iter_mut().filter(|entry| entry.index <= index && !entry.committed) {
                     Arc::make_mut(entry).committed = true;
                 }
@@ -145,7 +146,7 @@ impl NodeLog {
 
     /// Whether it begins with the cluster's first entry, so that it can be replayed from nothing.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.entries.first().is_some_and(|entry| entry.index <= 1)
     }
 }
@@ -153,15 +154,15 @@ impl NodeLog {
 #[cfg(test)]
 mod tests {
     use leasehold_state_machine::{
-        Cancelled, Closed, FencingToken, LeaseId, LeaseRequest, LossReason, Mode, Operation, Released, Renewed,
-        ValueSet,
+        CancelOutcome, CloseLeaseOutcome, FencingToken, LeaseId, LeaseRequest, LossReason, Mode, Operation,
+        ReleaseOutcome, RenewOutcome, SetValueOutcome,
     };
 
     use super::*;
 
     /// Written by hand, once: a change of the state machine's types that changes the text fails here, as people and
     /// tools read it.
-    const LINE: &str = r#"{"index":7,"term":2,"leader":3,"kind":"normal","at":50,"stamped":{"term":2,"node":3},"committed":true,
+    const GOLDEN_ENTRY: &str = r#"{"index":7,"term":2,"leader":3,"kind":"normal","at":50,"stamped":{"term":2,"node":3},"committed":true,
 "commands":[
  {"principal":null,"not_after":99,"operation":{"Acquire":{"request":{"client":18446744073709551615,"counter":1},"attempt":2,
   "lowest_unanswered":1,"namespace":"app","locks":[{"name":"a","mode":"Exclusive"},{"name":"b","mode":"Shared"},
@@ -193,23 +194,23 @@ mod tests {
 "now":50,"hash":"00ff"}"#;
 
     #[test]
-    fn the_text_of_the_log_is_what_it_always_was() {
-        let line = LINE.replace('\n', "");
+    fn dump_format_matches_golden_entry() {
+        let line = GOLDEN_ENTRY.replace('\n', "");
         let log = NodeLog::read(1, line.as_bytes()).unwrap();
         let entry = &log.entries[0];
-        assert_eq!((entry.index, entry.now, entry.kind), (7, 50, Kind::Normal));
+        assert_eq!((entry.index, entry.now, entry.kind), (7, 50, DumpEntryKind::Normal));
         assert!(entry.is_stamped_by_its_leader());
         let Operation::Acquire(acquire) = &entry.commands[0].operation else { panic!("an acquire") };
         assert_eq!(acquire.lease, LeaseRequest::Session { session: LeaseId(u128::MAX) });
         assert_eq!(acquire.locks[2].mode, Mode::Permits { permits: 2, limit: 3 });
-        let released = Released { released: false, reason: Some(LossReason::Forced), still_held: false };
+        let released = ReleaseOutcome { released: false, reason: Some(LossReason::Forced), still_held: false };
         assert_eq!(entry.outcomes[1], Outcome::Released(vec![released]));
         let Outcome::Renewed(renewed) = &entry.outcomes[2] else { panic!("a renewal") };
-        assert_eq!(renewed[2], Renewed::Untouched);
-        assert_eq!(entry.outcomes[3], Outcome::Closed(Closed { closed: true, grants_ended: 1 }));
-        let kept = Cancelled::Kept { token: FencingToken(6), mode: Mode::Shared };
+        assert_eq!(renewed[2], RenewOutcome::Untouched);
+        assert_eq!(entry.outcomes[3], Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 1 }));
+        let kept = CancelOutcome::Kept { token: FencingToken(6), mode: Mode::Shared };
         assert_eq!(entry.outcomes[4], Outcome::Cancelled(kept));
-        assert_eq!(entry.outcomes[5], Outcome::ValueSet(ValueSet::Conflict { version: 3 }));
+        assert_eq!(entry.outcomes[5], Outcome::ValueSet(SetValueOutcome::Conflict { version: 3 }));
         // And back: what is written now is what was read.
         let again = serde_json::to_string(&entry.commands).unwrap() + &serde_json::to_string(&entry.outcomes).unwrap();
         let between =
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_node_knows_to_be_committed_is_so_on_the_others() {
+    fn commit_index_propagates_to_matching_logs() {
         let line = |index: u64, committed: bool| {
             format!(
                 r#"{{"index":{index},"term":1,"leader":1,"kind":"blank","committed":{committed},"now":0,"hash":"0"}}"#
@@ -229,21 +230,21 @@ mod tests {
         let log = |node, lines: &[String]| NodeLog::read(node, lines.join("\n").as_bytes()).unwrap();
         let mut logs =
             [log(1, &[line(1, true), line(2, true), line(3, false)]), log(2, &[line(1, false), line(2, false)])];
-        NodeLog::share_commits(&mut logs);
+        NodeLog::propagate_commits(&mut logs);
         assert_eq!(logs.map(|log| log.committed().count()), [2, 2]);
     }
 
     /// Seen in chaos: two of three nodes had just written a snapshot at their last entry, and seemed to have come to
     /// nothing.
     #[test]
-    fn a_node_has_come_to_its_snapshot_where_no_entry_follows() {
+    fn last_committed_is_snapshot_if_no_entry_follows() {
         let line = |index: u64, kind: &str, hash: &str| {
             format!(
                 r#"{{"index":{index},"term":1,"leader":1,"kind":"{kind}","committed":true,"outcomes":null,"now":0,"hash":{hash}}}"#
             )
         };
         let log = |lines: &[String]| NodeLog::read(1, lines.join("\n").as_bytes()).unwrap();
-        let end = |log: &NodeLog| log.end().map(|end| (end.index, end.hash.clone()));
+        let end = |log: &NodeLog| log.last_committed().map(|end| (end.index, end.hash.clone()));
         let mut lines = vec![line(8, "snapshot", "\"08\""), line(7, "blank", "null"), line(8, "blank", "null")];
         let ended = log(&lines);
         assert_eq!((ended.entries.len(), end(&ended)), (0, Some((8, "08".into()))));
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_agree_share_their_entries() {
+    fn identical_entries_are_shared_between_logs() {
         let line = |index: u64, hash: &str| {
             format!(
                 r#"{{"index":{index},"term":1,"leader":1,"kind":"blank","committed":true,"now":0,"hash":"{hash}"}}"#
@@ -262,9 +263,9 @@ mod tests {
         };
         let text = |hash| [line(1, "0"), line(2, hash)].join("\n");
         let first = [NodeLog::read(1, text("0").as_bytes()).unwrap()];
-        let second = NodeLog::read_beside(2, text("1").as_bytes(), &first).unwrap();
-        let same = |index| Arc::ptr_eq(first[0].at(index).unwrap(), second.at(index).unwrap());
+        let second = NodeLog::read_deduplicated(2, text("1").as_bytes(), &first).unwrap();
+        let same = |index| Arc::ptr_eq(first[0].entry_at(index).unwrap(), second.entry_at(index).unwrap());
         assert_eq!((same(1), same(2)), (true, false));
-        assert_eq!(second.at(2).unwrap().hash, "1");
+        assert_eq!(second.entry_at(2).unwrap().hash, "1");
     }
 }

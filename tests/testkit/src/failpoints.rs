@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Name of the variable that arms failpoints from the start of a node: `NAME=ACTION;NAME=ACTION`.
-pub const VARIABLE: &str = "LEASEHOLD_FAILPOINTS";
+pub const FAILPOINTS_ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
 /// A node answers this fast, or not at all.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// One failpoint as a node tells it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -31,20 +31,20 @@ pub struct Failpoint {
 
 /// Sets and reads the failpoints of one node.
 #[derive(Debug, Clone)]
-pub struct Failpoints {
+pub struct FailpointClient {
     address: String,
 }
 
-impl Failpoints {
+impl FailpointClient {
     /// Of the node whose HTTP listener is at `address`.
     #[must_use]
-    pub fn at(address: impl Into<String>) -> Self {
+    pub fn new(address: impl Into<String>) -> Self {
         Self { address: address.into() }
     }
 
     /// All failpoints that the binary has.
     pub async fn list(&self) -> Result<Vec<Failpoint>> {
-        let text = self.call("GET", "/failpoints", "").await?;
+        let text = self.request("GET", "/failpoints", "").await?;
         serde_json::from_str(&text).with_context(|| format!("a list of failpoints: {text}"))
     }
 
@@ -64,32 +64,32 @@ impl Failpoints {
     /// left out but reported as done: an fsync that does nothing). `,after=N` leaves the first N out, `,times=N` ends
     /// it after N. An error that the node cannot return from there, or a step that cannot be left out, is refused.
     pub async fn set(&self, name: &str, action: &str) -> Result<()> {
-        self.call("PUT", &format!("/failpoints/{name}"), action).await.map(drop)
+        self.request("PUT", &format!("/failpoints/{name}"), action).await.map(drop)
     }
 
     /// All of them off; whatever was paused goes on.
     pub async fn clear(&self) -> Result<()> {
-        self.call("DELETE", "/failpoints", "").await.map(drop)
+        self.request("DELETE", "/failpoints", "").await.map(drop)
     }
 
-    async fn call(&self, method: &str, path: &str, body: &str) -> Result<String> {
-        let call = self.exchange(method, path, body);
-        let answer = tokio::time::timeout(ANSWER_MAX, call).await;
-        answer.with_context(|| format!("no answer to {method} {path} within {ANSWER_MAX:?}"))?
+    async fn request(&self, method: &str, path: &str, body: &str) -> Result<String> {
+        let call = self.send_request(method, path, body);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
+        response.with_context(|| format!("no answer to {method} {path} within {RESPONSE_TIMEOUT:?}"))?
     }
 
-    async fn exchange(&self, method: &str, path: &str, body: &str) -> Result<String> {
+    async fn send_request(&self, method: &str, path: &str, body: &str) -> Result<String> {
         let mut stream = TcpStream::connect(&self.address).await?;
         let (host, length) = (&self.address, body.len());
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
         );
         stream.write_all((head + body).as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        let Some((head, body)) = answer.split_once("\r\n\r\n") else {
-            bail!("{method} {path}: no whole answer: {answer}")
+        let mut response = Vec::new();
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+        let response = String::from_utf8_lossy(&response).into_owned();
+        let Some((head, body)) = response.split_once("\r\n\r\n") else {
+            bail!("{method} {path}: no whole answer: {response}")
         };
         let status = head.lines().next().unwrap_or_default();
         ensure!(

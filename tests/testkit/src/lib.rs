@@ -12,15 +12,15 @@
 //! - [`seeded`] breaks one rule of the product at a time, to see whether the tests notice.
 //! - [`evidence`] runs everything that takes too long for each commit, in slices.
 
-mod audit;
-mod callers;
+mod access_changes;
 pub mod chaos;
 pub mod checker;
 mod child;
 pub mod clients;
 pub mod clock;
 pub mod cluster;
-pub mod damage;
+pub mod corruption;
+mod cpu;
 pub mod disk;
 pub mod dump;
 pub mod evidence;
@@ -28,13 +28,13 @@ pub mod failover;
 pub mod failpoints;
 pub mod heal;
 pub mod history;
-pub mod numbers;
-mod processors;
+pub mod percentiles;
 pub mod seeded;
 pub mod sim;
+mod token_audit;
 pub mod workload;
 
 /// Reports a test that did not run. It writes past the harness, which hides what a passing test prints.
-pub fn report_skipped(why: &str) {
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes());
+pub fn report_skipped(reason: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {reason}\n").as_bytes());
 }

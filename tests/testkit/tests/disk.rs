@@ -6,17 +6,17 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use leasehold_testkit::disk::{Disk, remove_left_over, skipped};
+use leasehold_testkit::disk::{Disk, remove_leftover_disks, skip_without_disks};
 
-const BYTES: u64 = 16 << 20;
+const DISK_BYTES: u64 = 16 << 20;
 
 #[test]
-fn power_cut_loses_what_was_not_synced_and_nothing_else() {
-    if skipped("power_cut_loses_what_was_not_synced_and_nothing_else").unwrap() {
+fn power_cut_loses_only_unsynced_data() {
+    if skip_without_disks("power_cut_loses_only_unsynced_data").unwrap() {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let mut disk = Disk::create(folder.path(), "a", BYTES).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut disk = Disk::create(dir.path(), "a", DISK_BYTES).unwrap();
     let synced = disk.path().join("synced");
     let mut file = File::create(&synced).unwrap();
     file.write_all(b"first").unwrap();
@@ -24,23 +24,23 @@ fn power_cut_loses_what_was_not_synced_and_nothing_else() {
     file.write_all(b", second").unwrap();
     drop(file);
     fs::write(disk.path().join("unsynced"), b"third").unwrap();
-    disk.power_cut().unwrap();
+    disk.power_cycle().unwrap();
     assert_eq!(fs::read_to_string(&synced).unwrap(), "first");
     assert!(!disk.path().join("unsynced").exists());
     // It is an ordinary disk again.
     fs::write(&synced, b"fourth").unwrap();
     File::open(&synced).unwrap().sync_all().unwrap();
-    disk.power_cut().unwrap();
+    disk.power_cycle().unwrap();
     assert_eq!(fs::read_to_string(&synced).unwrap(), "fourth");
 }
 
 #[test]
-fn full_disk_refuses_writes_until_there_is_room() {
-    if skipped("full_disk_refuses_writes_until_there_is_room").unwrap() {
+fn full_disk_rejects_writes_until_space_is_freed() {
+    if skip_without_disks("full_disk_rejects_writes_until_space_is_freed").unwrap() {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let disk = Disk::create(folder.path(), "full", BYTES).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::create(dir.path(), "full", DISK_BYTES).unwrap();
     disk.fill(0).unwrap();
     let more = fs::write(disk.path().join("more"), vec![1; 1 << 20]);
     assert_eq!(more.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
@@ -52,27 +52,27 @@ fn full_disk_refuses_writes_until_there_is_room() {
         .map(|entry| File::open(entry.path()).unwrap())
         .collect();
     assert!(open.len() > 1, "what fills it, and what was written");
-    disk.make_room().unwrap();
+    disk.remove_filler().unwrap();
     fs::write(disk.path().join("more"), vec![1; 1 << 20]).unwrap();
     disk.fill(4 << 20).unwrap();
     assert!(disk.free_bytes().unwrap() <= 4 << 20);
 }
 
 #[test]
-fn disks_of_dead_processes_are_removed_and_those_of_living_ones_stay() {
-    if skipped("disks_of_dead_processes_are_removed_and_those_of_living_ones_stay").unwrap() {
+fn cleanup_removes_only_disks_of_dead_processes() {
+    if skip_without_disks("cleanup_removes_only_disks_of_dead_processes").unwrap() {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let living = Disk::create(folder.path(), "living", BYTES).unwrap();
-    fs::write(living.path().join("file"), b"here").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let live = Disk::create(dir.path(), "living", DISK_BYTES).unwrap();
+    fs::write(live.path().join("file"), b"here").unwrap();
     // Its process id belonged to a process that has ended, and been waited for.
-    let mut ended = Command::new("true").stdin(Stdio::null()).spawn().unwrap();
-    let pid = ended.id();
-    ended.wait().unwrap();
-    let dead = folder.path().join(format!("leasehold-disk-{pid}-dead"));
+    let mut exited = Command::new("true").stdin(Stdio::null()).spawn().unwrap();
+    let pid = exited.id();
+    exited.wait().unwrap();
+    let dead = dir.path().join(format!("leasehold-disk-{pid}-dead"));
     fs::create_dir_all(dead.join("mount")).unwrap();
-    File::create(dead.join("image")).unwrap().set_len(BYTES).unwrap();
+    File::create(dead.join("image")).unwrap().set_len(DISK_BYTES).unwrap();
     let run = |program: &str, arguments: &[PathBuf]| {
         assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
     };
@@ -80,10 +80,10 @@ fn disks_of_dead_processes_are_removed_and_those_of_living_ones_stay() {
     run("mount", &["-o".into(), "loop".into(), dead.join("image"), dead.join("mount")]);
     assert!(dead.join("mount/lost+found").exists());
 
-    remove_left_over().unwrap();
+    remove_leftover_disks().unwrap();
     assert!(!dead.exists(), "it is unmounted and removed");
-    assert_eq!(fs::read(living.path().join("file")).unwrap(), b"here");
-    let path = living.path();
-    drop(living);
+    assert_eq!(fs::read(live.path().join("file")).unwrap(), b"here");
+    let path = live.path();
+    drop(live);
     assert!(!path.exists(), "a dropped disk is removed");
 }

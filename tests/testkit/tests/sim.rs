@@ -6,10 +6,10 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-fn sim(words: &[&str]) -> Result<(Output, Value)> {
-    let folder = tempfile::tempdir()?;
-    let json = folder.path().join("summary.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(words).arg("--json").arg(&json).output()?;
+fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
+    let dir = tempfile::tempdir()?;
+    let json = dir.path().join("summary.json");
+    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(args).arg("--json").arg(&json).output()?;
     let text = std::fs::read_to_string(&json).with_context(|| format!("{output:?}"))?;
     Ok((output, serde_json::from_str(&text)?))
 }
@@ -21,8 +21,8 @@ fn problems(summary: &Value) -> String {
 
 /// Takes longer than 5 s: whole simulated runs, each twice.
 #[test]
-fn seeds_repeat_themselves_and_hold_what_is_promised() {
-    let (output, summary) = sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
+fn seeds_are_deterministic_and_violate_no_invariant() {
+    let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
     assert!(output.status.success(), "{}", problems(&summary));
     assert_eq!(summary["seeds"], 6);
     assert!(summary["grants"].as_u64().unwrap() > 100, "{summary}");
@@ -35,9 +35,9 @@ fn seeds_repeat_themselves_and_hold_what_is_promised() {
 
 /// Takes longer than 5 s: whole simulated runs, until one of them breaks.
 #[test]
-fn clocks_beyond_the_bound_are_found() {
+fn excessive_clock_drift_is_detected() {
     let (output, summary) =
-        sim(&["--seeds", "8", "--seed", "3", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
+        run_sim(&["--seeds", "8", "--seed", "3", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
             .unwrap();
     assert!(!output.status.success());
     let problems = problems(&summary);
@@ -47,45 +47,46 @@ fn clocks_beyond_the_bound_are_found() {
 
 /// Takes longer than 5 s: whole simulated runs, until one of them breaks.
 #[test]
-fn disks_that_lie_are_found() {
+fn disks_that_drop_syncs_are_detected() {
     let (output, summary) =
-        sim(&["--seeds", "4", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--lying-disks"]).unwrap();
+        run_sim(&["--seeds", "4", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--lying-disks"]).unwrap();
     assert!(!output.status.success());
     assert!(problems(&summary).contains("was acknowledged"), "{summary}");
 }
 
 /// Takes longer than 5 s: whole simulated runs.
 #[test]
-fn a_disk_that_pauses_moves_no_leadership() {
-    let pauses = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
-    let (output, summary) = sim(&pauses).unwrap();
+fn disk_pause_does_not_change_leader() {
+    let args = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
+    let (output, summary) = run_sim(&args).unwrap();
     assert!(output.status.success(), "{}", problems(&summary));
     assert_eq!(summary["hits"].as_array().unwrap().len(), 2, "leaders and followers were hit: {summary}");
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
 #[test]
-fn a_distant_cluster_keeps_its_leader() {
-    let calm = ["--seeds", "3", "--seed", "1", "--once", "--fixed-members", "--only", "client-kill", "--steps", "5000"];
-    let (output, summary) = sim(&[&calm[..], &["--round-trip", "300"]].concat()).unwrap();
+fn high_latency_cluster_keeps_its_leader() {
+    let base_args =
+        ["--seeds", "3", "--seed", "1", "--once", "--fixed-members", "--only", "client-kill", "--steps", "5000"];
+    let (output, summary) = run_sim(&[&base_args[..], &["--round-trip", "300"]].concat()).unwrap();
     assert!(output.status.success(), "{}", problems(&summary));
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
 /// In both, a node sends a command twice and the second copy is refused: a release in 746, a revocation in 801.
 #[test]
-fn a_refused_second_send_does_not_hide_the_effect_of_the_first() {
+fn rejected_resend_does_not_hide_effect_of_first_send() {
     for seed in ["746", "801"] {
-        let (output, summary) = sim(&["--seeds", "1", "--seed", seed, "--once"]).unwrap();
+        let (output, summary) = run_sim(&["--seeds", "1", "--seed", seed, "--once"]).unwrap();
         assert!(output.status.success(), "{}", problems(&summary));
     }
 }
 
 /// Level 3 applies holds as the builds did that had these bugs. The seed has no access tokens, so it has the client.
 #[test]
-fn broken_promises_of_holds_are_found() {
-    let calm = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
-    let (_, summary) = sim(&[&calm[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
+fn hold_violations_at_format_level_3_are_detected() {
+    let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
+    let (_, summary) = run_sim(&[&base_args[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
     let problems = problems(&summary);
     for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
         assert!(problems.contains(problem), "{problem}: {problems}");
@@ -94,8 +95,8 @@ fn broken_promises_of_holds_are_found() {
 
 /// Takes longer than 5 s: whole simulated runs, each twice.
 #[test]
-fn holds_on_the_websocket_keep_their_promises_under_faults() {
-    let (output, summary) = sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
+fn websocket_holds_keep_guarantees_under_faults() {
+    let (output, summary) = run_sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
     assert!(output.status.success(), "{}", problems(&summary));
     for event in ["granted", "granted-in-first-long-poll", "renewed", "abandoned", "cut"] {
         assert!(summary["websocket_events"][event].as_u64() > Some(0), "{event}: {summary}");
@@ -103,7 +104,7 @@ fn holds_on_the_websocket_keep_their_promises_under_faults() {
 }
 
 #[test]
-fn bad_words_are_named() {
+fn invalid_argument_is_named_in_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--seeds: 0 is not between 1 and"), "{output:?}");

@@ -7,17 +7,20 @@ use leasehold_testkit::clients::Program;
 use leasehold_testkit::cluster::eventually;
 
 /// How long a workload may take to make progress, or to end.
-pub(crate) const WORKLOAD_MAX: Duration = Duration::from_secs(90);
+pub(crate) const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Waits until each program has reported so many more holds.
-pub(crate) async fn progress(programs: &mut [Program], holds: usize, when: &str) -> Result<()> {
-    let goals: Vec<usize> = programs.iter().map(|program| program.count() + holds).collect();
+pub(crate) async fn wait_for_holds(programs: &mut [Program], holds: usize, phase: &str) -> Result<()> {
+    let targets: Vec<usize> = programs.iter().map(|program| program.line_count() + holds).collect();
     let reached = || {
-        let reached = programs.iter_mut().zip(&goals).try_fold(true, |all, (program, goal)| {
-            program.still_runs()?;
-            Ok::<bool, anyhow::Error>(all && program.count() >= *goal)
+        let reached = programs.iter_mut().zip(&targets).try_fold(true, |all, (program, target)| {
+            program.ensure_running()?;
+            Ok::<bool, anyhow::Error>(all && program.line_count() >= *target)
         });
         async move { reached.map(|reached| reached.then_some(())).transpose() }
     };
-    eventually(WORKLOAD_MAX, "every program takes locks", reached).await.and_then(|done| done).context(when.to_owned())
+    eventually(WORKLOAD_TIMEOUT, "every program takes locks", reached)
+        .await
+        .and_then(|done| done)
+        .context(phase.to_owned())
 }

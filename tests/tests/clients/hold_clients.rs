@@ -6,39 +6,39 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::Program;
-use leasehold_testkit::clients::tools::{self, Runner};
+use leasehold_testkit::clients::tools::{self, Launcher};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, Proxy};
-use leasehold_tests::turn;
+use leasehold_tests::acquire_cluster_permit;
 
-use crate::contention::{WORKLOAD_MAX, progress};
-use crate::judge::{holds_of, judge};
+use crate::checker::{check_holds, collect_holds};
+use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
 /// Few, so that they are contended.
 const LOCKS: &str = "contended-a,contended-b,contended-c";
 const WORKERS: &str = "4";
 /// Holds of each program before, during and after each fault.
-const HOLDS: usize = 60;
+const HOLDS_PER_PHASE: usize = 60;
 /// The same while a node is silent: a holder that queries that node waits for a timeout.
-const HOLDS_FEW: usize = 15;
+const HOLDS_PER_SLOW_PHASE: usize = 15;
 /// How often all connections are broken.
 const DISCONNECTS: usize = 4;
 /// Holds of a whole run.
-const HOLDS_MIN: usize = 1_000;
+const TOTAL_HOLDS_MIN: usize = 1_000;
 
-fn checkout() -> &'static Path {
+fn repo_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
 /// The programs that can run here.
-fn contenders(addresses: &str) -> Result<Vec<Program>> {
-    let script = |runner: &Runner, name: &str| {
+fn start_contenders(addresses: &str) -> Result<Vec<Program>> {
+    let script = |runner: &Launcher, name: &str| {
         let mut command = runner.command();
-        command.arg(tools::programs().join("hold").join(name));
-        command.env("PYTHONPATH", checkout().join("clients/python/src"));
+        command.arg(tools::programs_dir().join("hold").join(name));
+        command.env("PYTHONPATH", repo_root().join("clients/python/src"));
         command
     };
-    let class = |runner: &Runner, name: &str| {
+    let class = |runner: &Launcher, name: &str| {
         let mut command = runner.command();
         command.arg(name);
         command
@@ -59,78 +59,79 @@ fn contenders(addresses: &str) -> Result<Vec<Program>> {
 
 /// Takes longer than 5 s: a thousand holds, and several faults.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_two_small_clients_hold_a_lock_at_once_whatever_fails() -> Result<()> {
-    let _turn = turn().await;
+async fn mutual_exclusion_holds_across_languages_under_faults() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
-    let mut wires = Vec::new();
+    let mut proxies = Vec::new();
     for id in cluster.ids() {
-        wires.push(Proxy::start(cluster.node(id).http_address()).await?);
+        proxies.push(Proxy::start(cluster.node(id).http_address()).await?);
     }
-    let addresses = wires.iter().map(Proxy::address).collect::<Vec<_>>().join(",");
-    let mut programs = contenders(&addresses)?;
+    let addresses = proxies.iter().map(Proxy::address).collect::<Vec<_>>().join(",");
+    let mut programs = start_contenders(&addresses)?;
     if programs.is_empty() {
         return Ok(());
     }
-    let outcome = fail_in_turn(&mut cluster, &wires, &mut programs).await;
-    let said: String = programs.iter().map(Program::words).collect();
-    outcome.with_context(|| said)?;
-    let holds = holds_of(programs, WORKLOAD_MAX).await?;
-    ensure!(holds.len() >= HOLDS_MIN, "only {} holds", holds.len());
-    judge(&holds, wires.len(), "http")
+    let outcome = inject_faults(&mut cluster, &proxies, &mut programs).await;
+    let diagnostics: String = programs.iter().map(Program::diagnostics).collect();
+    outcome.with_context(|| diagnostics)?;
+    let holds = collect_holds(programs, WORKLOAD_TIMEOUT).await?;
+    ensure!(holds.len() >= TOTAL_HOLDS_MIN, "only {} holds", holds.len());
+    check_holds(&holds, proxies.len(), "http")
 }
 
 /// Waits for a round of holds in which every program uses the WebSocket. A client may fall back to plain requests for a
 /// while if its upgrade is slow.
-async fn require_websocket(cluster: &Cluster, programs: &mut [Program]) -> Result<()> {
-    let holds = async |door| {
+async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program]) -> Result<()> {
+    let holds = async |api| {
         let mut count = 0;
         for id in cluster.ids() {
-            count += usize::try_from(cluster.node(id).calls(door, "hold").await?)?;
+            count += usize::try_from(cluster.node(id).call_count(api, "hold").await?)?;
         }
         anyhow::Ok(count)
     };
-    let began = Moment::now();
+    let started_at = Moment::now();
     loop {
         let before = (holds("websocket").await?, holds("http").await?);
-        progress(programs, HOLDS, "all nodes").await?;
+        wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
         let (websocket, plain) = (holds("websocket").await? - before.0, holds("http").await? - before.1);
-        // One program on plain requests would send about `HOLDS` of them.
-        if websocket > 0 && plain < HOLDS / 2 {
+        // One program on plain requests would send about `HOLDS_PER_PHASE` of them.
+        if websocket > 0 && plain < HOLDS_PER_PHASE / 2 {
             return Ok(());
         }
         ensure!(
-            began.elapsed() < WORKLOAD_MAX,
+            started_at.elapsed() < WORKLOAD_TIMEOUT,
             "{plain} holds came as plain requests, and {websocket} on the WebSocket"
         );
     }
 }
 
-async fn fail_in_turn(cluster: &mut Cluster, wires: &[Proxy], programs: &mut [Program]) -> Result<()> {
-    require_websocket(cluster, programs).await?;
+async fn inject_faults(cluster: &mut Cluster, proxies: &[Proxy], programs: &mut [Program]) -> Result<()> {
+    wait_until_all_use_websocket(cluster, programs).await?;
 
     for _ in 0..DISCONNECTS {
-        let broken: usize = wires.iter().map(Proxy::disconnect).sum();
+        let broken: usize = proxies.iter().map(Proxy::disconnect).sum();
         ensure!(broken >= programs.len(), "only {broken} connections were open");
-        progress(programs, HOLDS_FEW, "all connections were broken").await?;
+        wait_for_holds(programs, HOLDS_PER_SLOW_PHASE, "all connections were broken").await?;
     }
 
-    let leader = cluster.wait_leader().await?;
+    let leader = cluster.wait_for_leader().await?;
     cluster.node_mut(leader).kill()?;
-    progress(programs, HOLDS, "without the leader").await?;
+    wait_for_holds(programs, HOLDS_PER_PHASE, "without the leader").await?;
     cluster.node_mut(leader).start()?;
-    cluster.wait_all_applied().await?;
+    cluster.wait_until_all_applied().await?;
 
-    let leader = cluster.wait_leader().await?;
+    let leader = cluster.wait_for_leader().await?;
     cluster.node_mut(leader).pause()?;
-    progress(programs, HOLDS_FEW, "the leader stands still").await?;
+    wait_for_holds(programs, HOLDS_PER_SLOW_PHASE, "the leader stands still").await?;
     cluster.node_mut(leader).resume();
-    cluster.wait_all_applied().await?;
+    cluster.wait_until_all_applied().await?;
 
-    for wire in wires {
-        wire.cut();
-        progress(programs, HOLDS_FEW, "one wire is silent").await?;
-        wire.heal();
+    for proxy in proxies {
+        proxy.cut();
+        wait_for_holds(programs, HOLDS_PER_SLOW_PHASE, "one wire is silent").await?;
+        proxy.heal();
     }
-    let missing = HOLDS_MIN.saturating_sub(programs.iter().map(Program::count).sum()).div_ceil(programs.len());
-    progress(programs, HOLDS.max(missing), "all is well again").await
+    let missing =
+        TOTAL_HOLDS_MIN.saturating_sub(programs.iter().map(Program::line_count).sum()).div_ceil(programs.len());
+    wait_for_holds(programs, HOLDS_PER_PHASE.max(missing), "all is well again").await
 }

@@ -2,14 +2,14 @@
 //!
 //! A test is skipped if its tools are missing. `tests/clients/install` installs them.
 
+mod checker;
 mod console;
 mod contention;
 mod dapr;
 mod differential;
-mod encrypted_clients;
 mod hold_clients;
-mod judge;
-mod pins;
+mod pinned_versions;
 mod redis_clients;
 mod redis_differential;
+mod tls_clients;
 mod transport;

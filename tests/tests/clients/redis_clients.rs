@@ -7,50 +7,50 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools::{self, Runner};
+use leasehold_testkit::clients::tools::{self, Launcher};
 use leasehold_testkit::clients::{Program, RedisServer, RespConnection};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
-use leasehold_tests::turn;
+use leasehold_tests::acquire_cluster_permit;
 
-use crate::contention::{WORKLOAD_MAX, progress};
-use crate::judge::{Hold, holds_of, judge};
+use crate::checker::{Hold, check_holds, collect_holds};
+use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
 /// How long the behaviours of one library may take on all nodes.
-const BEHAVIOURS_MAX: Duration = Duration::from_secs(120);
+const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Few, so that they are contended. Some libraries make a key of two or three parts.
 const LOCKS: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
 const WORKERS: usize = 4;
 /// The name of the master, for clients of Sentinel.
-const MASTER: &str = "mymaster";
+const SENTINEL_MASTER: &str = "mymaster";
 /// Holds of every program before the leader is killed, after that, and after it is back.
-const HOLDS: usize = 25;
+const HOLDS_PER_PHASE: usize = 25;
 /// The same where programs only show that they have found a node.
-const HOLDS_FEW: usize = 6;
+const HOLDS_PER_SENTINEL_PHASE: usize = 6;
 
 /// What runs a library's programs.
 struct Library {
     name: &'static str,
-    runner: Runner,
-    behaviours: Vec<String>,
+    runner: Launcher,
+    behavior_args: Vec<String>,
     /// None where the library only waits for itself.
-    contend: Option<Vec<String>>,
+    contention_args: Option<Vec<String>>,
 }
 
 impl Library {
-    fn script(name: &'static str, runner: Runner, folder: &str, extension: &str) -> Self {
-        let program = |what: &str| {
-            vec![tools::programs().join(folder).join(what).with_extension(extension).to_string_lossy().into_owned()]
+    fn from_script(name: &'static str, runner: Launcher, dir: &str, extension: &str) -> Self {
+        let program = |suite: &str| {
+            vec![tools::programs_dir().join(dir).join(suite).with_extension(extension).to_string_lossy().into_owned()]
         };
-        Self { name, runner, behaviours: program("behaviours"), contend: Some(program("contend")) }
+        Self { name, runner, behavior_args: program("behaviours"), contention_args: Some(program("contend")) }
     }
 
-    fn built(name: &'static str, runner: Runner) -> Self {
-        Self { name, runner, behaviours: vec!["behaviours".into()], contend: Some(vec!["contend".into()]) }
+    fn from_binary(name: &'static str, runner: Launcher) -> Self {
+        Self { name, runner, behavior_args: vec!["behaviours".into()], contention_args: Some(vec!["contend".into()]) }
     }
 
     /// What behaves otherwise where a policy allows it.
-    fn policies(&self) -> Vec<String> {
-        let mut arguments = self.behaviours.clone();
+    fn policy_args(&self) -> Vec<String> {
+        let mut arguments = self.behavior_args.clone();
         arguments.retain(|argument| argument != "behaviours");
         arguments.push("policies".into());
         arguments
@@ -58,45 +58,45 @@ impl Library {
 
     fn redis_py() -> Result<Option<Self>> {
         let python = tools::python(&["redis.asyncio"])?;
-        Ok(python.map(|runner| Self::script("redis-py", runner, "redis-py", "py")))
+        Ok(python.map(|runner| Self::from_script("redis-py", runner, "redis-py", "py")))
     }
 
     fn redlock() -> Result<Option<Self>> {
         let node = tools::node(&["ioredis", "redlock", "redlock4"])?;
-        Ok(node.map(|runner| Self::script("redlock", runner, "redlock", "js")))
+        Ok(node.map(|runner| Self::from_script("redlock", runner, "redlock", "js")))
     }
 
     fn redsync() -> Result<Option<Self>> {
-        Ok(tools::go("redsync")?.map(|runner| Self::built("redsync", runner)))
+        Ok(tools::go("redsync")?.map(|runner| Self::from_binary("redsync", runner)))
     }
 
     fn lock_redis() -> Result<Option<Self>> {
-        Ok(tools::go("lock-redis")?.map(|runner| Self::built("lock.redis", runner)))
+        Ok(tools::go("lock-redis")?.map(|runner| Self::from_binary("lock.redis", runner)))
     }
 
     fn java() -> Result<Option<Self>> {
         // They live for seconds: code that is compiled well comes too late.
         let program =
-            |what: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", what].map(str::to_owned).to_vec();
+            |suite: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", suite].map(str::to_owned).to_vec();
         let library = |runner| Self {
             name: "java",
             runner,
-            behaviours: program("behaviours"),
-            contend: Some(program("contend")),
+            behavior_args: program("behaviours"),
+            contention_args: Some(program("contend")),
         };
         Ok(tools::java()?.map(library))
     }
 
     fn laravel() -> Result<Option<Self>> {
         let php = tools::php(&["redis"])?;
-        Ok(php.map(|runner| Self { contend: None, ..Self::script("laravel", runner, "laravel", "php") }))
+        Ok(php.map(|runner| Self { contention_args: None, ..Self::from_script("laravel", runner, "laravel", "php") }))
     }
 
     fn start(&self, arguments: &[String], addresses: &[String], cluster: Option<&Cluster>) -> Result<Program> {
-        self.start_with(arguments, addresses, cluster, &[])
+        self.start_with_env(arguments, addresses, cluster, &[])
     }
 
-    fn start_with(
+    fn start_with_env(
         &self,
         arguments: &[String],
         addresses: &[String],
@@ -118,7 +118,7 @@ impl Library {
 }
 
 /// All that are there.
-fn libraries() -> Result<Vec<Library>> {
+fn installed_libraries() -> Result<Vec<Library>> {
     let libraries = [
         Library::redis_py()?,
         Library::redlock()?,
@@ -130,7 +130,7 @@ fn libraries() -> Result<Vec<Library>> {
     Ok(libraries.into_iter().flatten().collect())
 }
 
-fn with_redis() -> ClusterOptions {
+fn options_with_redis() -> ClusterOptions {
     ClusterOptions { redis: true, ..ClusterOptions::default() }
 }
 
@@ -139,76 +139,77 @@ fn redis_addresses(cluster: &Cluster) -> Vec<String> {
 }
 
 /// On the real Redis first, if there is one: what is expected of the nodes is what Redis does.
-async fn behaves(library: Option<Library>) -> Result<()> {
+async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
     let Some(library) = library else { return Ok(()) };
-    let _turn = turn().await;
+    let _permit = acquire_cluster_permit().await;
     if let Some(server) = tools::redis_server()? {
         let redis = RedisServer::start(&server).await?;
-        let program = library.start(&library.behaviours, &[redis.address()], None)?;
-        program.finish(BEHAVIOURS_MAX).await.context("on a real redis-server")?;
+        let program = library.start(&library.behavior_args, &[redis.address()], None)?;
+        program.finish(BEHAVIOR_SUITE_TIMEOUT).await.context("on a real redis-server")?;
     }
-    let cluster = Cluster::start(with_redis()).await?;
+    let cluster = Cluster::start(options_with_redis()).await?;
     let addresses = redis_addresses(&cluster);
-    let told = library.start(&library.behaviours, &addresses, Some(&cluster))?.finish(BEHAVIOURS_MAX).await?;
+    let output =
+        library.start(&library.behavior_args, &addresses, Some(&cluster))?.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
     for address in addresses {
-        ensure!(told.iter().any(|line| line.contains(&address)), "nothing was shown on {address}: {told:#?}");
+        ensure!(output.iter().any(|line| line.contains(&address)), "nothing was shown on {address}: {output:#?}");
     }
     Ok(())
 }
 
 /// Takes longer than 5 s: leases have to run out on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis_py_behaves_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::redis_py()?).await
+async fn redis_py_is_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::redis_py()?).await
 }
 
 /// Takes longer than 5 s: leases have to run out on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn npm_redlock_behaves_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::redlock()?).await
+async fn npm_redlock_is_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::redlock()?).await
 }
 
 /// Takes longer than 5 s: Go programs for each node, and leases that have to run out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redsync_and_redislock_behave_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::redsync()?).await
+async fn redsync_and_redislock_are_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::redsync()?).await
 }
 
 /// Takes longer than 5 s: Go programs for each node, and leases that have to run out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lock_component_of_a_dapr_sidecar_behaves_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::lock_redis()?).await
+async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::lock_redis()?).await
 }
 
 /// Takes longer than 5 s: Java starts once for each node, and leases have to run out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spring_integration_and_shedlock_behave_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::java()?).await
+async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::java()?).await
 }
 
 /// Takes longer than 5 s: leases have to run out on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_laravel_asks_for_behaves_as_on_redis_through_every_node() -> Result<()> {
-    behaves(Library::laravel()?).await
+async fn laravel_lock_commands_are_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(Library::laravel()?).await
 }
 
 /// What the page says that a library needs a policy for is refused without it, as the behaviours show, and works with
 /// it. Takes longer than 5 s: several libraries start, and leases have to run out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_needs_a_policy_works_with_it() -> Result<()> {
+async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     let libraries = [Library::redis_py()?, Library::java()?, Library::laravel()?];
     let libraries: Vec<Library> = libraries.into_iter().flatten().collect();
     if libraries.is_empty() {
         return Ok(());
     }
-    let _turn = turn().await;
+    let _permit = acquire_cluster_permit().await;
     let policies = ["set-without-ttl = \"cap\"", "set-without-ttl-cap = \"1h\"", "del-without-owner-check = \"allow\""];
     let config = std::iter::once("[redis]").chain(policies).map(str::to_owned).collect();
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..with_redis() }).await?;
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..options_with_redis() }).await?;
     let addresses = redis_addresses(&cluster);
-    let start = |library: &Library| library.start(&library.policies(), &addresses, Some(&cluster));
+    let start = |library: &Library| library.start(&library.policy_args(), &addresses, Some(&cluster));
     for program in libraries.iter().map(start).collect::<Result<Vec<Program>>>()? {
-        ensure!(!program.finish(BEHAVIOURS_MAX).await?.is_empty(), "a program has shown nothing");
+        ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "a program has shown nothing");
     }
     Ok(())
 }
@@ -216,50 +217,50 @@ async fn what_needs_a_policy_works_with_it() -> Result<()> {
 /// With a password the same libraries are in a namespace of their own, and without it nowhere.
 /// Takes longer than 5 s: every library starts, in four languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_leads_every_library_to_its_namespace() -> Result<()> {
-    let libraries = libraries()?;
+async fn password_selects_namespace_for_every_library() -> Result<()> {
+    let libraries = installed_libraries()?;
     if libraries.is_empty() {
         return Ok(());
     }
-    let _turn = turn().await;
+    let _permit = acquire_cluster_permit().await;
     let config = ["[[redis.passwords]]", "password = \"open sesame\"", "namespace = \"orders\""];
     let config = config.map(str::to_owned).to_vec();
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..with_redis() }).await?;
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..options_with_redis() }).await?;
     let addresses = redis_addresses(&cluster);
     let mut programs = Vec::new();
     for library in &libraries {
         // What the native API shows is looked for in that namespace.
         let environment = [("LEASEHOLD_REDIS_PASSWORD", "open sesame"), ("LEASEHOLD_NAMESPACE", "orders")];
-        programs.push(library.start_with(&library.behaviours, &addresses, Some(&cluster), &environment)?);
+        programs.push(library.start_with_env(&library.behavior_args, &addresses, Some(&cluster), &environment)?);
     }
     for program in programs {
-        program.finish(BEHAVIOURS_MAX).await?;
+        program.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
     }
-    let mut stranger = RespConnection::connect(&addresses[0]).await?;
-    let answer = stranger.call(&["SET", "a", "me", "NX", "PX", "1000"]).await?;
-    ensure!(answer.starts_with(b"-NOAUTH"), "{}", String::from_utf8_lossy(&answer));
+    let mut unauthenticated = RespConnection::connect(&addresses[0]).await?;
+    let response = unauthenticated.call(&["SET", "a", "me", "NX", "PX", "1000"]).await?;
+    ensure!(response.starts_with(b"-NOAUTH"), "{}", String::from_utf8_lossy(&response));
     Ok(())
 }
 
 /// Takes longer than 5 s: leaders are killed while programs in four languages work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_two_libraries_hold_a_lock_at_once_while_the_leader_is_killed() -> Result<()> {
-    let programs = libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
-    contended(programs, 3, kill_a_leader).await
+async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
+    let programs = installed_libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
+    run_contention(programs, 3, kill_and_restart_leader).await
 }
 
 /// Takes longer than 5 s: nodes are killed and restarted while programs in four languages work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn libraries_find_a_living_node_by_themselves_through_sentinel() -> Result<()> {
-    let master = ("LEASEHOLD_REDIS_MASTER", MASTER);
-    let mut programs: Vec<_> = libraries()?.into_iter().map(|library| (library, vec![master])).collect();
+async fn libraries_fail_over_through_sentinel() -> Result<()> {
+    let master = ("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER);
+    let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, vec![master])).collect();
     programs.extend(Library::java()?.map(|library| (library, vec![master, ("LEASEHOLD_JEDIS", "1")])));
     // Each program has one client, which does not tell where it is connected.
-    contended(programs, 1, kill_their_node).await
+    run_contention(programs, 1, kill_master_and_restart_all).await
 }
 
 /// Lets these libraries contend for locks while nodes fail. `nodes` is what they tell of different ones.
-async fn contended(
+async fn run_contention(
     libraries: Vec<(Library, Vec<(&str, &str)>)>,
     nodes: usize,
     faults: impl AsyncFnOnce(&mut Cluster, &mut [Program]) -> Result<()>,
@@ -267,13 +268,13 @@ async fn contended(
     if libraries.is_empty() {
         return Ok(());
     }
-    let _turn = turn().await;
-    let mut cluster = Cluster::start(with_redis()).await?;
+    let _permit = acquire_cluster_permit().await;
+    let mut cluster = Cluster::start(options_with_redis()).await?;
     let addresses = redis_addresses(&cluster);
     let mut programs = Vec::new();
     for (library, environment) in &libraries {
-        if let Some(contend) = &library.contend {
-            programs.push(library.start_with(contend, &addresses, Some(&cluster), environment)?);
+        if let Some(contention_args) = &library.contention_args {
+            programs.push(library.start_with_env(contention_args, &addresses, Some(&cluster), environment)?);
         }
     }
     if programs.is_empty() {
@@ -283,67 +284,67 @@ async fn contended(
         return Ok(());
     }
     let outcome = faults(&mut cluster, &mut programs).await;
-    let said: String = programs.iter().map(Program::words).collect();
-    outcome.with_context(|| said)?;
-    let holds = holds_of(programs, WORKLOAD_MAX).await?;
-    let kept = keep(&holds)?;
-    tell(&holds);
-    judge(&holds, nodes, "redis").with_context(|| format!("the holds are kept in {kept}"))
+    let diagnostics: String = programs.iter().map(Program::diagnostics).collect();
+    outcome.with_context(|| diagnostics)?;
+    let holds = collect_holds(programs, WORKLOAD_TIMEOUT).await?;
+    let holds_path = save_holds(&holds)?;
+    print_hold_summary(&holds);
+    check_holds(&holds, nodes, "redis").with_context(|| format!("the holds are kept in {holds_path}"))
 }
 
 /// Every program goes on taking locks: with all nodes, without the killed leader, and with it back.
-async fn kill_a_leader(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
-    progress(programs, HOLDS, "all nodes").await?;
-    let leader = cluster.wait_leader().await?;
+async fn kill_and_restart_leader(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
+    wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
+    let leader = cluster.wait_for_leader().await?;
     cluster.node_mut(leader).kill()?;
-    progress(programs, HOLDS, "without the leader").await?;
+    wait_for_holds(programs, HOLDS_PER_PHASE, "without the leader").await?;
     cluster.node_mut(leader).start()?;
-    progress(programs, HOLDS, "with the old leader back").await
+    wait_for_holds(programs, HOLDS_PER_PHASE, "with the old leader back").await
 }
 
 /// Every program goes on taking locks: through the node that Sentinel names, without it, and while all nodes are
 /// restarted one by one.
-async fn kill_their_node(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
-    progress(programs, HOLDS_FEW, "through their node").await?;
-    let node = master(cluster).await?;
+async fn kill_master_and_restart_all(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
+    wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "through their node").await?;
+    let node = sentinel_master(cluster).await?;
     cluster.node_mut(node).kill()?;
-    progress(programs, HOLDS_FEW, "without their node").await?;
+    wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "without their node").await?;
     cluster.node_mut(node).start()?;
     for id in cluster.ids() {
-        cluster.wait_all_applied().await?;
+        cluster.wait_until_all_applied().await?;
         cluster.node_mut(id).terminate()?;
         cluster.node_mut(id).start()?;
     }
-    progress(programs, HOLDS_FEW, "after all nodes were restarted").await
+    wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "after all nodes were restarted").await
 }
 
 /// The node that Sentinel names to the programs.
-async fn master(cluster: &Cluster) -> Result<u64> {
+async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
     let ids = cluster.ids();
     let mut sentinel = RespConnection::connect(&cluster.node(ids[0]).redis_address()).await?;
-    let named = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER]).await?;
-    let named = String::from_utf8_lossy(&named).into_owned();
+    let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SENTINEL_MASTER]).await?;
+    let reply = String::from_utf8_lossy(&reply).into_owned();
     let port = |id: &u64| cluster.node(*id).redis_address().replace("127.0.0.1:", "\r\n") + "\r\n";
-    ids.into_iter().find(|id| named.ends_with(&port(id))).with_context(|| format!("{named:?} is no node"))
+    ids.into_iter().find(|id| reply.ends_with(&port(id))).with_context(|| format!("{reply:?} is no node"))
 }
 
 #[expect(clippy::print_stderr, reason = "what was shown belongs to the output")]
-fn tell(holds: &[Hold]) {
+fn print_hold_summary(holds: &[Hold]) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for hold in holds {
         let library = hold.worker.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-');
         *counts.entry(library).or_default() += 1;
     }
-    let mut entered: Vec<u64> = holds.iter().map(|hold| hold.entered).collect();
-    entered.sort_unstable();
-    let gap = entered.windows(2).map(|pair| pair[1] - pair[0]).max().map(Duration::from_nanos);
+    let mut acquire_times: Vec<u64> = holds.iter().map(|hold| hold.acquired_at).collect();
+    acquire_times.sort_unstable();
+    let gap = acquire_times.windows(2).map(|pair| pair[1] - pair[0]).max().map(Duration::from_nanos);
     eprintln!("holds: {counts:?}; the longest time without a new one: {gap:?}");
 }
 
-fn keep(holds: &[Hold]) -> Result<String> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/evidence");
-    fs::create_dir_all(folder)?;
-    let path = format!("{folder}/redis-clients-holds.txt");
+fn save_holds(holds: &[Hold]) -> Result<String> {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/evidence");
+    fs::create_dir_all(dir)?;
+    let path = format!("{dir}/redis-clients-holds.txt");
     let lines: Vec<String> = holds.iter().map(|hold| format!("{hold:?}")).collect();
     fs::write(&path, lines.join("\n"))?;
     Ok(path)

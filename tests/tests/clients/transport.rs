@@ -3,16 +3,16 @@
 use anyhow::{Result, ensure};
 use leasehold_testkit::clients::tools;
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_tests::turn;
+use leasehold_tests::acquire_cluster_permit;
 use tokio::process::Command;
 
 /// Takes longer than 5 s: every scenario in every language.
 #[tokio::test]
-async fn all_clients_pass_the_transport_suite() -> Result<()> {
-    let _turn = turn().await;
+async fn all_clients_pass_transport_suite() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
     let Some(python) = tools::python(&["asyncio", "ssl"])? else { return Ok(()) };
     let mut suite = Command::from(python.command());
-    suite.arg(tools::programs().join("transport/run"));
+    suite.arg(tools::programs_dir().join("transport/run"));
     suite.args(["--rust-driver", env!("CARGO_BIN_EXE_transport-driver")]).env("LEASEHOLD_BIN", leasehold_binary()?);
     // The output is not captured, so that skipped languages are visible in a passing run.
     let status = suite.status().await?;

@@ -5,105 +5,108 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, Guard};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, PATIENCE, eventually};
-use leasehold_tests::{seed, turn};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
+use leasehold_tests::{acquire_cluster_permit, test_seed};
 use tokio::time::timeout;
 
 const TTL: Duration = Duration::from_secs(5);
 
-fn options(cluster: &Cluster, node: u64) -> ClientOptions {
+fn single_endpoint_options(cluster: &Cluster, node: u64) -> ClientOptions {
     ClientOptions { session_ttl: TTL, ..ClientOptions::new([cluster.node(node).client_address()]) }
 }
 
-async fn knows(client: &Client, nodes: usize) -> Result<()> {
-    eventually(PATIENCE, "the client knows the nodes", || async {
+async fn wait_for_known_endpoints(client: &Client, nodes: usize) -> Result<()> {
+    eventually(CLUSTER_TIMEOUT, "the client knows the nodes", || async {
         (client.known_endpoints().len() == nodes).then_some(())
     })
     .await
 }
 
 /// Waits for a renewal. Without one, a guard has less and less time. With each, it has its whole time again.
-async fn renewed(guard: &Guard) -> Result<()> {
-    let least = Cell::new(guard.deadline_left());
-    ensure!(!least.get().is_zero(), "it was lost: {:?}", guard.loss());
-    let rises = || async {
-        let left = guard.deadline_left();
-        least.set(least.get().min(left));
-        (left > least.get() + TTL / 10).then_some(())
+async fn wait_for_renewal(guard: &Guard) -> Result<()> {
+    let min_remaining = Cell::new(guard.deadline_left());
+    ensure!(!min_remaining.get().is_zero(), "it was lost: {:?}", guard.loss());
+    let has_increased = || async {
+        let remaining = guard.deadline_left();
+        min_remaining.set(min_remaining.get().min(remaining));
+        (remaining > min_remaining.get() + TTL / 10).then_some(())
     };
-    eventually(PATIENCE, "a renewal", rises).await
+    eventually(CLUSTER_TIMEOUT, "a renewal", has_increased).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lock_of_a_client_that_knows_one_node_outlives_that_node() -> Result<()> {
-    let _turn = turn().await;
-    seed("the_lock_of_a_client_that_knows_one_node_outlives_that_node");
+async fn lock_survives_loss_of_only_configured_endpoint() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("lock_survives_loss_of_only_configured_endpoint");
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
-    let leader = cluster.wait_all_applied().await?;
+    let leader = cluster.wait_until_all_applied().await?;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).context("a follower")?;
-    for only in [follower, leader] {
-        let client = Client::connect(options(&cluster, only)).await?;
+    for seed_node in [follower, leader] {
+        let client = Client::connect(single_endpoint_options(&cluster, seed_node)).await?;
         let guard = client.lock("a").acquire().await?;
-        knows(&client, 3).await?;
-        ensure!(client.known_endpoints()[0] == cluster.node(only).client_address(), "the configured one comes first");
-        cluster.node_mut(only).kill()?;
+        wait_for_known_endpoints(&client, 3).await?;
+        ensure!(
+            client.known_endpoints()[0] == cluster.node(seed_node).client_address(),
+            "the configured one comes first"
+        );
+        cluster.node_mut(seed_node).kill()?;
         // The first answer may have been on its way when the node was killed.
-        renewed(&guard).await?;
-        renewed(&guard).await?;
+        wait_for_renewal(&guard).await?;
+        wait_for_renewal(&guard).await?;
         let next = client.lock("b").acquire().await?;
         ensure!(guard.release().await?.released && next.release().await?.released, "both were held");
-        cluster.node_mut(only).start()?;
-        cluster.wait_all_applied().await?;
+        cluster.node_mut(seed_node).start()?;
+        cluster.wait_until_all_applied().await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_must_not_discover_nodes_uses_those_that_it_is_given() -> Result<()> {
-    let _turn = turn().await;
-    seed("a_client_that_must_not_discover_nodes_uses_those_that_it_is_given");
+async fn client_without_discovery_uses_only_configured_endpoints() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("client_without_discovery_uses_only_configured_endpoints");
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
-    let alone = Client::connect(options(&cluster, 1).without_discovery()).await?;
-    let other = Client::connect(options(&cluster, 1)).await?;
-    let (lost, kept) = (alone.lock("a").acquire().await?, other.lock("b").acquire().await?);
+    let without_discovery = Client::connect(single_endpoint_options(&cluster, 1).without_discovery()).await?;
+    let other = Client::connect(single_endpoint_options(&cluster, 1)).await?;
+    let (lost, kept) = (without_discovery.lock("a").acquire().await?, other.lock("b").acquire().await?);
     // The other one has learnt by then, so this one would have, too.
-    knows(&other, 3).await?;
-    ensure!(alone.known_endpoints().len() == 1, "{:?}", alone.known_endpoints());
+    wait_for_known_endpoints(&other, 3).await?;
+    ensure!(without_discovery.known_endpoints().len() == 1, "{:?}", without_discovery.known_endpoints());
     cluster.node_mut(1).kill()?;
-    timeout(PATIENCE, lost.lost()).await.context("no node renews it")?;
+    timeout(CLUSTER_TIMEOUT, lost.lost()).await.context("no node renews it")?;
     ensure!(kept.is_held(), "{:?}", kept.loss());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_outlives_all_addresses_that_its_client_was_given() -> Result<()> {
-    let _turn = turn().await;
-    seed("a_lock_outlives_all_addresses_that_its_client_was_given");
+async fn lock_survives_when_every_node_changes_address() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("lock_survives_when_every_node_changes_address");
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
-    cluster.wait_all_applied().await?;
+    cluster.wait_until_all_applied().await?;
     let all = ClientOptions { session_ttl: TTL, ..ClientOptions::new(cluster.endpoints()) };
-    let clients = [Client::connect(all).await?, Client::connect(options(&cluster, 3)).await?];
+    let clients = [Client::connect(all).await?, Client::connect(single_endpoint_options(&cluster, 3)).await?];
     let mut guards = Vec::new();
     for (client, name) in clients.iter().zip(["a", "b"]) {
         guards.push(client.lock(name).acquire().await?);
-        knows(client, 3).await?;
+        wait_for_known_endpoints(client, 3).await?;
     }
     for id in cluster.ids() {
         cluster.node_mut(id).kill()?;
-        cluster.move_node(id)?;
+        cluster.change_node_ports(id)?;
         cluster.node_mut(id).start()?;
-        cluster.wait_all_applied().await?;
+        cluster.wait_until_all_applied().await?;
         let address = cluster.node(id).client_address();
         for client in &clients {
-            eventually(PATIENCE, "the client knows where the node is now", || async {
+            eventually(CLUSTER_TIMEOUT, "the client knows where the node is now", || async {
                 client.known_endpoints().contains(&address).then_some(())
             })
             .await?;
         }
     }
     for guard in guards {
-        renewed(&guard).await?;
-        renewed(&guard).await?;
+        wait_for_renewal(&guard).await?;
+        wait_for_renewal(&guard).await?;
         ensure!(guard.release().await?.released, "it was held");
     }
     Ok(())

@@ -4,9 +4,9 @@ use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, client_example};
-use leasehold_tests::turn;
+use leasehold_tests::acquire_cluster_permit;
 
-async fn run(example: &'static str, cluster: &Cluster) -> Result<String> {
+async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String> {
     let endpoints = cluster.endpoints().join(",");
     let output: Output = tokio::task::spawn_blocking(move || -> Result<Output> {
         // In quotes, as `docker run --env-file` leaves them.
@@ -14,36 +14,36 @@ async fn run(example: &'static str, cluster: &Cluster) -> Result<String> {
         Ok(Command::new(client_example(example)?).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
     })
     .await??;
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{example} ended with {}:\n{told}\n{complaint}", output.status);
-    Ok(told)
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{example} ended with {}:\n{stdout}\n{stderr}", output.status);
+    Ok(stdout)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fencing_holds_off_a_holder_that_was_paused() -> Result<()> {
-    let _turn = turn().await;
+async fn fenced_storage_example_rejects_paused_holder() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let told = run("fenced_storage", &cluster).await?;
-    ensure!(told.contains("rejected, the token is too old"), "{told}");
-    ensure!(told.contains("updates lost: 0 with fencing, 1 without"), "{told}");
+    let stdout = run_example("fenced_storage", &cluster).await?;
+    ensure!(stdout.contains("rejected, the token is too old"), "{stdout}");
+    ensure!(stdout.contains("updates lost: 0 with fencing, 1 without"), "{stdout}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn candidates_lead_one_after_the_other() -> Result<()> {
-    let _turn = turn().await;
+async fn election_example_elects_each_candidate_in_turn() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let told = run("election", &cluster).await?;
+    let stdout = run_example("election", &cluster).await?;
     for name in ["anna", "ben", "carla"] {
-        ensure!(told.contains(&format!("{name} says \"goodbye\"")), "{told}");
+        ensure!(stdout.contains(&format!("{name} says \"goodbye\"")), "{stdout}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_first_lock_is_taken_and_given_back() -> Result<()> {
-    let _turn = turn().await;
+async fn first_lock_example_succeeds() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
-    run("first_lock", &cluster).await.map(drop)
+    run_example("first_lock", &cluster).await.map(drop)
 }

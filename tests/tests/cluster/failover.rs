@@ -8,36 +8,40 @@ use anyhow::{Context, Result, ensure};
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as Acquired;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, PATIENCE, eventually};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
 /// Long before the lease of the dead leader, 12 s, and an election time-out after it have passed.
-const EARLY: Duration = Duration::from_secs(6);
+const FAST_FAILOVER_TIMEOUT: Duration = Duration::from_secs(6);
 /// Each time: followers take turns, so they do not get in each other's way.
-const TIMES: u32 = 6;
+const ROUNDS: u32 = 6;
 /// On a busy machine, an election can outlast its turn and collide with the next. Then a time-out decides.
-const SPLITS_MAX: u32 = 1;
+const SPLIT_VOTES_MAX: u32 = 1;
 /// Holders of each lock.
 const HOLDERS: usize = 32;
 
 /// Its followers' hosts tell them that nobody listens there any more: they wait neither for its lease nor for an
 /// election time-out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_is_gone_is_replaced_before_its_lease_ends() -> Result<()> {
+async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
     let tuning = vec!["election-min = \"10s\"".to_owned(), "election-max = \"12s\"".to_owned()];
     let mut cluster = Cluster::start(ClusterOptions { tuning, ..ClusterOptions::default() }).await?;
-    let mut late = 0;
-    for time in 0..TIMES {
-        let leader = cluster.wait_all_applied().await?;
+    let mut slow_failovers = 0;
+    for round in 0..ROUNDS {
+        let leader = cluster.wait_until_all_applied().await?;
         cluster.node_mut(leader).kill()?;
-        let next = match timeout(EARLY, cluster.wait_leader()).await {
+        let next = match timeout(FAST_FAILOVER_TIMEOUT, cluster.wait_for_leader()).await {
             Ok(next) => next?,
             Err(_) => {
-                late += 1;
-                ensure!(late <= SPLITS_MAX, "time {time}: no other leads within {EARLY:?}\n{}", cluster.words());
-                cluster.wait_leader().await?
+                slow_failovers += 1;
+                ensure!(
+                    slow_failovers <= SPLIT_VOTES_MAX,
+                    "time {round}: no other leads within {FAST_FAILOVER_TIMEOUT:?}\n{}",
+                    cluster.log_tails()
+                );
+                cluster.wait_for_leader().await?
             }
         };
         assert_ne!(next, leader);
@@ -48,14 +52,14 @@ async fn a_leader_whose_process_is_gone_is_replaced_before_its_lease_ends() -> R
 
 /// What many holders are at.
 #[derive(Default)]
-struct Work {
+struct LoadState {
     released: AtomicUsize,
     stop: AtomicBool,
 }
 
 /// Takes a lock that others hold too and gives it back, until told to stop.
-async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, work: Arc<Work>) -> Result<()> {
-    while !work.stop.load(Ordering::Relaxed) {
+async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, state: Arc<LoadState>) -> Result<()> {
+    while !state.stop.load(Ordering::Relaxed) {
         let lock = v1::LockRequest { name: name.clone(), mode: v1::Mode::Shared.into(), ..Default::default() };
         let acquire = v1::AcquireRequest { locks: vec![lock], owner: "holder".into(), ..Default::default() };
         // Of an acquire that was not answered the node sees to it that nothing is left.
@@ -63,9 +67,10 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, w
         let Some(Acquired::Granted(granted)) = acquired.into_inner().result else { continue };
         let token = granted.grants[0].token;
         let release = v1::ReleaseRequest { name: name.clone(), token, ..Default::default() };
-        let answer = locks.release(release).await.context("a release is answered by whoever leads next")?.into_inner();
-        ensure!(answer.released, "{name}, token {token}, was held until its release, of which is said: {answer:?}");
-        work.released.fetch_add(1, Ordering::Relaxed);
+        let response =
+            locks.release(release).await.context("a release is answered by whoever leads next")?.into_inner();
+        ensure!(response.released, "{name}, token {token}, was held until its release, of which is said: {response:?}");
+        state.released.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -73,24 +78,24 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, w
 /// Some of them the leader has carried out and not answered. Their nodes ask the next leader, whose tables remember how
 /// the lock was lost last, by another holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_of_one_of_many_holders_is_told_though_the_leader_dies() -> Result<()> {
+async fn shared_lock_release_reports_success_across_leader_kill() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
-    for time in 0..TIMES {
-        let leader = cluster.wait_all_applied().await?;
-        let work = Arc::new(Work::default());
+    for round in 0..ROUNDS {
+        let leader = cluster.wait_until_all_applied().await?;
+        let state = Arc::new(LoadState::default());
         let mut holders = JoinSet::new();
         for id in cluster.ids().into_iter().filter(|id| *id != leader) {
             let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(id).client_address()))?;
             let locks = LockServiceClient::new(endpoint.connect().await?);
             for _ in 0..HOLDERS {
-                holders.spawn(hold_and_release(locks.clone(), format!("shared-{time}"), Arc::clone(&work)));
+                holders.spawn(hold_and_release(locks.clone(), format!("shared-{round}"), Arc::clone(&state)));
             }
         }
-        let busy = || async { (work.released.load(Ordering::Relaxed) > 10 * HOLDERS).then_some(()) };
-        eventually(PATIENCE, "all of them are at work", busy).await?;
+        let is_busy = || async { (state.released.load(Ordering::Relaxed) > 10 * HOLDERS).then_some(()) };
+        eventually(CLUSTER_TIMEOUT, "all of them are at work", is_busy).await?;
         cluster.node_mut(leader).kill()?;
-        cluster.wait_leader().await?;
-        work.stop.store(true, Ordering::Relaxed);
+        cluster.wait_for_leader().await?;
+        state.stop.store(true, Ordering::Relaxed);
         while let Some(held) = holders.join_next().await {
             held??;
         }

@@ -8,58 +8,58 @@ use anyhow::{Result, ensure};
 use leasehold_client::{Client, ClientOptions};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12};
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, PATIENCE, eventually};
-use leasehold_tests::{Run, seed, turn};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
+use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 
 /// Longer than the longest lease of the workload.
-const LONGER_THAN_A_TTL: Duration = Duration::from_millis(2_500);
+const PAUSE_DURATION: Duration = Duration::from_millis(2_500);
 /// Grants in a run without faults. The rarest outcome, a deadlock, occurs about once in 180.
-const QUIET_GRANTS: Range<u64> = 200..3_000;
+const FAULT_FREE_GRANTS: Range<u64> = 200..3_000;
 
 /// Takes longer than 5 s: clients work over several kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_leaders() -> Result<()> {
-    let mut run = Run::start("faults", "killed_leaders").await?;
+async fn invariants_hold_across_leader_kills() -> Result<()> {
+    let mut run = TestRun::start("faults", "killed_leaders").await?;
     for _ in 0..5 {
-        let leader = run.cluster.wait_leader().await?;
-        let fault = run.fault_begins("kill -9 of the leader", Some(leader));
+        let leader = run.cluster.wait_for_leader().await?;
+        let fault = run.begin_fault("kill -9 of the leader", Some(leader));
         run.cluster.node_mut(leader).kill()?;
-        run.cluster.wait_leader().await?;
-        run.progress().await?;
+        run.cluster.wait_for_leader().await?;
+        run.wait_for_progress().await?;
         run.cluster.node_mut(leader).start()?;
-        run.cluster.wait_all_applied().await?;
-        run.fault_ends(fault);
+        run.cluster.wait_until_all_applied().await?;
+        run.end_fault(fault);
     }
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
 /// Takes longer than 5 s: a node stands still for longer than leases last.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_frozen_for_longer_than_a_ttl() -> Result<()> {
-    let mut run = Run::start("faults", "leader_frozen_for_longer_than_a_ttl").await?;
+async fn invariants_hold_when_leader_pauses_longer_than_ttl() -> Result<()> {
+    let mut run = TestRun::start("faults", "invariants_hold_when_leader_pauses_longer_than_ttl").await?;
     for _ in 0..2 {
-        let leader = run.cluster.wait_leader().await?;
-        let fault = run.fault_begins("SIGSTOP of the leader", Some(leader));
+        let leader = run.cluster.wait_for_leader().await?;
+        let fault = run.begin_fault("SIGSTOP of the leader", Some(leader));
         run.cluster.node_mut(leader).pause()?;
-        let frozen = Moment::now();
-        run.cluster.wait_leader().await?;
-        eventually(PATIENCE, "the pause is longer than a ttl", || async {
-            (frozen.elapsed() > LONGER_THAN_A_TTL).then_some(())
+        let paused_at = Moment::now();
+        run.cluster.wait_for_leader().await?;
+        eventually(CLUSTER_TIMEOUT, "the pause is longer than a ttl", || async {
+            (paused_at.elapsed() > PAUSE_DURATION).then_some(())
         })
         .await?;
         run.cluster.node_mut(leader).resume();
-        run.cluster.wait_all_applied().await?;
-        run.progress().await?;
-        run.fault_ends(fault);
+        run.cluster.wait_until_all_applied().await?;
+        run.wait_for_progress().await?;
+        run.end_fault(fault);
     }
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
 /// Takes longer than 5 s: nodes stand still for longer than leases last.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_followers_frozen_for_longer_than_a_ttl() -> Result<()> {
-    let mut run = Run::start("faults", "both_followers_frozen_for_longer_than_a_ttl").await?;
-    let leader = run.cluster.wait_leader().await?;
+async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
+    let mut run = TestRun::start("faults", "lease_survives_both_followers_pausing_longer_than_ttl").await?;
+    let leader = run.cluster.wait_for_leader().await?;
     let endpoint = run.cluster.node(leader).client_address();
     let client = Client::connect(ClientOptions::new([endpoint])).await?;
     let ttl = Duration::from_millis(1_500);
@@ -68,14 +68,14 @@ async fn both_followers_frozen_for_longer_than_a_ttl() -> Result<()> {
     else {
         anyhow::bail!("nobody else asks for this lock");
     };
-    let fault = run.fault_begins("SIGSTOP of both followers", None);
+    let fault = run.begin_fault("SIGSTOP of both followers", None);
     let followers: Vec<u64> = run.cluster.ids().into_iter().filter(|id| *id != leader).collect();
     for id in &followers {
         run.cluster.node_mut(*id).pause()?;
     }
-    let frozen = Moment::now();
-    eventually(PATIENCE, "the pause is longer than a ttl", || async {
-        (frozen.elapsed() > LONGER_THAN_A_TTL).then_some(())
+    let paused_at = Moment::now();
+    eventually(CLUSTER_TIMEOUT, "the pause is longer than a ttl", || async {
+        (paused_at.elapsed() > PAUSE_DURATION).then_some(())
     })
     .await?;
     for id in &followers {
@@ -86,16 +86,16 @@ async fn both_followers_frozen_for_longer_than_a_ttl() -> Result<()> {
     ensure!(matches!(renewed, leasehold_client::Renewed::Alive { .. }), "a lease was lost in the outage: {renewed:?}");
     let holder = client.get("renewed-at-once").await?.holders;
     ensure!(holder.len() == 1 && holder[0].token == held.token.0, "{holder:?}, not token {}", held.token);
-    run.cluster.wait_all_applied().await?;
-    run.progress().await?;
-    run.fault_ends(fault);
+    run.cluster.wait_until_all_applied().await?;
+    run.wait_for_progress().await?;
+    run.end_fault(fault);
     run.finish(&[C1, C2, C4, C6, C7, C11]).await
 }
 
 /// Takes longer than 5 s: a whole cluster starts again, some times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_killed_and_restarted() -> Result<()> {
-    let mut run = Run::start("faults", "everything_killed_and_restarted").await?;
+async fn locks_survive_full_cluster_restart() -> Result<()> {
+    let mut run = TestRun::start("faults", "locks_survive_full_cluster_restart").await?;
     let client = Client::connect(ClientOptions::new(run.cluster.endpoints())).await?;
     let mut held = Vec::new();
     for number in 0..20 {
@@ -108,24 +108,24 @@ async fn everything_killed_and_restarted() -> Result<()> {
     }
     ensure!(held.len() == 20, "nobody else asks for these locks");
     let acquired = Moment::now();
-    let fault = run.fault_begins("kill -9 of all nodes", None);
+    let fault = run.begin_fault("kill -9 of all nodes", None);
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).kill()?;
     }
     // An outage longer than the leases: it is not counted.
-    let down = Moment::now();
-    eventually(PATIENCE, "the outage is longer than the leases", || async {
-        (down.elapsed() > Duration::from_secs(6)).then_some(())
+    let killed_at = Moment::now();
+    eventually(CLUSTER_TIMEOUT, "the outage is longer than the leases", || async {
+        (killed_at.elapsed() > Duration::from_secs(6)).then_some(())
     })
     .await?;
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).start()?;
     }
     // The leases run again from here on. Under load, all nodes may need longer than that to show the same index.
-    run.cluster.wait_leader().await?;
+    run.cluster.wait_for_leader().await?;
     let locks = futures_util::future::try_join_all(held.iter().map(|grant| client.get(&grant.name))).await?;
-    run.cluster.wait_all_applied().await?;
-    run.fault_ends(fault);
+    run.cluster.wait_until_all_applied().await?;
+    run.end_fault(fault);
     for (grant, lock) in held.iter().zip(locks) {
         let holders = lock.holders;
         ensure!(
@@ -141,26 +141,30 @@ async fn everything_killed_and_restarted() -> Result<()> {
 
 /// Takes longer than 5 s: until clients have done everything that they can do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quiet_cluster_under_load() -> Result<()> {
-    let run = Run::start("faults", "quiet_cluster_under_load").await?;
-    while run.workload.granted() < QUIET_GRANTS.start || !run.workload.missing_kinds().is_empty() {
-        ensure!(run.workload.granted() < QUIET_GRANTS.end, "never occurred: {:?}", run.workload.missing_kinds());
-        run.progress().await?;
+async fn invariants_hold_under_load_without_faults() -> Result<()> {
+    let run = TestRun::start("faults", "invariants_hold_under_load_without_faults").await?;
+    while run.workload.grant_count() < FAULT_FREE_GRANTS.start || !run.workload.missing_kinds().is_empty() {
+        ensure!(
+            run.workload.grant_count() < FAULT_FREE_GRANTS.end,
+            "never occurred: {:?}",
+            run.workload.missing_kinds()
+        );
+        run.wait_for_progress().await?;
     }
     run.finish(&[C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12]).await
 }
 
 /// Takes longer than 5 s: two calls wait for their time-outs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_quorum_calls_end_in_time_and_work_again_afterwards() -> Result<()> {
-    let _turn = turn().await;
-    seed("without_quorum_calls_end_in_time_and_work_again_afterwards");
+async fn calls_time_out_without_quorum_and_succeed_after_recovery() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("calls_time_out_without_quorum_and_succeed_after_recovery");
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
     let mut options = ClientOptions::new(cluster.endpoints());
     options.call_timeout = Duration::from_secs(3);
     let client = Client::connect(options).await?;
     client.lock("before").acquire().await?.release().await?;
-    let leader = cluster.wait_leader().await?;
+    let leader = cluster.wait_for_leader().await?;
     let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     for id in &others {
         cluster.node_mut(*id).kill()?;
@@ -174,7 +178,7 @@ async fn without_quorum_calls_end_in_time_and_work_again_afterwards() -> Result<
     for id in &others {
         cluster.node_mut(*id).start()?;
     }
-    cluster.wait_leader().await?;
+    cluster.wait_for_leader().await?;
     client.lock("after").acquire().await?.release().await?;
     ensure!(client.get("before").await?.holders.is_empty(), "reads work again");
     Ok(())

@@ -2,52 +2,54 @@
 
 use anyhow::Result;
 
-use crate::page::{code, prose};
-use crate::report;
+use crate::ensure_no_problems;
+use crate::page::{inline_code, prose_lines};
 use crate::repository::{CHECKOUT, Repository};
 
 const PAGE: &str = "ARCHITECTURE.md";
 
 /// Folders that a node makes for its data.
-const OF_A_NODE: [&str; 4] = ["checkpoint", "log", "snapshots", "wal"];
+const NODE_DATA_DIRS: [&str; 4] = ["checkpoint", "log", "snapshots", "wal"];
 
 /// Whether this is meant as a folder of the repository.
-fn is_folder(code: &str) -> bool {
+fn is_repo_dir(code: &str) -> bool {
     let top = code.split('/').next().unwrap_or_default();
     let is_plain = code.chars().all(|c| c.is_ascii_alphanumeric() || "_-/".contains(c));
-    is_plain && code.contains('/') && !top.is_empty() && !OF_A_NODE.contains(&top)
+    is_plain && code.contains('/') && !top.is_empty() && !NODE_DATA_DIRS.contains(&top)
 }
 
-fn flaws(repository: &Repository) -> Vec<String> {
-    let mut flaws = Vec::new();
+fn find_problems(repository: &Repository) -> Vec<String> {
+    let mut problems = Vec::new();
     let page = repository.text(PAGE);
-    for (number, line) in prose(page) {
-        let gone = |path: &&str| is_folder(path) && !repository.has_end(path.trim_end_matches('/'));
-        let gone = code(line).into_iter().filter(gone);
-        flaws.extend(gone.map(|path| format!("{PAGE}:{number}: {path} is not there: name what has taken its place")));
+    for (number, line) in prose_lines(page) {
+        let missing = |path: &&str| is_repo_dir(path) && !repository.has_path_suffix(path.trim_end_matches('/'));
+        let missing = inline_code(line).into_iter().filter(missing);
+        problems
+            .extend(missing.map(|path| format!("{PAGE}:{number}: {path} is not there: name what has taken its place")));
     }
-    let of_crate = |path: &String| {
+    let crate_name = |path: &String| {
         let below = path.strip_prefix("crates/").or_else(|| path.strip_prefix("tests/"))?;
         Some(below.strip_suffix("/Cargo.toml")?.to_owned())
     };
-    let is_named = |name: &String| {
+    let is_mentioned = |name: &String| {
         [format!("`{name}`"), format!("crates/{name}"), format!("tests/{name}")].iter().any(|text| page.contains(text))
     };
-    let unnamed = repository.0.keys().filter_map(of_crate).filter(|name| !is_named(name));
-    flaws.extend(unnamed.map(|name| format!("{PAGE}:1: the crate `{name}` is not named: say what it is for")));
-    flaws
+    let unmentioned = repository.0.keys().filter_map(crate_name).filter(|name| !is_mentioned(name));
+    problems.extend(unmentioned.map(|name| format!("{PAGE}:1: the crate `{name}` is not named: say what it is for")));
+    problems
 }
 
 #[test]
-fn the_architecture_is_that_of_the_code() -> Result<()> {
-    report(&flaws(&CHECKOUT))
+fn architecture_page_matches_repository_layout() -> Result<()> {
+    ensure_no_problems(&find_problems(&CHECKOUT))
 }
 
 #[test]
-fn folders_that_are_gone_and_crates_without_a_word_are_found() {
-    let found = |page: &str| flaws(&Repository::made_up(&[(PAGE, page), ("crates/cli/Cargo.toml", "")])).len();
+fn missing_directories_and_unmentioned_crates_are_detected() {
+    let found =
+        |page: &str| find_problems(&Repository::from_files(&[(PAGE, page), ("crates/cli/Cargo.toml", "")])).len();
     assert_eq!(found("`cli` lies in `crates/cli/`, and a node has `log/wal/` and `/readyz`."), 0);
     assert_eq!(found("`cli` lies in `crates/client/`."), 1);
     assert_eq!(found("There is a crate."), 1);
-    assert_eq!(flaws(&Repository::made_up(&[(PAGE, ""), ("tests/testkit/Cargo.toml", "")])).len(), 1);
+    assert_eq!(find_problems(&Repository::from_files(&[(PAGE, ""), ("tests/testkit/Cargo.toml", "")])).len(), 1);
 }

@@ -5,46 +5,46 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
 
-use crate::reference::{check, table, ticked};
+use crate::reference::{backticked, check_or_update_page, markdown_table};
 
 /// An option that at least so many commands share is described only once.
-const COMMON_MIN: usize = 10;
+const COMMON_OPTION_USES_MIN: usize = 10;
 
 /// What the program prints in an empty environment.
-pub(crate) fn printed(arguments: &[&str]) -> Result<String> {
+pub(crate) fn cli_output(arguments: &[&str]) -> Result<String> {
     let output = Command::new(leasehold_binary()?).args(arguments).env_clear().output()?;
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
 /// A subcommand, argument or option of a help text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct HelpEntry {
     /// As it is typed: `--ttl <DUR>`.
     pub(crate) syntax: String,
     text: String,
 }
 
-impl Entry {
+impl HelpEntry {
     /// The long flag without its dashes, or nothing.
     pub(crate) fn flag(&self) -> &str {
         self.syntax.split("--").nth(1).and_then(|rest| rest.split([' ', '[']).next()).unwrap_or_default()
     }
 
     /// The environment variable, or nothing, and the description as Markdown.
-    pub(crate) fn described(&self) -> (&str, String) {
+    pub(crate) fn env_var_and_description(&self) -> (&str, String) {
         let parts = self.text.split_once(" [env: ").and_then(|(before, rest)| Some((before, rest.split_once(']')?)));
         let (before, (variable, after)) = parts.unwrap_or((&self.text, ("", "")));
-        (variable.trim_end_matches('='), escaped(&format!("{before}{after}")))
+        (variable.trim_end_matches('='), escape_markdown(&format!("{before}{after}")))
     }
 
-    fn row(&self) -> [String; 3] {
-        let (variable, description) = self.described();
-        [ticked(&self.syntax), ticked(variable), description]
+    fn table_row(&self) -> [String; 3] {
+        let (variable, description) = self.env_var_and_description();
+        [backticked(&self.syntax), backticked(variable), description]
     }
 }
 
 /// Plain text as Markdown. Inline code stays as it is.
-fn escaped(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let escape = |(at, part): (usize, &str)| match at % 2 {
         0 => part.replace('<', "\\<").replace('*', "\\*"),
         _ => part.to_owned(),
@@ -57,15 +57,15 @@ fn escaped(text: &str) -> String {
 pub(crate) struct Help {
     about: String,
     usage: String,
-    commands: Vec<Entry>,
-    pub(crate) options: Vec<Entry>,
+    commands: Vec<HelpEntry>,
+    pub(crate) options: Vec<HelpEntry>,
     /// What follows the options, with its line breaks.
     notes: String,
 }
 
 impl Help {
-    pub(crate) fn of(command: &[&str]) -> Result<Self> {
-        let text = printed(&[command, &["--help"]].concat())?;
+    pub(crate) fn from_command(command: &[&str]) -> Result<Self> {
+        let text = cli_output(&[command, &["--help"]].concat())?;
         let help = Self::parse(&text);
         ensure!(!help.usage.is_empty(), "{command:?} prints no help:\n{text}");
         Ok(help)
@@ -87,7 +87,7 @@ impl Help {
                 heading = text;
             } else if indent == 2 || indent == 6 && text.starts_with("--") {
                 let (syntax, text) = text.split_once("  ").unwrap_or((text, ""));
-                entries.push(Entry { syntax: syntax.to_owned(), text: text.trim().to_owned() });
+                entries.push(HelpEntry { syntax: syntax.to_owned(), text: text.trim().to_owned() });
             } else if let Some(entry) = entries.last_mut() {
                 let words: Vec<&str> =
                     entry.text.split(' ').chain(text.split(' ')).filter(|it| !it.is_empty()).collect();
@@ -106,24 +106,29 @@ fn is_heading(line: &str) -> bool {
 }
 
 /// Adds the help of a command and of all its subcommands.
-fn collect(command: &[&str], found: &mut Vec<(String, Help)>) -> Result<()> {
-    let help = Help::of(command)?;
+fn collect_help(command: &[&str], found: &mut Vec<(String, Help)>) -> Result<()> {
+    let help = Help::from_command(command)?;
     let subcommands: Vec<String> = help.commands.iter().map(|entry| entry.syntax.clone()).collect();
     found.push(([&["leasehold"], command].concat().join(" "), help));
-    subcommands.iter().try_for_each(|name| collect(&[command, &[name]].concat(), found))
+    subcommands.iter().try_for_each(|name| collect_help(&[command, &[name]].concat(), found))
 }
 
-fn section(name: &str, help: &Help, common: &[&Entry]) -> String {
-    let mut parts = vec![format!("## {name}"), escaped(&help.about), format!("```text\n{}\n```", help.usage)];
-    let link = |entry: &Entry| format!("[`{0}`](#{1}-{0})", entry.syntax, name.replace(' ', "-"));
+fn render_section(name: &str, help: &Help, common: &[&HelpEntry]) -> String {
+    let mut parts = vec![format!("## {name}"), escape_markdown(&help.about), format!("```text\n{}\n```", help.usage)];
+    let link = |entry: &HelpEntry| format!("[`{0}`](#{1}-{0})", entry.syntax, name.replace(' ', "-"));
     if !help.commands.is_empty() {
-        parts.push(table(["Command", "Description"], help.commands.iter().map(|it| [link(it), escaped(&it.text)])));
+        parts.push(markdown_table(
+            ["Command", "Description"],
+            help.commands.iter().map(|it| [link(it), escape_markdown(&it.text)]),
+        ));
     }
-    let (shared, own): (Vec<&Entry>, Vec<&Entry>) = help.options.iter().partition(|option| common.contains(option));
+    let (shared, own): (Vec<&HelpEntry>, Vec<&HelpEntry>) =
+        help.options.iter().partition(|option| common.contains(option));
     if name == "leasehold serve" {
         parts.push("See [Settings](settings.md) for its options.".to_owned());
     } else if !own.is_empty() {
-        parts.push(table(["Argument", "Variable", "Description"], own.iter().map(|option| option.row())));
+        parts
+            .push(markdown_table(["Argument", "Variable", "Description"], own.iter().map(|option| option.table_row())));
     }
     if !shared.is_empty() {
         let flags: Vec<String> = shared.iter().map(|option| format!("`--{}`", option.flag())).collect();
@@ -136,28 +141,28 @@ fn section(name: &str, help: &Help, common: &[&Entry]) -> String {
 }
 
 #[test]
-fn reference_of_the_command_line_is_current() -> Result<()> {
+fn reference_page_for_cli_is_up_to_date() -> Result<()> {
     let mut commands = Vec::new();
-    collect(&[], &mut commands)?;
+    collect_help(&[], &mut commands)?;
     let options = || commands.iter().flat_map(|(_, help)| &help.options);
-    let mut common: Vec<&Entry> = Vec::new();
+    let mut common: Vec<&HelpEntry> = Vec::new();
     for option in options() {
-        if !common.contains(&option) && options().filter(|other| *other == option).count() >= COMMON_MIN {
+        if !common.contains(&option) && options().filter(|other| *other == option).count() >= COMMON_OPTION_USES_MIN {
             common.push(option);
         }
     }
-    let sections: Vec<String> = commands.iter().map(|(name, help)| section(name, help, &common)).collect();
-    let common = table(["Option", "Variable", "Description"], common.iter().map(|option| option.row()));
-    check("cli", &[("common options", common), ("commands", sections.join("\n\n"))])
+    let sections: Vec<String> = commands.iter().map(|(name, help)| render_section(name, help, &common)).collect();
+    let common = markdown_table(["Option", "Variable", "Description"], common.iter().map(|option| option.table_row()));
+    check_or_update_page("cli", &[("common options", common), ("commands", sections.join("\n\n"))])
 }
 
 #[test]
-fn help_is_read_in_both_of_its_layouts() {
+fn help_is_parsed_in_short_and_long_layouts() {
     let text = "Does\nit\n\nUsage: a b\n\nCommands:\n  get   Gets a\n        lock\n  help  Helps\n\nOptions:\n      \
                 --id <ID>\n          A <number>\n          \n          [env: ID=]\n\n  -o, --out  Format\n\nExit: 0\n  or 1\n";
     let help = Help::parse(text);
     assert_eq!([help.about.as_str(), &help.usage, &help.notes], ["Does it", "a b", "Exit: 0\n  or 1\n"]);
-    assert_eq!(help.commands, [Entry { syntax: "get".into(), text: "Gets a lock".into() }]);
-    let rows: Vec<[String; 3]> = help.options.iter().map(Entry::row).collect();
+    assert_eq!(help.commands, [HelpEntry { syntax: "get".into(), text: "Gets a lock".into() }]);
+    let rows: Vec<[String; 3]> = help.options.iter().map(HelpEntry::table_row).collect();
     assert_eq!(rows, [["`--id <ID>`", "`ID`", "A \\<number>"], ["`-o, --out`", "", "Format"]]);
 }

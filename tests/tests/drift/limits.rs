@@ -6,74 +6,86 @@ use anyhow::{Context, Result};
 use leasehold_frontend::FrontendOptions;
 use leasehold_state_machine::{Limit, LimitUnit, Limits};
 
-use crate::reference::{check, table, ticked};
+use crate::reference::{backticked, check_or_update_page, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
-use crate::source::{constants, evaluate, fields, without_tests};
+use crate::source::{constants, evaluate, struct_fields, without_tests};
 
-const LIMITS: &str = "crates/state-machine/src/limits.rs";
-const OPTIONS: &str = "crates/frontend/src/options/mod.rs";
-const QUOTAS: &str = "crates/frontend/src/calls/quotas.rs";
-const CALL_LIMITS: &str = "crates/frontend/src/accept/call_limits.rs";
+const LIMITS_PATH: &str = "crates/state-machine/src/limits.rs";
+const OPTIONS_PATH: &str = "crates/frontend/src/options/mod.rs";
+const QUOTAS_PATH: &str = "crates/frontend/src/calls/quotas.rs";
+const CALL_LIMITS_PATH: &str = "crates/frontend/src/accept/call_limits.rs";
 
 /// Limits whose name in errors is neither that of a field of [`FrontendOptions`] nor that of a constant: the name, and
 /// the file and constant that have the value.
-const RENAMED: &[(&str, &str, &str)] = &[
-    ("cluster_leases_max", LIMITS, "LEASES_MAX"),
-    ("connection_streams_max", CALL_LIMITS, "STREAMS_MAX"),
-    ("connection_waits_max", CALL_LIMITS, "WAITS_MAX"),
+const RENAMED_LIMITS: &[(&str, &str, &str)] = &[
+    ("cluster_leases_max", LIMITS_PATH, "LEASES_MAX"),
+    ("connection_streams_max", CALL_LIMITS_PATH, "STREAMS_MAX"),
+    ("connection_waits_max", CALL_LIMITS_PATH, "WAITS_MAX"),
     ("expensive_scripts_max", "crates/frontend/src/redis/server.rs", "EXPENSIVE_SCRIPTS_PER_SECOND"),
 ];
 
 /// Limits that errors do not name: what is limited, and the file and constant that have the value.
-const UNNAMED: &[(&str, &str, &str)] = &[
-    ("Duration of a call", LIMITS, "CALL_MS_MAX"),
-    ("Length of a namespace name", LIMITS, "NAMESPACE_BYTES_MAX"),
-    ("Locks in one release", LIMITS, "RELEASES_MAX"),
-    ("Leases in one renewal", LIMITS, "RENEWALS_MAX"),
-    ("Holders, waiters or locks of a session that a response lists; its counts are complete", LIMITS, "LISTED_MAX"),
-    ("Unauthenticated requests per second on a node; more wait", QUOTAS, "UNAUTHENTICATED_PER_SECOND"),
+const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
+    ("Duration of a call", LIMITS_PATH, "CALL_MS_MAX"),
+    ("Length of a namespace name", LIMITS_PATH, "NAMESPACE_BYTES_MAX"),
+    ("Locks in one release", LIMITS_PATH, "RELEASES_MAX"),
+    ("Leases in one renewal", LIMITS_PATH, "RENEWALS_MAX"),
+    (
+        "Holders, waiters or locks of a session that a response lists; its counts are complete",
+        LIMITS_PATH,
+        "LISTED_MAX",
+    ),
+    ("Unauthenticated requests per second on a node; more wait", QUOTAS_PATH, "UNAUTHENTICATED_PER_SECOND"),
     (
         "Bytes that an unauthenticated connection may send at full speed",
-        "crates/frontend/src/accept/meter.rs",
-        "FREE_BYTES",
+        "crates/frontend/src/accept/read_throttle.rs",
+        "UNTHROTTLED_BYTES",
     ),
     ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/gate.rs", "OPEN_CALLS_MAX"),
-    ("Size of a gRPC request", CALL_LIMITS, "REQUEST_BYTES_MAX"),
+    ("Size of a gRPC request", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
-    ("Concurrent commands of a Redis pipeline; more wait", "crates/frontend/src/redis/pipeline.rs", "TOGETHER_MAX"),
-    ("Concurrent pipelined Redis commands on a node; more wait", "crates/frontend/src/redis/server.rs", "JOINED_MAX"),
+    (
+        "Concurrent commands of a Redis pipeline; more wait",
+        "crates/frontend/src/redis/pipeline.rs",
+        "PIPELINE_DEPTH_MAX",
+    ),
+    (
+        "Concurrent pipelined Redis commands on a node; more wait",
+        "crates/frontend/src/redis/server.rs",
+        "PIPELINED_COMMANDS_MAX",
+    ),
 ];
 
 /// The sources that can name a limit in an error.
-fn sources(repository: &Repository) -> impl Iterator<Item = &str> {
+fn product_sources(repository: &Repository) -> impl Iterator<Item = &str> {
     let crates = ["crates/frontend/src/", "crates/state-machine/src/"];
-    let of_product = move |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
-    repository.0.iter().filter(move |(path, _)| of_product(path)).map(|(_, text)| without_tests(text))
+    let is_product_source = move |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
+    repository.0.iter().filter(move |(path, _)| is_product_source(path)).map(|(_, text)| without_tests(text))
 }
 
 /// The limits that errors name: strings of the product that end in `_max`.
-fn named(repository: &Repository) -> BTreeSet<&str> {
+fn limits_named_in_errors(repository: &Repository) -> BTreeSet<&str> {
     let is_limit = |text: &&str| text.ends_with("_max") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-    sources(repository).flat_map(|text| text.split('"').filter(is_limit)).collect()
+    product_sources(repository).flat_map(|text| text.split('"').filter(is_limit)).collect()
 }
 
 /// A number with thousands separators.
-fn number(value: u64) -> String {
+fn format_number(value: u64) -> String {
     let digits = value.to_string();
     let groups: Vec<&[u8]> = digits.as_bytes().rchunks(3).rev().collect();
     String::from_utf8_lossy(&groups.join(&b',')).into_owned()
 }
 
 /// A value in the largest unit that divides it.
-fn value(unit: LimitUnit, value: u64) -> String {
+fn format_value(unit: LimitUnit, value: u64) -> String {
     let units: &[(u64, &str)] = match unit {
         LimitUnit::Count => &[],
         LimitUnit::Bytes => &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")],
         LimitUnit::Millis => &[(86_400_000, "d"), (3_600_000, "h"), (1_000, "s"), (1, "ms")],
     };
     let unit = units.iter().find(|(size, _)| value > 0 && value.is_multiple_of(*size));
-    unit.map_or_else(|| number(value), |(size, unit)| format!("{} {unit}", number(value / size)))
+    unit.map_or_else(|| format_number(value), |(size, unit)| format!("{} {unit}", format_number(value / size)))
 }
 
 /// The unit that the name of a field or constant implies.
@@ -86,87 +98,105 @@ fn unit_of(name: &str) -> LimitUnit {
 }
 
 /// The value and the doc comment of a constant.
-fn constant(source: &str, name: &str) -> Option<[String; 2]> {
+fn constant_value_and_doc(source: &str, name: &str) -> Option<[String; 2]> {
     let constant = constants(source).into_iter().find(|constant| constant.name == name)?;
-    Some([value(unit_of(name), evaluate(constant.rest.split_once(" = ")?.1)?), constant.doc])
+    Some([format_value(unit_of(name), evaluate(constant.type_and_value.split_once(" = ")?.1)?), constant.doc])
 }
 
 /// The default and the doc comment of a field of [`FrontendOptions`].
-fn option(name: &str) -> Option<[String; 2]> {
-    let field = fields(CHECKOUT.text(OPTIONS), "FrontendOptions").into_iter().find(|field| field.name == name)?;
+fn option_default_and_doc(name: &str) -> Option<[String; 2]> {
+    let field =
+        struct_fields(CHECKOUT.text(OPTIONS_PATH), "FrontendOptions").into_iter().find(|field| field.name == name)?;
     let defaults = format!("{:#?}", FrontendOptions::default());
     let default = defaults.lines().find_map(|line| line.strip_prefix(&format!("    {name}: "))?.strip_suffix(','))?;
-    Some([evaluate(default).map_or_else(|| default.to_owned(), |default| value(unit_of(name), default)), field.doc])
+    Some([
+        evaluate(default).map_or_else(|| default.to_owned(), |default| format_value(unit_of(name), default)),
+        field.doc,
+    ])
 }
 
 /// The limits that operators can change, by the names that they type.
-fn adjustable() -> Result<String> {
-    let fields = fields(CHECKOUT.text(LIMITS), "Limits");
+fn adjustable_limits_table() -> Result<String> {
+    let fields = struct_fields(CHECKOUT.text(LIMITS_PATH), "Limits");
     let row = |limit: Limit| {
         let name = limit.name().replace("_ms", "").replace("_bytes", "").replace('_', "-");
         let field = fields.iter().find(|field| field.name == limit.name()).context(limit.name())?;
-        let [default, lowest, highest] = [limit.of(&Limits::default()), limit.range().lowest, limit.range().highest]
-            .map(|number| value(limit.unit(), number));
+        let [default, lowest, highest] = [limit.get(&Limits::default()), limit.range().lowest, limit.range().highest]
+            .map(|number| format_value(limit.unit(), number));
         let range = if lowest == highest { "fixed".to_owned() } else { format!("{lowest} to {highest}") };
         let doc = field.doc.replace(", in ms", "").replace(", in bytes", "");
-        Ok([ticked(&name), ticked(limit.name()), default, range, doc])
+        Ok([backticked(&name), backticked(limit.name()), default, range, doc])
     };
     let rows = Limit::ALL.into_iter().map(row).collect::<Result<Vec<_>>>()?;
-    Ok(table(["Limit", "Name in errors and metrics", "Default", "Range", "Description"], rows))
+    Ok(markdown_table(["Limit", "Name in errors and metrics", "Default", "Range", "Description"], rows))
 }
 
 /// The value and description of a limit that is one principal's share of another.
-fn share(name: &str) -> [String; 2] {
-    let of = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
-    ["a share".to_owned(), format!("One principal may use three quarters of the {of} that others leave free.")]
+fn principal_share_value_and_doc(name: &str) -> [String; 2] {
+    let resource = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
+    ["a share".to_owned(), format!("One principal may use three quarters of the {resource} that others leave free.")]
 }
 
 /// The other limits that errors name.
-fn fixed() -> Result<String> {
+fn fixed_limits_table() -> Result<String> {
     let connections = FrontendOptions::default().connections_max as u64;
     let row = |name: &str| {
-        let found = match RENAMED.iter().find(|(renamed, ..)| *renamed == name) {
-            Some((_, file, renamed)) => constant(CHECKOUT.text(file), renamed),
-            None if name == "http_waits_max" => {
-                Some([number(connections - connections / 4), "HTTP requests of this node that wait or watch.".into()])
-            }
-            None if name.starts_with("principal_") => Some(share(name)),
-            None => option(name).or_else(|| sources(&CHECKOUT).find_map(|text| constant(text, &name.to_uppercase()))),
+        let found = match RENAMED_LIMITS.iter().find(|(renamed, ..)| *renamed == name) {
+            Some((_, file, renamed)) => constant_value_and_doc(CHECKOUT.text(file), renamed),
+            None if name == "http_waits_max" => Some([
+                format_number(connections - connections / 4),
+                "HTTP requests of this node that wait or watch.".into(),
+            ]),
+            None if name.starts_with("principal_") => Some(principal_share_value_and_doc(name)),
+            None => option_default_and_doc(name).or_else(|| {
+                product_sources(&CHECKOUT).find_map(|text| constant_value_and_doc(text, &name.to_uppercase()))
+            }),
         };
         let [value, doc] = found.with_context(|| format!("no value was found for {name}: add it to RENAMED"))?;
-        Ok([ticked(name), value, doc])
+        Ok([backticked(name), value, doc])
     };
     let is_fixed = |name: &&str| Limit::ALL.iter().all(|limit| limit.name() != *name);
-    let rows = named(&CHECKOUT).into_iter().filter(is_fixed).map(row).collect::<Result<Vec<_>>>()?;
-    Ok(table(["Name in errors", "Value", "Description"], rows))
+    let rows = limits_named_in_errors(&CHECKOUT).into_iter().filter(is_fixed).map(row).collect::<Result<Vec<_>>>()?;
+    Ok(markdown_table(["Name in errors", "Value", "Description"], rows))
 }
 
-fn unnamed() -> Result<String> {
+fn unnamed_limits_table() -> Result<String> {
     let node = FrontendOptions::default();
     let mut rows = vec![
-        ["Connections on each port".to_owned(), number(node.connections_max as u64)],
+        ["Connections on each port".to_owned(), format_number(node.connections_max as u64)],
         ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_max.as_secs())],
-        ["Events per second for the watches of one principal".to_owned(), number(node.watch_events_per_second as u64)],
+        [
+            "Events per second for the watches of one principal".to_owned(),
+            format_number(node.watch_events_per_second as u64),
+        ],
     ];
-    for &(what, file, name) in UNNAMED {
-        let [value, _] = constant(CHECKOUT.text(file), name).with_context(|| format!("{file} has no {name}"))?;
-        rows.push([what.to_owned(), value]);
+    for &(description, file, name) in UNNAMED_LIMITS {
+        let [value, _] =
+            constant_value_and_doc(CHECKOUT.text(file), name).with_context(|| format!("{file} has no {name}"))?;
+        rows.push([description.to_owned(), value]);
     }
-    Ok(table(["Limit", "Value"], rows))
+    Ok(markdown_table(["Limit", "Value"], rows))
 }
 
 #[test]
-fn reference_of_limits_is_current() -> Result<()> {
-    check("limits", &[("adjustable", adjustable()?), ("fixed", fixed()?), ("unnamed", unnamed()?)])
+fn reference_page_for_limits_is_up_to_date() -> Result<()> {
+    check_or_update_page(
+        "limits",
+        &[
+            ("adjustable", adjustable_limits_table()?),
+            ("fixed", fixed_limits_table()?),
+            ("unnamed", unnamed_limits_table()?),
+        ],
+    )
 }
 
 #[test]
-fn limits_are_found_and_written_with_units() {
+fn limits_are_extracted_and_formatted_with_units() {
     let source = "refuse(\"waits_max\", \"of waits_max\", options.other_max)";
     let files = [("crates/frontend/src/a.rs", source), ("crates/cli/src/a.rs", "\"level_max\"")];
-    assert_eq!(named(&Repository::made_up(&files)), BTreeSet::from(["waits_max"]));
-    assert_eq!([100, 60_000, 0].map(|ms| value(LimitUnit::Millis, ms)), ["100 ms", "60 s", "0"]);
-    assert_eq!([64, 1_024, 8_000_000].map(number), ["64", "1,024", "8,000,000"]);
-    let found = constant("/// Size.\nconst A_BYTES_MAX: usize = 4 << 20;", "A_BYTES_MAX");
+    assert_eq!(limits_named_in_errors(&Repository::from_files(&files)), BTreeSet::from(["waits_max"]));
+    assert_eq!([100, 60_000, 0].map(|ms| format_value(LimitUnit::Millis, ms)), ["100 ms", "60 s", "0"]);
+    assert_eq!([64, 1_024, 8_000_000].map(format_number), ["64", "1,024", "8,000,000"]);
+    let found = constant_value_and_doc("/// Size.\nconst A_BYTES_MAX: usize = 4 << 20;", "A_BYTES_MAX");
     assert_eq!(found, Some(["4 MiB", "Size."].map(str::to_owned)));
 }

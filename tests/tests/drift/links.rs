@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
-use crate::page::prose;
-use crate::report;
+use crate::ensure_no_problems;
+use crate::page::prose_lines;
 use crate::repository::{CHECKOUT, Repository};
 
 /// The anchors that GitHub gives to the headings of a page.
@@ -12,7 +12,7 @@ fn anchors(page: &str) -> Vec<String> {
         let text = heading.trim_start_matches('#').trim().to_lowercase();
         text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>().replace(' ', "-")
     };
-    prose(page).into_iter().filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
+    prose_lines(page).into_iter().filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
 }
 
 /// The path from the top that a link of a page means. None: it leads out of the repository.
@@ -33,45 +33,45 @@ fn resolve(page: &str, link: &str) -> Option<String> {
 }
 
 /// What is wrong with a link.
-fn flaw(repository: &Repository, page: &str, link: &str) -> Option<String> {
+fn check_link(repository: &Repository, page: &str, link: &str) -> Option<String> {
     if link.contains("://") {
         return None;
     }
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let Some(target) = resolve(page, file).filter(|path| repository.has(path)) else {
+    let Some(target) = resolve(page, file).filter(|path| repository.has_path(path)) else {
         return Some(format!("the link {link} leads nowhere: name the file that has it now"));
     };
-    let is_there = anchor.is_empty() || anchors(repository.text(&target)).iter().any(|there| there == anchor);
-    (!is_there).then(|| format!("{target} has no heading for #{anchor}: link to one that it has"))
+    let has_anchor = anchor.is_empty() || anchors(repository.text(&target)).iter().any(|valid| valid == anchor);
+    (!has_anchor).then(|| format!("{target} has no heading for #{anchor}: link to one that it has"))
 }
 
-fn flaws(repository: &Repository) -> Vec<String> {
-    let mut flaws = Vec::new();
+fn find_problems(repository: &Repository) -> Vec<String> {
+    let mut problems = Vec::new();
     for (page, text) in repository.pages() {
-        for (number, line) in prose(text) {
+        for (number, line) in prose_lines(text) {
             let links = line.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-            let found = links.filter_map(|link| flaw(repository, page, link));
-            flaws.extend(found.map(|flaw| format!("{page}:{number}: {flaw}")));
+            let found = links.filter_map(|link| check_link(repository, page, link));
+            problems.extend(found.map(|problem| format!("{page}:{number}: {problem}")));
         }
     }
-    flaws
+    problems
 }
 
 #[test]
-fn links_lead_somewhere() -> Result<()> {
-    report(&flaws(&CHECKOUT))
+fn all_links_resolve() -> Result<()> {
+    ensure_no_problems(&find_problems(&CHECKOUT))
 }
 
 #[test]
-fn links_that_lead_nowhere_are_found() {
+fn broken_links_are_detected() {
     let found = |link: &str| {
         let page = format!("# A page\n## What's `new`?\n[text]({link})\n");
-        flaws(&Repository::made_up(&[("docs/a.md", &page), ("README.md", "# Read me\n")]))
+        find_problems(&Repository::from_files(&[("docs/a.md", &page), ("README.md", "# Read me\n")]))
     };
-    for there in ["#whats-new", "a.md#a-page", "../README.md#read-me", "..", "../docs/", "https://example.org/b"] {
-        assert_eq!(found(there), [""; 0], "{there}");
+    for valid in ["#whats-new", "a.md#a-page", "../README.md#read-me", "..", "../docs/", "https://example.org/b"] {
+        assert_eq!(found(valid), [""; 0], "{valid}");
     }
-    for gone in ["#old", "b.md", "README.md", "../README.md#a-page", "../../notes"] {
-        assert!(matches!(&found(gone)[..], [flaw] if flaw.starts_with("docs/a.md:3: ")), "{gone}");
+    for broken in ["#old", "b.md", "README.md", "../README.md#a-page", "../../notes"] {
+        assert!(matches!(&found(broken)[..], [flaw] if flaw.starts_with("docs/a.md:3: ")), "{broken}");
     }
 }

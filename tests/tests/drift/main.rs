@@ -4,21 +4,21 @@ mod architecture;
 mod citations;
 mod cli;
 mod errors;
-mod form;
+mod feature_unification;
 mod limits;
 mod links;
 mod metrics;
-mod one_build;
 mod page;
 mod reference;
 mod repository;
 mod settings;
 mod source;
+mod style;
 
 use anyhow::{Result, ensure};
 
 /// Fails with all findings, a line each.
-fn report(findings: &[String]) -> Result<()> {
-    ensure!(findings.is_empty(), "pages or comments are not as the code is:\n{}", findings.join("\n"));
+fn ensure_no_problems(problems: &[String]) -> Result<()> {
+    ensure!(problems.is_empty(), "pages or comments are not as the code is:\n{}", problems.join("\n"));
     Ok(())
 }

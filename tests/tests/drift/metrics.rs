@@ -7,8 +7,8 @@ use std::net::TcpStream;
 use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions};
 
-use crate::page::names;
-use crate::reference::{check, table, ticked};
+use crate::page::identifiers;
+use crate::reference::{backticked, check_or_update_page, markdown_table};
 use crate::repository::CHECKOUT;
 use crate::source::{constants, without_tests};
 
@@ -16,13 +16,13 @@ use crate::source::{constants, without_tests};
 type Metrics = BTreeMap<String, [String; 2]>;
 
 /// The names in a source.
-fn in_code(source: &str) -> BTreeSet<&str> {
-    let is_name = |text: &&str| text.starts_with("leasehold_") && names(text).count() == 1;
+fn metric_names_in_source(source: &str) -> BTreeSet<&str> {
+    let is_name = |text: &&str| text.starts_with("leasehold_") && identifiers(text).count() == 1;
     without_tests(source).split('"').filter(is_name).collect()
 }
 
 /// The metrics in the text format of Prometheus.
-fn exported(text: &str) -> Metrics {
+fn parse_exposition(text: &str) -> Metrics {
     let lines = |prefix| text.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '));
     let help: BTreeMap<&str, &str> = lines("# HELP ").collect();
     let metric = |(name, kind): (&str, &str)| Some((name.to_owned(), [kind, help.get(name)?].map(str::to_owned)));
@@ -31,12 +31,13 @@ fn exported(text: &str) -> Metrics {
 
 /// The metrics that a source declares with `describe_counter!` and the like. A node exports them only after their
 /// first event.
-fn described(source: &str) -> Metrics {
+fn parse_describe_macros(source: &str) -> Metrics {
     let constants = constants(source);
     let metric = |call: &str| {
-        let (kind, arguments) = call.split_once("!(").filter(|(kind, _)| names(kind).count() == 1)?;
+        let (kind, arguments) = call.split_once("!(").filter(|(kind, _)| identifiers(kind).count() == 1)?;
         let first = arguments.split(',').next()?.trim();
-        let name = constants.iter().find(|constant| constant.name == first).map_or(first, |constant| constant.rest);
+        let name =
+            constants.iter().find(|constant| constant.name == first).map_or(first, |constant| constant.type_and_value);
         let help: Vec<&str> = arguments.split_once(',')?.1.split('"').nth(1)?.split("\\\n").map(str::trim).collect();
         Some((name.split('"').nth(1)?.to_owned(), [kind.to_owned(), help.join(" ")]))
     };
@@ -44,29 +45,32 @@ fn described(source: &str) -> Metrics {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reference_of_metrics_is_current() -> Result<()> {
+async fn reference_page_for_metrics_is_up_to_date() -> Result<()> {
     let cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let mut stream = TcpStream::connect(cluster.node(1).http_address())?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let mut metrics = exported(&answer);
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let mut metrics = parse_exposition(&response);
     let sources = ["mod", "node_metrics", "limit_use"];
     let sources = sources.map(|name| CHECKOUT.text(&format!("crates/frontend/src/metrics/{name}.rs")));
-    metrics.extend(sources.into_iter().flat_map(described));
+    metrics.extend(sources.into_iter().flat_map(parse_describe_macros));
     let unknown: Vec<&str> =
-        sources.into_iter().flat_map(in_code).filter(|name| !metrics.contains_key(*name)).collect();
-    ensure!(unknown.is_empty(), "{unknown:?} are in the code, but a new node exports no help text for them:\n{answer}");
-    let rows = metrics.into_iter().map(|(name, [kind, help])| [ticked(&name), kind, help]);
-    check("metrics", &[("metrics", table(["Metric", "Type", "Description"], rows))])
+        sources.into_iter().flat_map(metric_names_in_source).filter(|name| !metrics.contains_key(*name)).collect();
+    ensure!(
+        unknown.is_empty(),
+        "{unknown:?} are in the code, but a new node exports no help text for them:\n{response}"
+    );
+    let rows = metrics.into_iter().map(|(name, [kind, help])| [backticked(&name), kind, help]);
+    check_or_update_page("metrics", &[("metrics", markdown_table(["Metric", "Type", "Description"], rows))])
 }
 
 #[test]
-fn metrics_are_read_from_code_and_from_a_node() {
+fn metrics_are_parsed_from_source_and_exposition_format() {
     let source = "const READY: &str = \"leasehold_ready\";\ndescribe_gauge!(READY, \"leasehold_ready is 1\");";
     let ready = Metrics::from([("leasehold_ready".to_owned(), ["gauge", "leasehold_ready is 1"].map(str::to_owned))]);
-    assert_eq!(in_code(source), BTreeSet::from(["leasehold_ready"]));
-    assert_eq!(described(source), ready);
+    assert_eq!(metric_names_in_source(source), BTreeSet::from(["leasehold_ready"]));
+    assert_eq!(parse_describe_macros(source), ready);
     let text = "# HELP leasehold_ready leasehold_ready is 1\n# TYPE leasehold_ready gauge\nleasehold_ready 1\n";
-    assert_eq!(exported(text), ready);
+    assert_eq!(parse_exposition(text), ready);
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 /// Folders in which nobody reads: what programs write, packages of others, and the inputs of the fuzzer.
-const LEFT_OUT: [&str; 6] = [".git", ".leasehold-local", "artifacts", "corpus", "node_modules", "target"];
+const IGNORED_DIRS: [&str; 6] = [".git", ".leasehold-local", "artifacts", "corpus", "node_modules", "target"];
 
 /// Files by their paths from the top, with their texts. A file that is no text has an empty one.
 pub(crate) struct Repository(pub(crate) BTreeMap<String, String>);
@@ -14,19 +14,19 @@ pub(crate) struct Repository(pub(crate) BTreeMap<String, String>);
 /// The checkout that this test was built from.
 pub(crate) static CHECKOUT: LazyLock<Repository> = LazyLock::new(|| {
     let mut files = BTreeMap::new();
-    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), "", &mut files);
+    read_tree(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), "", &mut files);
     Repository(files)
 });
 
-fn read(folder: &Path, prefix: &str, files: &mut BTreeMap<String, String>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok) {
+fn read_tree(dir: &Path, prefix: &str, files: &mut BTreeMap<String, String>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok) {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if LEFT_OUT.contains(&name.as_str()) {
+        if IGNORED_DIRS.contains(&name.as_str()) {
             continue;
         }
         let path = format!("{prefix}{name}");
         if entry.path().is_dir() {
-            read(&entry.path(), &format!("{path}/"), files);
+            read_tree(&entry.path(), &format!("{path}/"), files);
         } else {
             files.insert(path, fs::read_to_string(entry.path()).unwrap_or_default());
         }
@@ -34,19 +34,19 @@ fn read(folder: &Path, prefix: &str, files: &mut BTreeMap<String, String>) {
 }
 
 impl Repository {
-    pub(crate) fn made_up(files: &[(&str, &str)]) -> Self {
+    pub(crate) fn from_files(files: &[(&str, &str)]) -> Self {
         Self(files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect())
     }
 
     /// Whether this is the path of a file or folder from the top. The top itself is an empty path.
-    pub(crate) fn has(&self, path: &str) -> bool {
-        let is_in =
+    pub(crate) fn has_path(&self, path: &str) -> bool {
+        let is_under_path =
             |file: &String| file.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        path.is_empty() || self.0.keys().any(is_in)
+        path.is_empty() || self.0.keys().any(is_under_path)
     }
 
     /// Whether the path of a file or folder ends so. People leave out the beginning where it is clear.
-    pub(crate) fn has_end(&self, path: &str) -> bool {
+    pub(crate) fn has_path_suffix(&self, path: &str) -> bool {
         self.0.keys().any(|file| format!("/{file}/").contains(&format!("/{path}/")))
     }
 
@@ -60,8 +60,12 @@ impl Repository {
 }
 
 #[test]
-fn files_and_folders_are_found_by_whole_names() {
-    let repository = Repository::made_up(&[("crates/cli/src/args.rs", "")]);
-    assert!(repository.has("crates/cli") && !repository.has("crates/cl") && !repository.has("cli/src"));
-    assert!(repository.has_end("cli/src") && repository.has_end("args.rs") && !repository.has_end("rgs.rs"));
+fn path_lookup_matches_whole_components() {
+    let repository = Repository::from_files(&[("crates/cli/src/args.rs", "")]);
+    assert!(repository.has_path("crates/cli") && !repository.has_path("crates/cl") && !repository.has_path("cli/src"));
+    assert!(
+        repository.has_path_suffix("cli/src")
+            && repository.has_path_suffix("args.rs")
+            && !repository.has_path_suffix("rgs.rs")
+    );
 }

@@ -2,16 +2,19 @@
 
 /// A field or a constant.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Item<'a> {
+pub(crate) struct SourceItem<'a> {
     pub(crate) name: &'a str,
     /// What follows the colon: the type, and the value of a constant.
-    pub(crate) rest: &'a str,
+    pub(crate) type_and_value: &'a str,
     /// The doc comment on one line, without the brackets of links.
     pub(crate) doc: String,
 }
 
 /// The items that `declared` recognizes among these lines.
-fn items<'a>(lines: impl Iterator<Item = &'a str>, declared: fn(&'a str) -> Option<&'a str>) -> Vec<Item<'a>> {
+fn parse_items<'a>(
+    lines: impl Iterator<Item = &'a str>,
+    match_declaration: fn(&'a str) -> Option<&'a str>,
+) -> Vec<SourceItem<'a>> {
     let (mut items, mut doc) = (Vec::new(), Vec::new());
     for line in lines.map(str::trim).filter(|line| !line.starts_with("#[")) {
         if let Some(text) = line.strip_prefix("/// ") {
@@ -20,23 +23,23 @@ fn items<'a>(lines: impl Iterator<Item = &'a str>, declared: fn(&'a str) -> Opti
         }
         let line = line.strip_prefix("pub").and_then(|line| line.split_once(' ')).map_or(line, |(_, rest)| rest);
         let doc = std::mem::take(&mut doc).join(" ").replace("[`", "`").replace("`]", "`");
-        if let Some((name, rest)) = declared(line).and_then(|declaration| declaration.split_once(": ")) {
-            items.push(Item { name, rest: rest.trim_end_matches([',', ';']), doc });
+        if let Some((name, rest)) = match_declaration(line).and_then(|declaration| declaration.split_once(": ")) {
+            items.push(SourceItem { name, type_and_value: rest.trim_end_matches([',', ';']), doc });
         }
     }
     items
 }
 
 /// The fields of a struct.
-pub(crate) fn fields<'a>(source: &'a str, name: &str) -> Vec<Item<'a>> {
+pub(crate) fn struct_fields<'a>(source: &'a str, name: &str) -> Vec<SourceItem<'a>> {
     let head = format!("struct {name} {{");
     let body = source.lines().skip_while(|line| !line.ends_with(&head)).skip(1).take_while(|line| *line != "}");
-    items(body, |line| Some(line).filter(|line| !line.starts_with("//")))
+    parse_items(body, |line| Some(line).filter(|line| !line.starts_with("//")))
 }
 
 /// The constants that fit on one line.
-pub(crate) fn constants(source: &str) -> Vec<Item<'_>> {
-    items(source.lines(), |line| line.strip_prefix("const "))
+pub(crate) fn constants(source: &str) -> Vec<SourceItem<'_>> {
+    parse_items(source.lines(), |line| line.strip_prefix("const "))
 }
 
 /// The value of a number such as `1_024`, or of a product or shift of such numbers.
@@ -53,11 +56,11 @@ pub(crate) fn without_tests(source: &str) -> &str {
 }
 
 #[test]
-fn fields_and_constants_are_read_with_their_comments() {
+fn fields_and_constants_are_parsed_with_doc_comments() {
     let source = "/// Up to\n/// [`B`].\npub const A: u8 = 4 << 2;\nstruct S {\n    /// One.\n    #[x]\n    \
                   pub(super) a: u8,\n    b: Vec<T>,\n}\n";
-    let item = |name, rest, doc: &str| Item { name, rest, doc: doc.to_owned() };
+    let item = |name, type_and_value, doc: &str| SourceItem { name, type_and_value, doc: doc.to_owned() };
     assert_eq!(constants(source), [item("A", "u8 = 4 << 2", "Up to `B`.")]);
-    assert_eq!(fields(source, "S"), [item("a", "u8", "One."), item("b", "Vec<T>", "")]);
+    assert_eq!(struct_fields(source, "S"), [item("a", "u8", "One."), item("b", "Vec<T>", "")]);
     assert_eq!(["4 << 2", "2 * 1_024", "B"].map(evaluate), [Some(16), Some(2_048), None]);
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
-use super::lane::{Lane, busy, effects, tell};
+use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
 pub(crate) const CASES: [&str; 8] = [
     "peer_vote::send::before",
@@ -17,21 +17,21 @@ pub(crate) const CASES: [&str; 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_every_step_of_an_election() -> Result<()> {
-    let mut lane = Lane::start("at_every_step_of_an_election", busy(10_000_000)).await?;
+async fn survives_faults_during_election() -> Result<()> {
+    let mut harness = Lane::start("survives_faults_during_election", busy(10_000_000)).await?;
     for point in CASES {
-        for effect in effects(point, &mut lane.random) {
-            let (leader, followers) = lane.leader_and_followers().await?;
-            let fault = lane.run.fault_begins(point, None);
+        for effect in effects(point, &mut harness.rng) {
+            let (leader, followers) = harness.leader_and_followers().await?;
+            let fault = harness.run.begin_fault(point, None);
             for id in &followers {
-                lane.failpoints(*id).set(point, effect.action()).await?;
+                harness.failpoints(*id).set(point, effect.action()).await?;
             }
-            lane.run.cluster.node_mut(leader).kill()?;
+            harness.run.cluster.node_mut(leader).kill()?;
             // Whichever of them comes by first; the other one may too.
-            let outcome = lane.until_struck(&followers, point, effect, &[leader]).await?;
-            lane.run.fault_ends(fault);
+            let outcome = harness.wait_for_failpoint_and_heal(&followers, point, effect, &[leader]).await?;
+            harness.run.end_fault(fault);
             tell(point, effect, &format!("candidate or voter {outcome}"));
         }
     }
-    lane.run.finish(&[C1, C2, C6, C7, C11]).await
+    harness.run.finish(&[C1, C2, C6, C7, C11]).await
 }

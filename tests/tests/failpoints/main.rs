@@ -5,16 +5,16 @@
 //! `LEASEHOLD_SWEEP=full` lets each process end on the leader and on a follower, and each error be EIO and ENOSPC;
 //! otherwise the seed chooses. With `short` each failpoint does one thing: the process ends, or the step fails.
 
+mod bootstrap;
 mod compaction;
-mod damaged;
+mod corruption;
 mod elections;
-mod forming;
-mod installs;
-mod joining;
-mod lane;
-mod power;
-mod running;
-mod starts;
+mod harness;
+mod lifecycle;
+mod power_loss;
+mod rejoin;
+mod serving;
+mod snapshots;
 mod truncation;
 
 use std::collections::BTreeSet;
@@ -25,18 +25,18 @@ use leasehold_failpoints::POINTS;
 #[test]
 fn every_failpoint_has_a_case() {
     let mut covered = BTreeSet::new();
-    covered.extend(running::CASES.iter().map(|(point, _)| *point));
+    covered.extend(serving::CASES.iter().map(|(point, _)| *point));
     covered.extend(compaction::CASES);
     covered.extend(elections::CASES);
-    covered.extend(forming::CASES.iter().map(|(point, _, _)| *point));
-    covered.extend(joining::JOINING);
-    covered.extend(joining::TAKING_IN);
-    covered.extend(installs::RECEIVING);
-    covered.extend(installs::SENDING);
-    covered.extend(installs::PURGING);
-    covered.extend(starts::CASES.iter().map(|(point, _)| *point));
-    covered.extend(starts::AHEAD);
-    covered.extend(starts::STOPS);
+    covered.extend(bootstrap::CASES.iter().map(|(point, _, _)| *point));
+    covered.extend(rejoin::JOINER_CASES);
+    covered.extend(rejoin::LEADER_CASES);
+    covered.extend(snapshots::RECEIVE_CASES);
+    covered.extend(snapshots::SEND_CASES);
+    covered.extend(snapshots::PURGE_CASES);
+    covered.extend(lifecycle::CASES.iter().map(|(point, _)| *point));
+    covered.extend(lifecycle::SNAPSHOT_AHEAD_CASES);
+    covered.extend(lifecycle::SHUTDOWN_CASES);
     covered.extend(truncation::CASES);
     let missing: Vec<_> = POINTS.iter().map(|point| point.name).filter(|name| !covered.contains(name)).collect();
     assert!(missing.is_empty(), "no case hits {missing:?}");

@@ -2,44 +2,46 @@
 
 use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
-use leasehold_testkit::cluster::{PATIENCE, StatusClient, eventually};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, StatusClient, eventually};
 
-use super::lane::{Lane, busy, effects, tell};
+use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
 pub(crate) const CASES: [&str; 3] = ["log::truncate::before", "log::cut::after", "log::truncate::after"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_every_step_of_cutting_the_log_back() -> Result<()> {
-    let mut lane = Lane::start("at_every_step_of_cutting_the_log_back", busy(10_000_000)).await?;
+async fn survives_faults_during_log_truncation() -> Result<()> {
+    let mut harness =
+        Harness::start("survives_faults_during_log_truncation", frequent_snapshot_options(10_000_000)).await?;
     for point in CASES {
-        for effect in effects(point, &mut lane.random) {
-            let (leader, followers) = lane.leader_and_followers().await?;
-            let fault = lane.run.fault_begins(point, Some(leader));
-            let failpoints = lane.failpoints(leader);
+        for effect in effects(point, &mut harness.rng) {
+            let (leader, followers) = harness.leader_and_followers().await?;
+            let fault = harness.run.begin_fault(point, Some(leader));
+            let failpoints = harness.failpoints(leader);
             failpoints.set(point, effect.action()).await?;
             // The leader goes on writing, and nobody hears of it.
             failpoints.set("peer_append::send::before", "pause").await?;
             let appended = || async { failpoints.hits("log::append::after").await.ok() };
-            let before = eventually(PATIENCE, "the leader answers", appended).await?;
-            let more = || async { appended().await.filter(|now| *now > before) };
-            eventually(PATIENCE, "the leader appends what nobody hears of", more).await?;
-            let others: Vec<String> = followers.iter().map(|id| lane.run.cluster.node(*id).client_address()).collect();
+            let before = eventually(CLUSTER_TIMEOUT, "the leader answers", appended).await?;
+            let has_appended = || async { appended().await.filter(|now| *now > before) };
+            eventually(CLUSTER_TIMEOUT, "the leader appends what nobody hears of", has_appended).await?;
+            let others: Vec<String> =
+                followers.iter().map(|id| harness.run.cluster.node(*id).client_address()).collect();
             let elected = || async {
                 for address in &others {
-                    let named = StatusClient::ask(address).await?.leader?;
-                    if named == leader {
+                    let reported_leader = StatusClient::fetch(address).await?.leader?;
+                    if reported_leader == leader {
                         return None;
                     }
                 }
                 Some(())
             };
-            eventually(PATIENCE, "the others elect another leader", elected).await?;
+            eventually(CLUSTER_TIMEOUT, "the others elect another leader", elected).await?;
             // The new leader's first message may have ended it already.
             let _may_be_gone = failpoints.set("peer_append::send::before", "off").await;
-            let outcome = lane.until_struck(&[leader], point, effect, &[]).await?;
-            lane.run.fault_ends(fault);
+            let outcome = harness.wait_for_failpoint_and_heal(&[leader], point, effect, &[]).await?;
+            harness.run.end_fault(fault);
             tell(point, effect, &format!("former leader {outcome}"));
         }
     }
-    lane.run.finish(&[C1, C2, C6, C7, C11]).await
+    harness.run.finish(&[C1, C2, C6, C7, C11]).await
 }

@@ -6,94 +6,94 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_tests::{Dev, fences, programs};
+use leasehold_tests::{DevNode, code_blocks, programs};
 use serde_json::{Deserializer, Value};
 
-fn root() -> PathBuf {
+fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// The block after the line that begins so.
-fn block(beginning: &str) -> Result<String> {
-    let readme = std::fs::read_to_string(root().join("README.md"))?;
-    let found = fences(&readme).into_iter().find(|fence| fence.before.starts_with(beginning));
-    Ok(found.with_context(|| format!("the README has no block after {beginning:?}"))?.text)
+fn block_after(prefix: &str) -> Result<String> {
+    let readme = std::fs::read_to_string(repo_root().join("README.md"))?;
+    let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
+    Ok(found.with_context(|| format!("the README has no block after {prefix:?}"))?.text)
 }
 
 /// The number that looks like a fencing token.
-fn token_in(text: &str) -> Result<String> {
+fn find_token(text: &str) -> Result<String> {
     let digits = |word: &&str| word.len() > 10 && word.bytes().all(|byte| byte.is_ascii_digit());
     Ok(text.split_whitespace().find(digits).with_context(|| format!("no token in {text}"))?.to_owned())
 }
 
 #[test]
-fn the_commands_of_a_first_lock_work_as_they_stand() -> Result<()> {
-    let dev = Dev::start()?;
+fn readme_cli_commands_succeed() -> Result<()> {
+    let dev = DevNode::start()?;
     let mut token = String::from("TOKEN");
-    let mut ran = 0;
-    for line in block("From the command line:")?.lines() {
-        let output = dev.shell(&line.replace("TOKEN   ", &format!("{token}   ")))?;
+    let mut command_count = 0;
+    for line in block_after("From the command line:")?.lines() {
+        let output = dev.run_shell(&line.replace("TOKEN   ", &format!("{token}   ")))?;
         if line.starts_with("leasehold acquire") {
-            token = token_in(&output)?;
+            token = find_token(&output)?;
         }
         if line.starts_with("leasehold lock") {
             ensure!(output.starts_with("holding orders under token "), "{output}");
         }
-        ran += 1;
+        command_count += 1;
     }
-    ensure!(ran >= 5, "only {ran} commands were found");
+    ensure!(command_count >= 5, "only {command_count} commands were found");
     Ok(())
 }
 
 #[test]
-fn curl_takes_keeps_and_releases_a_lock() -> Result<()> {
+fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
     if Command::new("curl").arg("--version").output().is_err() {
         leasehold_testkit::report_skipped("curl is not installed; its commands in the README are not run");
         return Ok(());
     }
-    let told = Dev::start()?.shell(&block("Acquire a lock from any language")?)?;
-    let answers = Deserializer::from_str(&told).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
-    let [taken, kept, released] = &answers[..] else { anyhow::bail!("not three answers: {told}") };
-    ensure!(taken["state"] == "held" && kept["state"] == "held" && released["released"] == true, "{told}");
-    ensure!(taken["locks"] == kept["locks"], "it is another lock: {told}");
+    let output = DevNode::start()?.run_shell(&block_after("Acquire a lock from any language")?)?;
+    let responses = Deserializer::from_str(&output).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
+    let [acquired, renewed, released] = &responses[..] else { anyhow::bail!("not three answers: {output}") };
+    ensure!(acquired["state"] == "held" && renewed["state"] == "held" && released["released"] == true, "{output}");
+    ensure!(acquired["locks"] == renewed["locks"], "it is another lock: {output}");
     Ok(())
 }
 
 #[test]
-fn the_programs_in_python_and_typescript_hold_a_lock() -> Result<()> {
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let python = programs::python(&block("In [Python")?, &[], folder.path())?;
-    let typescript = programs::typescript(&block("In [TypeScript")?, folder.path())?;
+fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let python = programs::python(&block_after("In [Python")?, &[], dir.path())?;
+    let typescript = programs::typescript(&block_after("In [TypeScript")?, dir.path())?;
     for mut program in [python, typescript].into_iter().flatten() {
-        let said = dev.run(&mut program)?;
-        ensure!(said.starts_with("fencing token "), "{said}");
-        ensure!(dev.token("orders").is_none(), "it is still held");
+        let output = dev.run(&mut program)?;
+        ensure!(output.starts_with("fencing token "), "{output}");
+        ensure!(dev.holder_token("orders").is_none(), "it is still held");
     }
     Ok(())
 }
 
 #[test]
-fn the_rust_of_the_readme_is_in_the_example_that_is_compiled() -> Result<()> {
-    let example = std::fs::read_to_string(root().join("crates/client/examples/first_lock.rs"))?;
-    for line in block("In [Rust]")?.lines() {
+fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
+    let example = std::fs::read_to_string(repo_root().join("crates/client/examples/first_lock.rs"))?;
+    for line in block_after("In [Rust]")?.lines() {
         ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs does not have {line:?}");
     }
     Ok(())
 }
 
 #[test]
-fn the_first_command_shows_what_it_says() -> Result<()> {
+fn demo_command_prints_expected_steps() -> Result<()> {
     let mut demo = Command::new(leasehold_binary()?)
         .args(["demo", "--exit"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let mut told = String::new();
-    demo.stdout.take().context("a pipe")?.read_to_string(&mut told)?;
-    demo.stderr.take().context("a pipe")?.read_to_string(&mut told)?;
-    ensure!(demo.wait()?.success(), "{told}");
+    let mut output = String::new();
+    demo.stdout.take().context("a pipe")?.read_to_string(&mut output)?;
+    demo.stderr.take().context("a pipe")?.read_to_string(&mut output)?;
+    ensure!(demo.wait()?.success(), "{output}");
     for step in ["kill -9", "still token", "bob, first in the queue", "caught up"] {
-        ensure!(told.contains(step), "{step:?} is missing in:\n{told}");
+        ensure!(output.contains(step), "{step:?} is missing in:\n{output}");
     }
     Ok(())
 }

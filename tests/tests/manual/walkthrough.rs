@@ -13,20 +13,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{free_port, leasehold_binary};
-use leasehold_tests::document::{Block, Ids, Terminal, blocks};
-use leasehold_tests::turn;
+use leasehold_tests::acquire_cluster_permit;
+use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use tempfile::TempDir;
 
 /// How long a look may be repeated.
-const AGAIN_MAX: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same where the page is being written, which need not be right yet.
-const AGAIN_WRITING: Duration = Duration::from_secs(3);
+const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);
 /// How long commands may say nothing.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The first port of the page, and of all in it.
 const PAGE_PORT: u16 = 7400;
 
-fn root() -> PathBuf {
+fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
@@ -35,10 +35,10 @@ struct Shell {
     process: Child,
     input: ChildStdin,
     output: Receiver<String>,
-    folder: TempDir,
+    dir: TempDir,
     /// Blocks that were given to it, and those whose end was read.
-    given: usize,
-    read: usize,
+    blocks_started: usize,
+    blocks_finished: usize,
 }
 
 impl Shell {
@@ -46,7 +46,7 @@ impl Shell {
         let binary = leasehold_binary()?;
         let path = format!("{}:{}", binary.parent().context("a folder")?.display(), std::env::var("PATH")?);
         let mut process = Command::new("sh")
-            .current_dir(root())
+            .current_dir(repo_root())
             .env("PATH", path)
             .env("LEASEHOLD_LOCAL_DIR", data)
             .env("LEASEHOLD_LOCAL_PORT", port.to_string())
@@ -68,28 +68,28 @@ impl Shell {
             }
         });
         writeln!(input, "exec 2>&1")?;
-        Ok(Self { process, input, output, folder: tempfile::tempdir()?, given: 0, read: 0 })
+        Ok(Self { process, input, output, dir: tempfile::tempdir()?, blocks_started: 0, blocks_finished: 0 })
     }
 
     /// Starts the commands of a block.
-    fn begin(&mut self, commands: &str) -> Result<()> {
-        self.given += 1;
-        let file = self.folder.path().join(format!("block-{}", self.given));
+    fn start_block(&mut self, commands: &str) -> Result<()> {
+        self.blocks_started += 1;
+        let file = self.dir.path().join(format!("block-{}", self.blocks_started));
         std::fs::write(&file, commands)?;
         // Their own input is empty: the shell's is what is typed next.
-        writeln!(self.input, ". {} </dev/null\necho; echo end-of-block-{}", file.display(), self.given)?;
+        writeln!(self.input, ". {} </dev/null\necho; echo end-of-block-{}", file.display(), self.blocks_started)?;
         Ok(())
     }
 
     /// What the next block has printed, when it has ended.
-    fn finish(&mut self) -> Result<String> {
-        self.read += 1;
-        ensure!(self.read <= self.given, "the page shows output of commands that it has not shown");
-        let end = format!("end-of-block-{}", self.read);
+    fn finish_block(&mut self) -> Result<String> {
+        self.blocks_finished += 1;
+        ensure!(self.blocks_finished <= self.blocks_started, "the page shows output of commands that it has not shown");
+        let end = format!("end-of-block-{}", self.blocks_finished);
         let mut printed = String::new();
         loop {
-            let line = self.output.recv_timeout(SILENCE_MAX);
-            let line = line.map_err(|_| anyhow!("nothing more came for {SILENCE_MAX:?} after:\n{printed}"))?;
+            let line = self.output.recv_timeout(OUTPUT_TIMEOUT);
+            let line = line.map_err(|_| anyhow!("nothing more came for {OUTPUT_TIMEOUT:?} after:\n{printed}"))?;
             if line == end {
                 // The empty line is ours.
                 ensure!(printed.pop().is_some(), "an empty line comes before the end");
@@ -101,8 +101,8 @@ impl Shell {
     }
 
     fn run(&mut self, commands: &str) -> Result<String> {
-        self.begin(commands)?;
-        self.finish()
+        self.start_block(commands)?;
+        self.finish_block()
     }
 }
 
@@ -115,66 +115,74 @@ impl Drop for Shell {
     }
 }
 
-struct Reader {
+struct PageRunner {
     port: u16,
-    first: Shell,
-    second: Shell,
-    ids: Ids,
+    first_terminal: Shell,
+    second_terminal: Shell,
+    ids: IdMap,
     /// Instead of comparing: what the page should show, by its lines.
-    written: Option<Vec<((usize, usize), String)>>,
+    updates: Option<Vec<((usize, usize), String)>>,
 }
 
-impl Reader {
-    fn ports(&self, text: &str, from: u16, to: u16) -> String {
+impl PageRunner {
+    fn translate_ports(&self, text: &str, from: u16, to: u16) -> String {
         // For clients, and for the other nodes.
         [0, 10, 20, 1, 11, 21].into_iter().fold(text.to_owned(), |text, port| {
             text.replace(&format!("127.0.0.1:{}", from + port), &format!("127.0.0.1:{}", to + port))
         })
     }
 
-    fn for_run(&self, commands: &str) -> String {
-        self.ports(&self.ids.for_run(commands), PAGE_PORT, self.port)
+    fn localize_commands(&self, commands: &str) -> String {
+        self.translate_ports(&self.ids.to_run_ids(commands), PAGE_PORT, self.port)
     }
 
     /// Compares what was printed with what the page shows, or notes it down.
-    fn judge(&mut self, shown: &str, printed: &str, at: Option<(usize, usize)>) -> Result<()> {
-        let printed = self.ports(printed, self.port, PAGE_PORT);
-        if let Some(written) = &mut self.written {
-            self.ids.learn(shown, &printed);
+    fn compare_or_record(&mut self, expected: &str, printed: &str, at: Option<(usize, usize)>) -> Result<()> {
+        let printed = self.translate_ports(printed, self.port, PAGE_PORT);
+        if let Some(updates) = &mut self.updates {
+            self.ids.record_pairs(expected, &printed);
             if let Some(at) = at {
-                written.push((at, self.ids.for_page(&printed)));
+                updates.push((at, self.ids.to_page_ids(&printed)));
             }
             return Ok(());
         }
-        self.ids.compare(shown, &printed)
+        self.ids.compare(expected, &printed)
     }
 
-    fn would_pass(&self, shown: &str, printed: &str) -> bool {
-        self.ids.clone().compare(shown, &self.ports(printed, self.port, PAGE_PORT)).is_ok()
+    fn output_matches(&self, expected: &str, printed: &str) -> bool {
+        self.ids.clone().compare(expected, &self.translate_ports(printed, self.port, PAGE_PORT)).is_ok()
     }
 
-    fn read(&mut self, block: &Block, next: Option<&Block>) -> Result<()> {
+    fn run_block(&mut self, block: &Block, next: Option<&Block>) -> Result<()> {
         match block {
-            Block::Commands { lines, terminal: Terminal::Second, .. } => self.second.begin(&self.for_run(lines)),
-            Block::Commands { lines, again, .. } => {
-                let (shown, place) = match next {
-                    Some(Block::Output { lines, terminal: Terminal::First, at }) => (lines.as_str(), Some(*at)),
+            Block::Commands { lines, terminal: Terminal::Second, .. } => {
+                self.second_terminal.start_block(&self.localize_commands(lines))
+            }
+            Block::Commands { lines, may_retry, .. } => {
+                let (expected, output_range) = match next {
+                    Some(Block::Output { lines, terminal: Terminal::First, line_range }) => {
+                        (lines.as_str(), Some(*line_range))
+                    }
                     _ => ("", None),
                 };
                 let start = Moment::now();
                 loop {
-                    let commands = self.for_run(lines);
-                    let printed = self.first.run(&commands)?;
-                    let early = start.elapsed() < if self.written.is_some() { AGAIN_WRITING } else { AGAIN_MAX };
-                    if *again && early && !self.would_pass(shown, &printed) {
+                    let commands = self.localize_commands(lines);
+                    let printed = self.first_terminal.run(&commands)?;
+                    let has_time_left = start.elapsed()
+                        < if self.updates.is_some() { RETRY_TIMEOUT_WHEN_UPDATING } else { RETRY_TIMEOUT };
+                    if *may_retry && has_time_left && !self.output_matches(expected, &printed) {
                         continue;
                     }
-                    return self.judge(shown, &printed, place).with_context(|| format!("it printed:\n{printed}"));
+                    return self
+                        .compare_or_record(expected, &printed, output_range)
+                        .with_context(|| format!("it printed:\n{printed}"));
                 }
             }
-            Block::Output { lines, terminal: Terminal::Second, at } => {
-                let printed = self.second.finish()?;
-                self.judge(lines, &printed, Some(*at)).with_context(|| format!("it printed:\n{printed}"))
+            Block::Output { lines, terminal: Terminal::Second, line_range } => {
+                let printed = self.second_terminal.finish_block()?;
+                self.compare_or_record(lines, &printed, Some(*line_range))
+                    .with_context(|| format!("it printed:\n{printed}"))
             }
             Block::Output { .. } => Ok(()),
         }
@@ -182,57 +190,57 @@ impl Reader {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_tutorial_shows_what_its_commands_print() -> Result<()> {
-    follow("docs/tutorial.md", 7).await
+async fn tutorial_matches_actual_output() -> Result<()> {
+    run_page("docs/tutorial.md", 7).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_transcript_shows_what_its_commands_print() -> Result<()> {
-    follow("tests/transcripts/walkthrough.md", 30).await
+async fn walkthrough_transcript_matches_actual_output() -> Result<()> {
+    run_page("tests/transcripts/walkthrough.md", 30).await
 }
 
 /// Runs a page, which must have at least `blocks_min` blocks of commands.
-async fn follow(path: &str, blocks_min: usize) -> Result<()> {
-    let _turn = turn().await;
-    let file = root().join(path);
+async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let file = repo_root().join(path);
     let page = std::fs::read_to_string(&file)?;
-    let blocks = blocks(&page)?;
+    let blocks = parse_blocks(&page)?;
     let (port, data) = (free_port()?, tempfile::tempdir()?);
-    let (data, write) =
+    let (data, is_updating) =
         (data.path().join("cluster"), std::env::var("LEASEHOLD_WALKTHROUGH").is_ok_and(|it| it == "write"));
-    let mut reader = Reader {
+    let mut runner = PageRunner {
         port,
-        first: Shell::start(port, &data)?,
-        second: Shell::start(port, &data)?,
-        ids: Ids::default(),
-        written: write.then(Vec::new),
+        first_terminal: Shell::start(port, &data)?,
+        second_terminal: Shell::start(port, &data)?,
+        ids: IdMap::default(),
+        updates: is_updating.then(Vec::new),
     };
-    let mut verdict = Ok(());
-    let mut ran = 0;
+    let mut result = Ok(());
+    let mut block_count = 0;
     for (number, block) in blocks.iter().enumerate() {
-        let at = match block {
-            Block::Commands { at, .. } | Block::Output { at: (at, _), .. } => *at,
+        let line = match block {
+            Block::Commands { line, .. } | Block::Output { line_range: (line, _), .. } => *line,
         };
-        ran += usize::from(matches!(block, Block::Commands { .. }));
-        verdict = reader.read(block, blocks.get(number + 1)).with_context(|| format!("{path}, line {at}"));
-        if verdict.is_err() {
+        block_count += usize::from(matches!(block, Block::Commands { .. }));
+        result = runner.run_block(block, blocks.get(number + 1)).with_context(|| format!("{path}, line {line}"));
+        if result.is_err() {
             break;
         }
     }
     // Whatever has failed, no node may be left.
-    let script = root().join("deploy/local/cluster.sh");
+    let script = repo_root().join("deploy/local/cluster.sh");
     let down = Command::new("bash").arg(script).arg("down").env("LEASEHOLD_LOCAL_DIR", &data).output();
-    verdict?;
+    result?;
     down?;
-    ensure!(ran >= blocks_min, "only {ran} blocks of commands were found");
-    if let Some(written) = reader.written {
-        std::fs::write(&file, rewritten(&page, &written))?;
+    ensure!(block_count >= blocks_min, "only {block_count} blocks of commands were found");
+    if let Some(updates) = runner.updates {
+        std::fs::write(&file, rewrite_page(&page, &updates))?;
     }
     Ok(())
 }
 
 /// The page with these lines between those of the fences.
-fn rewritten(page: &str, written: &[((usize, usize), String)]) -> String {
+fn rewrite_page(page: &str, updates: &[((usize, usize), String)]) -> String {
     let mut text = String::new();
     let mut inside = None;
     for (number, line) in (1..).zip(page.lines()) {
@@ -241,7 +249,7 @@ fn rewritten(page: &str, written: &[((usize, usize), String)]) -> String {
         }
         text.push_str(line);
         text.push('\n');
-        if let Some(((_, end), output)) = written.iter().find(|((start, _), _)| *start == number) {
+        if let Some(((_, end), output)) = updates.iter().find(|((start, _), _)| *start == number) {
             inside = Some(*end);
             text.push_str(output);
         }

@@ -6,24 +6,24 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_cli::args::{OutputArgs, duration};
+use leasehold_cli::args::{OutputArgs, parse_duration};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::nodes::Addresses;
-use leasehold_cli::output::note;
+use leasehold_cli::local_cluster::Addresses;
+use leasehold_cli::output::print_notice;
 use leasehold_client::clock::Clock;
 
-use crate::drivers::doors::{Door, Protocol};
-use crate::drivers::{About, Job, Work, disk, etcd, grpc, leasehold, redis, zookeeper};
+use crate::drivers::leasehold_apis::{LeaseholdApi, Protocol};
+use crate::drivers::{CompareWorkload, Job, SystemDescription, disk, etcd, leasehold, noop_grpc, redis, zookeeper};
 use crate::load::connection::Target;
-use crate::load::record::Record;
-use crate::load::schedule::Stop;
-use crate::options::{self, CALLERS_MAX, CONNECTIONS_MAX, at_most, seconds, warm_up};
+use crate::load::schedule::StopFlag;
+use crate::load::stats::Stats;
+use crate::options::{self, CLIENTS_MAX, CONNECTIONS_MAX, parse_seconds, parse_warm_up, positive_up_to};
 
 mod ratios;
 mod report;
 
 /// Length of the trial of one number of connections.
-const TRIAL: Duration = Duration::from_secs(1);
+const TRIAL_DURATION: Duration = Duration::from_secs(1);
 const TRIAL_WARM_UP: Duration = Duration::from_millis(500);
 /// Trials of each number of connections. They lie apart in time, because the speed of a machine changes.
 const TRIAL_PASSES: u32 = 2;
@@ -59,25 +59,25 @@ pub struct CompareArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "etcd,redis")]
     peers: Vec<Peer>,
     /// Workload to run on every system
-    #[arg(long, value_enum, default_value_t = Work::Uncontended)]
-    workload: Work,
+    #[arg(long, value_enum, default_value_t = CompareWorkload::Uncontended)]
+    workload: CompareWorkload,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, default_value_t = 256, value_name = "N", value_parser = at_most(CALLERS_MAX))]
+    #[arg(long, default_value_t = 256, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
     callers: usize,
     /// Connection counts to try; each system is measured with the count that performs best
-    #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = at_most(CONNECTIONS_MAX))]
+    #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
     connections: Vec<usize>,
     /// Number of locks that the clients share (contended, try-busy)
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = at_most(64))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_up_to(64))]
     locks: usize,
     /// Length of each round, in seconds
-    #[arg(long, default_value = "5", value_name = "S", value_parser = seconds)]
+    #[arg(long, default_value = "5", value_name = "S", value_parser = parse_seconds)]
     seconds: Duration,
     /// Warm-up time before each round, excluded from the results
-    #[arg(long, default_value = "1s", value_parser = warm_up, value_name = "DUR")]
+    #[arg(long, default_value = "1s", value_parser = parse_warm_up, value_name = "DUR")]
     warm_up: Duration,
     /// Number of rounds; each round measures every system in turn
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = at_most(ROUNDS_MAX))]
+    #[arg(long, default_value_t = 5, value_name = "N", value_parser = positive_up_to(ROUNDS_MAX))]
     rounds: usize,
     /// Which nodes of a replicated system to connect to
     #[arg(long, value_enum, default_value_t = Target::Leader)]
@@ -86,7 +86,7 @@ pub struct CompareArgs {
     #[arg(long)]
     unary: bool,
     /// Lease TTL of each lock
-    #[arg(long, default_value = "30s", value_parser = duration, value_name = "DUR")]
+    #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "DUR")]
     ttl: Duration,
     /// Data directory for all systems (default: the OS temporary directory)
     #[arg(long, value_name = "DIR")]
@@ -104,216 +104,219 @@ enum System {
     Etcd(etcd::Etcd),
     Redis(redis::Redis),
     Zookeeper(zookeeper::Zookeeper),
-    Grpc(grpc::Grpc),
-    Door(Door),
-    Disk(disk::Disk),
+    NoopGrpc(noop_grpc::NoopGrpc),
+    LeaseholdApi(LeaseholdApi),
+    Disk(disk::DiskBaseline),
 }
 
 impl System {
     /// `nodes` are the addresses of Leasehold, which is running already.
-    async fn start(peer: Peer, folder: &Path, nodes: &[Addresses]) -> Result<Self, Failure> {
-        let door = |protocol| Self::Door(Door { protocol, nodes: nodes.to_vec() });
+    async fn start(peer: Peer, dir: &Path, nodes: &[Addresses]) -> Result<Self, Failure> {
+        let api = |protocol| Self::LeaseholdApi(LeaseholdApi { protocol, nodes: nodes.to_vec() });
         Ok(match peer {
-            Peer::Etcd => Self::Etcd(etcd::Etcd::start(folder).await?),
-            Peer::Redis => Self::Redis(redis::Redis::start(folder).await?),
-            Peer::Zookeeper => Self::Zookeeper(zookeeper::Zookeeper::start(folder).await?),
-            Peer::Grpc => Self::Grpc(grpc::Grpc::start(folder).await?),
-            Peer::Disk => Self::Disk(disk::Disk::of(folder)),
-            Peer::LeaseholdTls => Self::Leasehold(leasehold::Leasehold::start_encrypted(folder).await?),
-            Peer::DaprGrpc => door(Protocol::DaprGrpc),
-            Peer::DaprHttp => door(Protocol::DaprHttp),
-            Peer::Hold => door(Protocol::Hold),
-            Peer::RedisDoor => door(Protocol::Redis),
+            Peer::Etcd => Self::Etcd(etcd::Etcd::start(dir).await?),
+            Peer::Redis => Self::Redis(redis::Redis::start(dir).await?),
+            Peer::Zookeeper => Self::Zookeeper(zookeeper::Zookeeper::start(dir).await?),
+            Peer::Grpc => Self::NoopGrpc(noop_grpc::NoopGrpc::start(dir).await?),
+            Peer::Disk => Self::Disk(disk::DiskBaseline::new(dir)),
+            Peer::LeaseholdTls => Self::Leasehold(leasehold::Leasehold::start_encrypted(dir).await?),
+            Peer::DaprGrpc => api(Protocol::DaprGrpc),
+            Peer::DaprHttp => api(Protocol::DaprHttp),
+            Peer::Hold => api(Protocol::Hold),
+            Peer::RedisDoor => api(Protocol::Redis),
         })
     }
 
-    fn about(&self, work: Work, unary: bool) -> About {
+    fn describe(&self, workload: CompareWorkload, unary: bool) -> SystemDescription {
         match self {
-            Self::Leasehold(leasehold) => leasehold.about(unary),
-            Self::Grpc(_) => grpc::Grpc::about(),
-            Self::Etcd(etcd) => etcd.about(work),
-            Self::Redis(redis) => redis.about(work),
-            Self::Zookeeper(zookeeper) => zookeeper.about(),
-            Self::Door(door) => door.about(),
-            Self::Disk(_) => disk::Disk::about(),
+            Self::Leasehold(leasehold) => leasehold.describe(unary),
+            Self::NoopGrpc(_) => noop_grpc::NoopGrpc::describe(),
+            Self::Etcd(etcd) => etcd.describe(workload),
+            Self::Redis(redis) => redis.describe(workload),
+            Self::Zookeeper(zookeeper) => zookeeper.describe(),
+            Self::LeaseholdApi(api) => api.describe(),
+            Self::Disk(_) => disk::DiskBaseline::describe(),
         }
     }
 
-    async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
+    async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         match self {
             Self::Leasehold(leasehold) => Box::pin(leasehold.measure(job, stop)).await,
             Self::Etcd(etcd) => Box::pin(etcd.measure(job, stop)).await,
             Self::Redis(redis) => Box::pin(redis.measure(job, stop)).await,
             Self::Zookeeper(zookeeper) => Box::pin(zookeeper.measure(job, stop)).await,
-            Self::Grpc(grpc) => Box::pin(grpc.measure(job, stop)).await,
-            Self::Door(door) => Box::pin(door.measure(job, stop)).await,
+            Self::NoopGrpc(grpc) => Box::pin(grpc.measure(job, stop)).await,
+            Self::LeaseholdApi(api) => Box::pin(api.measure(job, stop)).await,
             Self::Disk(disk) => disk.measure(job, stop).await,
         }
     }
 
-    async fn end(&mut self) {
+    async fn stop(&mut self) {
         match self {
-            Self::Leasehold(leasehold) => leasehold.end().await,
-            Self::Etcd(etcd) => etcd.processes.end().await,
-            Self::Redis(redis) => redis.processes.end().await,
-            Self::Zookeeper(zookeeper) => zookeeper.processes.end().await,
-            Self::Grpc(grpc) => grpc.processes.end().await,
+            Self::Leasehold(leasehold) => leasehold.stop().await,
+            Self::Etcd(etcd) => etcd.processes.kill_all().await,
+            Self::Redis(redis) => redis.processes.kill_all().await,
+            Self::Zookeeper(zookeeper) => zookeeper.processes.kill_all().await,
+            Self::NoopGrpc(grpc) => grpc.processes.kill_all().await,
             // These use the nodes of Leasehold, or none.
-            Self::Door(_) | Self::Disk(_) => {}
+            Self::LeaseholdApi(_) | Self::Disk(_) => {}
         }
     }
 }
 
 /// A system with its results.
-struct Contender {
+struct MeasuredSystem {
     system: System,
-    about: About,
+    description: SystemDescription,
     /// Throughput by number of connections, the mean of the trials.
     trials: Vec<(usize, f64)>,
     connections: usize,
-    rounds: Vec<Record>,
+    rounds: Vec<Stats>,
 }
 
-impl Contender {
-    fn of(system: System, args: &CompareArgs) -> Self {
-        let about = system.about(args.workload, args.unary);
-        note(&format!("leasehold: {} {} is running", about.name, about.version));
-        Self { system, about, trials: Vec::new(), connections: 1, rounds: Vec::new() }
+impl MeasuredSystem {
+    fn new(system: System, args: &CompareArgs) -> Self {
+        let description = system.describe(args.workload, args.unary);
+        print_notice(&format!("leasehold: {} {} is running", description.name, description.version));
+        Self { system, description, trials: Vec::new(), connections: 1, rounds: Vec::new() }
     }
 }
 
 impl Peer {
     /// Whether it is another door of Leasehold.
-    fn is_door(self) -> bool {
+    fn is_leasehold_api(self) -> bool {
         matches!(self, Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor)
     }
 
-    fn check(self, work: Work, unary: bool) -> Result<(), Failure> {
+    fn validate(self, workload: CompareWorkload, unary: bool) -> Result<(), Failure> {
         match self {
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk
-                if work != Work::Uncontended =>
+                if workload != CompareWorkload::Uncontended =>
             {
                 Err(Failure::usage(
                     "--peers: dapr-grpc, dapr-http, hold, leasehold-redis and disk require --workload uncontended",
                 ))
             }
             Self::DaprGrpc | Self::DaprHttp | Self::Hold | Self::RedisDoor | Self::Disk => Ok(()),
-            Self::Grpc if work != Work::Uncontended || !unary => {
+            Self::Grpc if workload != CompareWorkload::Uncontended || !unary => {
                 Err(Failure::usage("--peers: grpc has no locks, so it requires --workload uncontended and --unary"))
             }
             Self::Grpc => Ok(()),
             Self::LeaseholdTls => Ok(()),
-            Self::Etcd => etcd::program().map(drop),
-            Self::Redis => redis::program().map(drop),
-            Self::Zookeeper if work == Work::Contended => Err(Failure::usage(
+            Self::Etcd => etcd::find_binary().map(drop),
+            Self::Redis => redis::find_binary().map(drop),
+            Self::Zookeeper if workload == CompareWorkload::Contended => Err(Failure::usage(
                 "--peers: zookeeper has no built-in blocking lock; for --workload contended, use etcd or redis",
             )),
-            Self::Zookeeper => zookeeper::program().map(drop),
+            Self::Zookeeper => zookeeper::find_binary().map(drop),
         }
     }
 }
 
 pub(super) async fn run(args: CompareArgs) -> Result<Exit, Failure> {
     let mut args = args;
-    let mut known = Vec::new();
+    let mut seen = Vec::new();
     args.peers.retain(|peer| {
-        !known.contains(peer) && {
-            known.push(*peer);
+        !seen.contains(peer) && {
+            seen.push(*peer);
             true
         }
     });
     args.connections.sort_unstable();
     args.connections.dedup();
-    options::check_spread(args.callers, args.connections[0])?;
+    options::validate_clients_per_connection(args.callers, args.connections[0])?;
     args.connections.retain(|connections| *connections <= args.callers);
     if args.connections.is_empty() {
         return Err(Failure::usage(format!("--connections: every value exceeds --callers ({})", args.callers)));
     }
-    args.peers.iter().try_for_each(|peer| peer.check(args.workload, args.unary))?;
+    args.peers.iter().try_for_each(|peer| peer.validate(args.workload, args.unary))?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let folder = tempfile::Builder::new()
+    let dir = tempfile::Builder::new()
         .prefix("leasehold-compare-")
         .tempdir_in(&parent)
         .map_err(|error| Failure::usage(format!("--dir: {}: {error}", parent.display())))?;
-    let stop = Stop::default();
-    let mut contenders = Vec::new();
-    let ended = super::until_signalled(&stop, async {
-        let has_doors = args.peers.iter().any(|peer| peer.is_door());
-        let leasehold = leasehold::Leasehold::start(folder.path(), has_doors).await?;
+    let stop = StopFlag::default();
+    let mut systems = Vec::new();
+    let result = super::run_until_signaled(&stop, async {
+        let with_all_apis = args.peers.iter().any(|peer| peer.is_leasehold_api());
+        let leasehold = leasehold::Leasehold::start(dir.path(), with_all_apis).await?;
         let nodes = leasehold.addresses();
-        contenders.push(Contender::of(System::Leasehold(leasehold), &args));
+        systems.push(MeasuredSystem::new(System::Leasehold(leasehold), &args));
         for peer in &args.peers {
-            if stop.is_asked() {
+            if stop.is_requested() {
                 return Ok(Exit::Ok);
             }
-            contenders.push(Contender::of(System::start(*peer, folder.path(), &nodes).await?, &args));
+            systems.push(MeasuredSystem::new(System::start(*peer, dir.path(), &nodes).await?, &args));
         }
-        compare(&args, &mut contenders, &stop).await?;
-        if !stop.is_asked() {
-            report::print(&args, &contenders)?;
+        compare(&args, &mut systems, &stop).await?;
+        if !stop.is_requested() {
+            report::print(&args, &systems)?;
         }
         Ok(Exit::Ok)
     })
     .await;
-    for contender in &mut contenders {
-        contender.system.end().await;
+    for measured in &mut systems {
+        measured.system.stop().await;
     }
-    ended
+    result
 }
 
 /// Finds the best number of connections of each system, then runs the rounds.
-async fn compare(args: &CompareArgs, contenders: &mut [Contender], stop: &Stop) -> Result<(), Failure> {
-    let job = |connections: usize, warm_up: Duration, length: Duration| Job {
-        work: args.workload,
-        callers: args.callers,
+async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &StopFlag) -> Result<(), Failure> {
+    let job = |connections: usize, warm_up: Duration, duration: Duration| Job {
+        workload: args.workload,
+        clients: args.callers,
         connections,
         locks: args.locks,
         ttl: args.ttl,
         warm_up,
-        length,
+        duration,
         target: args.target,
         unary: args.unary,
     };
     for pass in 0..TRIAL_PASSES {
-        for contender in &mut *contenders {
-            for (place, connections) in args.connections.iter().enumerate() {
-                if stop.is_asked() {
+        for measured in &mut *systems {
+            for (position, connections) in args.connections.iter().enumerate() {
+                if stop.is_requested() {
                     return Ok(());
                 }
-                let job = job(*connections, TRIAL_WARM_UP, TRIAL.min(args.seconds));
-                let rate = contender.system.measure(&job, stop).await?.throughput();
+                let job = job(*connections, TRIAL_WARM_UP, TRIAL_DURATION.min(args.seconds));
+                let rate = measured.system.measure(&job, stop).await?.throughput();
                 if pass == 0 {
-                    contender.trials.push((*connections, 0.0));
+                    measured.trials.push((*connections, 0.0));
                 }
-                contender.trials[place].1 += rate / f64::from(TRIAL_PASSES);
+                measured.trials[position].1 += rate / f64::from(TRIAL_PASSES);
             }
         }
     }
-    for contender in &mut *contenders {
-        let best = contender.trials.iter().max_by(|one, other| one.1.total_cmp(&other.1));
-        contender.connections = best.map_or(1, |(connections, _)| *connections);
-        note(&format!("leasehold: {}: fastest with {} connections", contender.about.name, contender.connections));
+    for measured in &mut *systems {
+        let best = measured.trials.iter().max_by(|one, other| one.1.total_cmp(&other.1));
+        measured.connections = best.map_or(1, |(connections, _)| *connections);
+        print_notice(&format!(
+            "leasehold: {}: fastest with {} connections",
+            measured.description.name, measured.connections
+        ));
     }
     let clock = Clock::system();
     let start = clock.now();
     for round in 0..args.rounds {
-        for place in 0..contenders.len() {
-            if stop.is_asked() {
+        for position in 0..systems.len() {
+            if stop.is_requested() {
                 return Ok(());
             }
-            let turn = (round + place) % contenders.len();
-            let contender = &mut contenders[turn];
-            let job = job(contender.connections, args.warm_up, args.seconds);
-            let record = contender.system.measure(&job, stop).await?;
-            contender.rounds.push(record);
+            let index = (round + position) % systems.len();
+            let measured = &mut systems[index];
+            let job = job(measured.connections, args.warm_up, args.seconds);
+            let stats = measured.system.measure(&job, stop).await?;
+            measured.rounds.push(stats);
         }
-        let rates = contenders.iter().map(|contender| {
-            let rate = contender.rounds.last().map_or(0.0, Record::throughput);
-            format!("{} {rate:.0}", contender.about.name)
+        let rates = systems.iter().map(|measured| {
+            let rate = measured.rounds.last().map_or(0.0, Stats::throughput);
+            format!("{} {rate:.0}", measured.description.name)
         });
         let rates = rates.collect::<Vec<_>>().join(", ");
-        let since = clock.now().since(start).as_secs_f64();
-        note(&format!("leasehold: round {} of {}, {since:.0} s: {rates} /s", round + 1, args.rounds));
+        let elapsed_s = clock.now().since(start).as_secs_f64();
+        print_notice(&format!("leasehold: round {} of {}, {elapsed_s:.0} s: {rates} /s", round + 1, args.rounds));
     }
     Ok(())
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, note};
+use leasehold_cli::output::{self, Format, print_notice};
 use serde::Serialize;
 
-use super::ratios::{Spread, ratios};
-use super::{CompareArgs, Contender};
+use super::ratios::{Spread, per_round_ratios};
+use super::{CompareArgs, MeasuredSystem};
 use crate::drivers::Job;
-use crate::load::plot::{Line, Plot};
-use crate::load::record::{Measure, Record};
-use crate::load::report::{LatencyJson, latencies, percentiles, rounded};
+use crate::load::plot::{Plot, Series};
+use crate::load::report::{LatencyJson, latencies_json, percentile_series, round_to_thousandths};
+use crate::load::stats::{LatencyKind, Stats};
 
 /// What `-o json` prints.
 #[derive(Debug, Serialize)]
@@ -48,143 +48,151 @@ struct TrialJson {
 }
 
 /// The throughput of each round.
-fn rates(contender: &Contender) -> Vec<f64> {
-    contender.rounds.iter().map(|record| rounded(record.throughput())).collect()
+fn round_throughputs(system: &MeasuredSystem) -> Vec<f64> {
+    system.rounds.iter().map(|stats| round_to_thousandths(stats.throughput())).collect()
 }
 
 /// All rounds of a system together.
-fn merged(contender: &Contender) -> Record {
-    let mut all = Record::default();
-    contender.rounds.iter().for_each(|record| all.merge(record));
-    all
+fn merged_stats(system: &MeasuredSystem) -> Stats {
+    let mut totals = Stats::default();
+    system.rounds.iter().for_each(|stats| totals.merge(stats));
+    totals
 }
 
 impl<'a> SystemJson<'a> {
-    fn of(contender: &'a Contender, all: &Record) -> Self {
+    fn new(system: &'a MeasuredSystem, totals: &Stats) -> Self {
         let trial = |(connections, rate): &(usize, f64)| TrialJson {
             connections: *connections,
-            throughput_per_s: rounded(*rate),
+            throughput_per_s: round_to_thousandths(*rate),
         };
         Self {
-            version: &contender.about.version,
-            durability: contender.about.durability,
-            operations: contender.about.operations,
-            connections: contender.connections,
-            trials: contender.trials.iter().map(trial).collect(),
-            throughput_per_s: Spread::of(rates(contender)),
-            rounds_per_s: rates(contender),
-            latency_ms: latencies(all),
-            error_count: all.errors().values().sum(),
-            errors: all.errors().clone(),
+            version: &system.description.version,
+            durability: system.description.durability,
+            operations: system.description.operations,
+            connections: system.connections,
+            trials: system.trials.iter().map(trial).collect(),
+            throughput_per_s: Spread::from_samples(round_throughputs(system)),
+            rounds_per_s: round_throughputs(system),
+            latency_ms: latencies_json(totals),
+            error_count: totals.errors().values().sum(),
+            errors: totals.errors().clone(),
         }
     }
 }
 
 /// Prints the report and draws its picture.
-pub(super) fn print(args: &CompareArgs, contenders: &[Contender]) -> Result<(), Failure> {
-    let Some((leasehold, peers)) = contenders.split_first() else {
+pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(), Failure> {
+    let Some((leasehold, peers)) = measured.split_first() else {
         return Err(Failure::internal("there is nothing to compare"));
     };
-    let ours = rates(leasehold);
-    let ratios: BTreeMap<_, _> = peers.iter().map(|peer| (peer.about.name, ratios(&ours, &rates(peer)))).collect();
-    let all: Vec<Record> = contenders.iter().map(merged).collect();
+    let ours = round_throughputs(leasehold);
+    let ratios: BTreeMap<_, _> =
+        peers.iter().map(|peer| (peer.description.name, per_round_ratios(&ours, &round_throughputs(peer)))).collect();
+    let totals: Vec<Stats> = measured.iter().map(merged_stats).collect();
     let workload = Job {
-        work: args.workload,
-        callers: args.callers,
+        workload: args.workload,
+        clients: args.callers,
         connections: 1,
         locks: args.locks,
         ttl: args.ttl,
         warm_up: args.warm_up,
-        length: args.seconds,
+        duration: args.seconds,
         target: args.target,
         unary: args.unary,
     }
-    .workload();
+    .to_load_workload();
     match args.output.output {
         Format::Json => {
-            let systems = contenders.iter().zip(&all);
-            output::json(&CompareJson {
+            let systems = measured.iter().zip(&totals);
+            output::print_json(&CompareJson {
                 workload: workload.name(),
                 unit: workload.unit(),
                 callers: args.callers,
                 rounds: args.rounds,
                 seconds: args.seconds.as_secs_f64(),
                 ratios,
-                systems: systems.map(|(one, all)| (one.about.name, SystemJson::of(one, all))).collect(),
+                systems: systems
+                    .map(|(entry, totals)| (entry.description.name, SystemJson::new(entry, totals)))
+                    .collect(),
             })?;
         }
-        Format::Table => table(contenders, &all, &ratios, workload.unit()),
+        Format::Table => print_table(measured, &totals, &ratios, workload.unit()),
     }
-    for (contender, all) in contenders.iter().zip(&all) {
-        for (what, count) in all.errors() {
-            note(&format!("leasehold: error from {}: {what}, {count} times", contender.about.name));
+    for (system, totals) in measured.iter().zip(&totals) {
+        for (error, count) in totals.errors() {
+            print_notice(&format!("leasehold: error from {}: {error}, {count} times", system.description.name));
         }
     }
     if let Some(path) = &args.svg {
-        plot(args, contenders, &all, workload.name(), workload.unit()).write(path)?;
-        note(&format!("leasehold: wrote the plot to {}", path.display()));
+        build_plot(args, measured, &totals, workload.name(), workload.unit()).write(path)?;
+        print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
-    if let Some((idle, _)) = contenders.iter().zip(&all).find(|(_, all)| all.work() == 0) {
-        let message = format!("unavailable: {} completed no operations during the measurement", idle.about.name);
+    if let Some((idle, _)) = measured.iter().zip(&totals).find(|(_, totals)| totals.completed() == 0) {
+        let message = format!("unavailable: {} completed no operations during the measurement", idle.description.name);
         return Err(Failure::new(Exit::Unavailable, message));
     }
     Ok(())
 }
 
-fn table(contenders: &[Contender], all: &[Record], ratios: &BTreeMap<&str, Option<Spread>>, unit: &str) {
+fn print_table(measured: &[MeasuredSystem], totals: &[Stats], ratios: &BTreeMap<&str, Option<Spread>>, unit: &str) {
     let text = |spread: Option<Spread>, digits: usize| {
         spread.map_or_else(String::new, |Spread { median, min, max }| {
             format!("{median:.digits$} ({min:.digits$} to {max:.digits$})")
         })
     };
-    let row = |(contender, all): (&Contender, &Record)| {
-        let main = [Measure::Held, Measure::Acquire].into_iter().find_map(|measure| all.latencies().get(&measure));
+    let row = |(system, totals): (&MeasuredSystem, &Stats)| {
+        let primary = [LatencyKind::DeniedTryLock, LatencyKind::Acquire]
+            .into_iter()
+            .find_map(|kind| totals.latencies().get(&kind));
         let at = |quantile: f64| {
-            main.map_or_else(String::new, |histogram| {
+            primary.map_or_else(String::new, |histogram| {
                 #[expect(clippy::cast_precision_loss, reason = "latencies are bounded far below 2^53")]
                 let millis = histogram.value_at_quantile(quantile) as f64 / 1_000.0;
                 format!("{millis:.3}")
             })
         };
-        let ratio = ratios.get(contender.about.name).copied().flatten();
+        let ratio = ratios.get(system.description.name).copied().flatten();
         [
-            contender.about.name.to_owned(),
-            contender.connections.to_string(),
-            text(Spread::of(rates(contender)), 0),
+            system.description.name.to_owned(),
+            system.connections.to_string(),
+            text(Spread::from_samples(round_throughputs(system)), 0),
             text(ratio, 2),
             at(0.5),
             at(0.99),
-            all.errors().values().sum::<u64>().to_string(),
+            totals.errors().values().sum::<u64>().to_string(),
         ]
     };
     let rate = format!("{}/S", unit.to_uppercase());
-    output::table(
+    output::print_table(
         ["SYSTEM", "CONNECTIONS", &rate, "LEASEHOLD SPEEDUP", "P50 (ms)", "P99 (ms)", "ERRORS"],
-        contenders.iter().zip(all).map(row),
+        measured.iter().zip(totals).map(row),
     );
-    for contender in contenders {
-        let about = &contender.about;
-        note(&format!("leasehold: {} {}: {}; {}", about.name, about.version, about.durability, about.operations));
+    for system in measured {
+        let description = &system.description;
+        print_notice(&format!(
+            "leasehold: {} {}: {}; {}",
+            description.name, description.version, description.durability, description.operations
+        ));
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "there are few rounds")]
-fn plot(args: &CompareArgs, contenders: &[Contender], all: &[Record], workload: &str, unit: &str) -> Plot {
-    let by_round = |contender: &Contender| Line {
-        name: contender.about.name.to_owned(),
-        points: rates(contender).into_iter().enumerate().map(|(round, rate)| (round as f64, rate)).collect(),
+fn build_plot(args: &CompareArgs, measured: &[MeasuredSystem], totals: &[Stats], workload: &str, unit: &str) -> Plot {
+    let by_round = |system: &MeasuredSystem| Series {
+        name: system.description.name.to_owned(),
+        points: round_throughputs(system).into_iter().enumerate().map(|(round, rate)| (round as f64, rate)).collect(),
     };
-    let latencies = contenders.iter().zip(all).flat_map(|(contender, all)| {
-        let line = |(measure, histogram): (&Measure, _)| {
-            percentiles(&format!("{} {}", contender.about.name, measure.name()), histogram)
+    let latencies = measured.iter().zip(totals).flat_map(|(system, totals)| {
+        let line = |(kind, histogram): (&LatencyKind, _)| {
+            percentile_series(&format!("{} {}", system.description.name, kind.name()), histogram)
         };
-        all.latencies().iter().map(line).collect::<Vec<_>>()
+        totals.latencies().iter().map(line).collect::<Vec<_>>()
     });
     Plot {
         title: format!("leasehold bench compare: {workload}, {} callers", args.callers),
-        over: "rounds".to_owned(),
-        unit: format!("{unit}/s"),
-        throughput: contenders.iter().map(by_round).collect(),
+        x_unit: "rounds".to_owned(),
+        throughput_unit: format!("{unit}/s"),
+        throughput: measured.iter().map(by_round).collect(),
         latencies: latencies.collect(),
     }
 }

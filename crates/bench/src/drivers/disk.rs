@@ -10,25 +10,25 @@ use leasehold_client::clock::Clock;
 use tokio::task::JoinSet;
 
 use super::processes::unavailable;
-use super::{About, Job};
-use crate::load::record::{Measure, Record};
-use crate::load::schedule::{Schedule, Stop};
+use super::{Job, SystemDescription};
+use crate::load::schedule::{Schedule, StopFlag};
+use crate::load::stats::{LatencyKind, Stats};
 
 const WRITERS: usize = 3;
 /// About the size of an acquire in the log.
 const APPEND_BYTES: usize = 140;
 
-pub(crate) struct Disk {
-    folder: PathBuf,
+pub(crate) struct DiskBaseline {
+    dir: PathBuf,
 }
 
-impl Disk {
-    pub(crate) fn of(folder: &Path) -> Self {
-        Self { folder: folder.to_owned() }
+impl DiskBaseline {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self { dir: dir.to_owned() }
     }
 
-    pub(crate) fn about() -> About {
-        About {
+    pub(crate) fn describe() -> SystemDescription {
+        SystemDescription {
             name: "disk",
             version: "fdatasync".to_owned(),
             durability: "3 files, each append synced (fdatasync) before the next",
@@ -36,38 +36,38 @@ impl Disk {
         }
     }
 
-    pub(crate) async fn measure(&self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
-        let schedule = Schedule::begin(&Clock::system(), job.warm_up, job.length, stop);
+    pub(crate) async fn measure(&self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
+        let schedule = Schedule::starting_now(&Clock::system(), job.warm_up, job.duration, stop);
         let mut writers = JoinSet::new();
-        for number in 0..WRITERS {
-            let (path, schedule) = (self.folder.join(format!("append-{number}")), schedule.clone());
+        for index in 0..WRITERS {
+            let (path, schedule) = (self.dir.join(format!("append-{index}")), schedule.clone());
             // The three writers stand for one log, so only one of them counts.
-            writers.spawn_blocking(move || append(&path, &schedule, number == 0));
+            writers.spawn_blocking(move || append_and_sync(&path, &schedule, index == 0));
         }
-        let mut record = Record::default();
+        let mut stats = Stats::default();
         while let Some(writer) = writers.join_next().await {
-            let written = writer.map_err(|error| Failure::internal(error.to_string()))?;
-            record.merge(&written.map_err(|error| unavailable(&format!("disk: {error}")))?);
+            let result = writer.map_err(|error| Failure::internal(error.to_string()))?;
+            stats.merge(&result.map_err(|error| unavailable(&format!("disk: {error}")))?);
         }
-        Ok(record)
+        Ok(stats)
     }
 }
 
 /// Two appends are a cycle: one for an acquire, and one for its release.
-fn append(path: &Path, schedule: &Schedule, counts: bool) -> io::Result<Record> {
+fn append_and_sync(path: &Path, schedule: &Schedule, counts_cycles: bool) -> io::Result<Stats> {
     let mut file = File::create(path)?;
-    let mut record = Record::default();
-    record.open(schedule.window);
+    let mut stats = Stats::default();
+    stats.set_window(schedule.window);
     let mut now = schedule.clock.now();
     while !schedule.is_ending(now) {
-        for measure in [Measure::Acquire, Measure::Release] {
-            let begin = now;
+        for kind in [LatencyKind::Acquire, LatencyKind::Release] {
+            let started_at = now;
             file.write_all(&[7; APPEND_BYTES])?;
             file.sync_data()?;
             now = schedule.clock.now();
-            record.took(measure, now.since(begin), now);
+            stats.record_latency(kind, now.since(started_at), now);
         }
-        record.worked(u64::from(counts), now);
+        stats.record_completed(u64::from(counts_cycles), now);
     }
-    Ok(record)
+    Ok(stats)
 }

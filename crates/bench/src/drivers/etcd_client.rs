@@ -10,13 +10,13 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 /// How long the first call of a lazy connection may take to connect.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of a node with default settings.
 ///
 /// `client` and `peer` are its addresses, `HOST:PORT`. `cluster` lists `NAME=URL` of all nodes, for peers.
 #[must_use]
-pub fn arguments(name: &str, data_dir: &Path, client: &str, peer: &str, cluster: &str) -> Vec<String> {
+pub fn server_args(name: &str, data_dir: &Path, client: &str, peer: &str, cluster: &str) -> Vec<String> {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
     [
         ("--name", name),
@@ -34,7 +34,7 @@ pub fn arguments(name: &str, data_dir: &Path, client: &str, peer: &str, cluster:
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Header {
+pub struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
     #[prost(int64, tag = "3")]
@@ -60,7 +60,7 @@ struct LeaseGrantResponse {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct LeaseId {
+struct LeaseIdRequest {
     #[prost(int64, tag = "1")]
     id: i64,
 }
@@ -82,7 +82,7 @@ struct LockRequest {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LockResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: Option<Header>,
+    pub header: Option<ResponseHeader>,
     /// The lock is held by this key.
     #[prost(bytes = "vec", tag = "2")]
     pub key: Vec<u8>,
@@ -90,12 +90,12 @@ pub struct LockResponse {
 
 /// A key, for an unlock or a deletion.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Key {
+struct KeyRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
 }
 
-/// A comparison with `EQUAL` and `CREATE`: the revision at which the key was created, which is 0 if there is no key.
+/// A comparison with `EQUAL` and `OP_CREATE`: the revision at which the key was created, which is 0 if there is no key.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "1")]
@@ -104,18 +104,18 @@ struct Compare {
     target: i32,
     #[prost(bytes = "vec", tag = "3")]
     key: Vec<u8>,
-    #[prost(oneof = "CompareWith", tags = "5")]
-    with: Option<CompareWith>,
+    #[prost(oneof = "CompareOperand", tags = "5")]
+    operand: Option<CompareOperand>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-enum CompareWith {
+enum CompareOperand {
     #[prost(int64, tag = "5")]
     CreateRevision(i64),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Put {
+struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
@@ -125,9 +125,9 @@ struct Put {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Operation {
+struct RequestOp {
     #[prost(message, optional, tag = "2")]
-    put: Option<Put>,
+    put: Option<PutRequest>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -135,7 +135,7 @@ struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
     compare: Vec<Compare>,
     #[prost(message, repeated, tag = "2")]
-    success: Vec<Operation>,
+    success: Vec<RequestOp>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -145,7 +145,7 @@ struct TxnResponse {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct DeleteResponse {
+struct DeleteRangeResponse {
     #[prost(int64, tag = "2")]
     deleted: i64,
 }
@@ -157,7 +157,7 @@ struct MemberAddRequest {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct MemberId {
+struct MemberRemoveRequest {
     #[prost(uint64, tag = "1")]
     id: u64,
 }
@@ -180,11 +180,11 @@ struct Empty {}
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: Option<Header>,
+    pub header: Option<ResponseHeader>,
     #[prost(uint64, tag = "4")]
     pub leader: u64,
     #[prost(uint64, tag = "7")]
-    pub applied: u64,
+    pub applied_index: u64,
 }
 
 /// A client of one node. Clones share the connection. Errors are texts for people.
@@ -199,9 +199,9 @@ impl EtcdClient {
     }
 
     /// Connects with the first call.
-    pub fn lazy(address: &str) -> Result<Self, String> {
+    pub fn connect_lazy(address: &str) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
-        Ok(Self::new(Dialer::tcp().connect_lazy(&endpoint.connect_timeout(CONNECT_MAX))))
+        Ok(Self::new(Dialer::tcp().connect_lazy(&endpoint.connect_timeout(CONNECT_TIMEOUT))))
     }
 
     async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> Result<A, String>
@@ -211,8 +211,8 @@ impl EtcdClient {
     {
         self.0.ready().await.map_err(|error| error.to_string())?;
         let codec = ProstCodec::<Q, A>::default();
-        let answer = self.0.unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec).await;
-        Ok(answer.map_err(|status| text_of(&status))?.into_inner())
+        let response = self.0.unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec).await;
+        Ok(response.map_err(|status| status_message(&status))?.into_inner())
     }
 
     pub async fn status(&mut self) -> Result<StatusResponse, String> {
@@ -220,10 +220,10 @@ impl EtcdClient {
     }
 
     /// The hash of all present keys and values.
-    pub async fn hash(&mut self) -> Result<u32, String> {
-        let answer: HashKvResponse =
+    pub async fn hash_kv(&mut self) -> Result<u32, String> {
+        let response: HashKvResponse =
             self.call("/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision: 0 }).await?;
-        Ok(answer.hash)
+        Ok(response.hash)
     }
 
     /// Grants a lease of this many seconds.
@@ -242,57 +242,58 @@ impl EtcdClient {
     /// Renews a lease. Returns whether it is alive.
     pub async fn lease_keep_alive(&mut self, id: i64) -> Result<bool, String> {
         self.0.ready().await.map_err(|error| error.to_string())?;
-        let codec = ProstCodec::<LeaseId, LeaseKeepAliveResponse>::default();
+        let codec = ProstCodec::<LeaseIdRequest, LeaseKeepAliveResponse>::default();
         let path = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
-        let once = futures_util::stream::iter([LeaseId { id }]);
-        let answers = self.0.streaming(tonic::Request::new(once), path, codec).await;
-        let answer = answers.map_err(|status| text_of(&status))?.into_inner().message().await;
-        let answer = answer.map_err(|status| text_of(&status))?.ok_or("no response to a keep-alive")?;
-        Ok(answer.ttl_s > 0)
+        let requests = futures_util::stream::iter([LeaseIdRequest { id }]);
+        let responses = self.0.streaming(tonic::Request::new(requests), path, codec).await;
+        let response = responses.map_err(|status| status_message(&status))?.into_inner().message().await;
+        let response = response.map_err(|status| status_message(&status))?.ok_or("no response to a keep-alive")?;
+        Ok(response.ttl_s > 0)
     }
 
     /// Ends a lease and deletes all its keys.
     pub async fn lease_revoke(&mut self, id: i64) -> Result<(), String> {
-        let _done: Empty = self.call("/etcdserverpb.Lease/LeaseRevoke", LeaseId { id }).await?;
+        let _response: Empty = self.call("/etcdserverpb.Lease/LeaseRevoke", LeaseIdRequest { id }).await?;
         Ok(())
     }
 
     /// Creates the key if there is none. Returns whether it did.
-    pub async fn create(&mut self, key: &str, lease: i64) -> Result<bool, String> {
+    pub async fn create_if_absent(&mut self, key: &str, lease: i64) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
-        let with = Some(CompareWith::CreateRevision(0));
-        let compare = vec![Compare { result: 0, target: 1, key: key.clone(), with }];
-        let success = vec![Operation { put: Some(Put { key, value: Vec::new(), lease }) }];
-        let done: TxnResponse = self.call("/etcdserverpb.KV/Txn", TxnRequest { compare, success }).await?;
-        Ok(done.succeeded)
+        let operand = Some(CompareOperand::CreateRevision(0));
+        let compare = vec![Compare { result: 0, target: 1, key: key.clone(), operand }];
+        let success = vec![RequestOp { put: Some(PutRequest { key, value: Vec::new(), lease }) }];
+        let response: TxnResponse = self.call("/etcdserverpb.KV/Txn", TxnRequest { compare, success }).await?;
+        Ok(response.succeeded)
     }
 
     /// Writes these keys in one transaction. The default settings allow 128 of them.
     pub async fn put_all(&mut self, keys: &[String], lease: i64) -> Result<(), String> {
-        let put = |key: &String| Put { key: key.as_bytes().to_vec(), value: Vec::new(), lease };
-        let success = keys.iter().map(|key| Operation { put: Some(put(key)) }).collect();
-        let _done: TxnResponse = self.call("/etcdserverpb.KV/Txn", TxnRequest { compare: Vec::new(), success }).await?;
+        let put = |key: &String| PutRequest { key: key.as_bytes().to_vec(), value: Vec::new(), lease };
+        let success = keys.iter().map(|key| RequestOp { put: Some(put(key)) }).collect();
+        let _response: TxnResponse =
+            self.call("/etcdserverpb.KV/Txn", TxnRequest { compare: Vec::new(), success }).await?;
         Ok(())
     }
 
     /// Lets a node at this address, `HOST:PORT`, join as a member.
     pub async fn member_add(&mut self, peer: &str) -> Result<(), String> {
         let request = MemberAddRequest { peer_urls: vec![format!("http://{peer}")] };
-        let _added: Empty = self.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
+        let _response: Empty = self.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
         Ok(())
     }
 
     /// Removes a member by the id that it gives itself.
     pub async fn member_remove(&mut self, id: u64) -> Result<(), String> {
-        let _left: Empty = self.call("/etcdserverpb.Cluster/MemberRemove", MemberId { id }).await?;
+        let _response: Empty = self.call("/etcdserverpb.Cluster/MemberRemove", MemberRemoveRequest { id }).await?;
         Ok(())
     }
 
     /// Deletes the key. Returns whether there was one.
     pub async fn delete(&mut self, key: &str) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
-        let done: DeleteResponse = self.call("/etcdserverpb.KV/DeleteRange", Key { key }).await?;
-        Ok(done.deleted > 0)
+        let response: DeleteRangeResponse = self.call("/etcdserverpb.KV/DeleteRange", KeyRequest { key }).await?;
+        Ok(response.deleted > 0)
     }
 
     /// Waits for a lock.
@@ -302,12 +303,12 @@ impl EtcdClient {
 
     /// Releases the lock that this key holds.
     pub async fn unlock(&mut self, key: Vec<u8>) -> Result<(), String> {
-        let _done: Empty = self.call("/v3lockpb.Lock/Unlock", Key { key }).await?;
+        let _response: Empty = self.call("/v3lockpb.Lock/Unlock", KeyRequest { key }).await?;
         Ok(())
     }
 }
 
-fn text_of(status: &tonic::Status) -> String {
+fn status_message(status: &tonic::Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
@@ -319,9 +320,9 @@ mod tests {
 
     /// etcd's own client sends the same bytes. The revision 0 is there although it is the default.
     #[test]
-    fn a_create_compares_the_create_revision_with_zero() {
-        let with = Some(CompareWith::CreateRevision(0));
-        let compare = Compare { result: 0, target: 1, key: b"k".to_vec(), with };
+    fn compare_encodes_zero_create_revision_explicitly() {
+        let operand = Some(CompareOperand::CreateRevision(0));
+        let compare = Compare { result: 0, target: 1, key: b"k".to_vec(), operand };
         assert_eq!(compare.encode_to_vec(), [0x10, 1, 0x1a, 1, b'k', 0x28, 0]);
     }
 }

@@ -7,71 +7,71 @@ use bytes::BytesMut;
 use leasehold_platform::random;
 use rand::Rng;
 
-use super::doors::{OWNER, STORE};
-use super::pipeline::Dialect;
-use super::seat::{Reply, Request, Seat};
+use super::client_state::{ClientState, Reply, Request};
+use super::leasehold_apis::{DAPR_STORE, OWNER};
+use super::pipeline::WireCodec;
 
 /// An answer has a short head and a short body.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// What is sent over a connection.
-pub(crate) struct Http {
-    pub(crate) api: Api,
+pub(crate) struct HttpCodec {
+    pub(crate) api: HttpApi,
 }
 
 /// A lock API in JSON.
-pub(crate) enum Api {
+pub(crate) enum HttpApi {
     Dapr {
         expiry_s: i32,
     },
     Hold {
         ttl_ms: u128,
         /// The first half of all ids of this connection.
-        salt: u64,
+        id_prefix: u64,
         /// How many holds each lock has had.
-        holds: HashMap<String, u64>,
+        hold_counts: HashMap<String, u64>,
     },
 }
 
-impl Api {
+impl HttpApi {
     pub(crate) fn hold(ttl: Duration) -> Self {
-        Self::Hold { ttl_ms: ttl.as_millis(), salt: random::rng().random(), holds: HashMap::new() }
+        Self::Hold { ttl_ms: ttl.as_millis(), id_prefix: random::rng().random(), hold_counts: HashMap::new() }
     }
 
     /// Path and body of a request. The name of a benchmark's lock has nothing in it that JSON escapes.
-    fn request(&mut self, request: Request, lock: &str) -> (String, String) {
+    fn path_and_body(&mut self, request: Request, lock: &str) -> (String, String) {
         match (self, request) {
             (Self::Dapr { expiry_s }, Request::Take) => {
                 let body = format!(r#"{{"resourceId":"{lock}","lockOwner":"{OWNER}","expiryInSeconds":{expiry_s}}}"#);
-                (format!("/v1.0-alpha1/lock/{STORE}"), body)
+                (format!("/v1.0-alpha1/lock/{DAPR_STORE}"), body)
             }
             (Self::Dapr { .. }, Request::Give) => {
                 let body = format!(r#"{{"resourceId":"{lock}","lockOwner":"{OWNER}"}}"#);
-                (format!("/v1.0-alpha1/unlock/{STORE}"), body)
+                (format!("/v1.0-alpha1/unlock/{DAPR_STORE}"), body)
             }
-            (Self::Hold { ttl_ms, salt, holds }, Request::Take) => {
-                let number = holds.entry(lock.to_owned()).or_default();
+            (Self::Hold { ttl_ms, id_prefix, hold_counts }, Request::Take) => {
+                let number = hold_counts.entry(lock.to_owned()).or_default();
                 *number += 1;
-                let id = hold_id(*salt, lock, *number);
+                let id = hold_id(*id_prefix, lock, *number);
                 let body = format!(r#"{{"id":"{id}","lock":"{lock}","owner":"{OWNER}","ttl_ms":{ttl_ms},"send":1}}"#);
                 ("/v1/hold".to_owned(), body)
             }
-            (Self::Hold { salt, holds, .. }, Request::Give) => {
-                let id = hold_id(*salt, lock, holds.get(lock).copied().unwrap_or_default());
+            (Self::Hold { id_prefix, hold_counts, .. }, Request::Give) => {
+                let id = hold_id(*id_prefix, lock, hold_counts.get(lock).copied().unwrap_or_default());
                 ("/v1/release".to_owned(), format!(r#"{{"id":"{id}"}}"#))
             }
         }
     }
 
-    fn reply(&self, request: Request, is_ok: bool, body: &str) -> Option<Reply> {
-        let (taken, held, given) = match self {
+    fn parse_reply(&self, request: Request, is_ok: bool, body: &str) -> Option<Reply> {
+        let (acquired, held, released) = match self {
             Self::Dapr { .. } => (r#"{"success":true}"#, r#"{"success":false}"#, r#"{"status":0}"#),
             Self::Hold { .. } => (r#"{"state":"held""#, r#"{"state":"refused""#, r#"{"released":true"#),
         };
         match request {
-            Request::Take if body.starts_with(taken) => Some(Reply::Taken),
-            Request::Take if body.starts_with(held) => Some(Reply::Held),
-            Request::Give if body.starts_with(given) => Some(Reply::Given),
+            Request::Take if body.starts_with(acquired) => Some(Reply::Acquired),
+            Request::Take if body.starts_with(held) => Some(Reply::AlreadyHeld),
+            Request::Give if body.starts_with(released) => Some(Reply::Released),
             Request::Give if is_ok => Some(Reply::NotHeld),
             _ => None,
         }
@@ -79,14 +79,14 @@ impl Api {
 }
 
 /// Different for each hold of a benchmark. The locks of one connection end in different numbers.
-fn hold_id(salt: u64, lock: &str, number: u64) -> String {
-    let seat: u64 = lock.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
-    format!("{salt:016x}{seat:08x}{number:08x}")
+fn hold_id(id_prefix: u64, lock: &str, number: u64) -> String {
+    let client_index: u64 = lock.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
+    format!("{id_prefix:016x}{client_index:08x}{number:08x}")
 }
 
-impl Dialect for Http {
-    fn write(&mut self, request: Request, seat: &Seat, out: &mut Vec<u8>) {
-        let (path, body) = self.api.request(request, &seat.lock);
+impl WireCodec for HttpCodec {
+    fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>) {
+        let (path, body) = self.api.path_and_body(request, &state.lock_name);
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: leasehold\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
             body.len()
@@ -95,19 +95,19 @@ impl Dialect for Http {
         out.extend_from_slice(body.as_bytes());
     }
 
-    fn read(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String> {
+    fn decode_reply(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String> {
         let Some(head_end) = input.windows(4).position(|bytes| bytes == b"\r\n\r\n") else { return Ok(None) };
         let head = String::from_utf8_lossy(&input[..head_end]).to_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
-        let length = length.filter(|length| *length <= ANSWER_BYTES_MAX);
+        let length = length.filter(|length| *length <= RESPONSE_BYTES_MAX);
         let length = length.ok_or_else(|| format!("missing or invalid Content-Length in response: {head}"))?;
-        let whole = head_end + 4 + length;
-        if input.len() < whole {
+        let response_len = head_end + 4 + length;
+        if input.len() < response_len {
             return Ok(None);
         }
-        let answer = input.split_to(whole);
-        let body = String::from_utf8_lossy(&answer[head_end + 4..]);
-        let reply = self.api.reply(request, head.starts_with("http/1.1 200"), &body);
+        let response = input.split_to(response_len);
+        let body = String::from_utf8_lossy(&response[head_end + 4..]);
+        let reply = self.api.parse_reply(request, head.starts_with("http/1.1 200"), &body);
         reply.map(Some).ok_or_else(|| format!("unexpected response to {request:?}: {body}"))
     }
 }
@@ -117,16 +117,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_over_http_are_read_one_by_one_and_only_when_whole() {
-        let answer = |body: &str| format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        let (first, second) = (answer(r#"{"success":true}"#), answer(r#"{"status":1}"#));
+    fn http_responses_are_decoded_in_order_once_complete() {
+        let response = |body: &str| format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let (first, second) = (response(r#"{"success":true}"#), response(r#"{"status":1}"#));
         let mut input = BytesMut::from(first.as_bytes());
         input.extend_from_slice(&second.as_bytes()[..second.len() - 1]);
-        let mut http = Http { api: Api::Dapr { expiry_s: 30 } };
-        assert_eq!(http.read(Request::Take, &mut input), Ok(Some(Reply::Taken)));
-        assert_eq!(http.read(Request::Give, &mut input), Ok(None));
+        let mut http = HttpCodec { api: HttpApi::Dapr { expiry_s: 30 } };
+        assert_eq!(http.decode_reply(Request::Take, &mut input), Ok(Some(Reply::Acquired)));
+        assert_eq!(http.decode_reply(Request::Give, &mut input), Ok(None));
         input.extend_from_slice(b"}");
-        assert_eq!(http.read(Request::Give, &mut input), Ok(Some(Reply::NotHeld)));
+        assert_eq!(http.decode_reply(Request::Give, &mut input), Ok(Some(Reply::NotHeld)));
         assert!(input.is_empty());
     }
 }

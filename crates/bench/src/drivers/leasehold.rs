@@ -4,40 +4,44 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::nodes::{Addresses, Nodes, Place};
+use leasehold_cli::local_cluster::{Addresses, LocalCluster, LocalClusterOptions};
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
 
-use super::doors::STORE;
-use super::{About, Job};
-use crate::load::record::Record;
-use crate::load::schedule::Stop;
-use crate::load::{self, Plan};
-use crate::load::{connection, own};
+use super::leasehold_apis::DAPR_STORE;
+use super::{Job, SystemDescription};
+use crate::load::schedule::StopFlag;
+use crate::load::stats::Stats;
+use crate::load::{self, RunPlan};
+use crate::load::{connection, local_cluster};
 
 pub(crate) struct Leasehold {
-    nodes: Nodes,
+    nodes: LocalCluster,
     /// None: nothing is encrypted.
     secret: Option<TemporarySecret>,
 }
 
 impl Leasehold {
     /// With `doors` the nodes also serve Dapr's lock API and the Redis protocol.
-    pub(crate) async fn start(folder: &Path, doors: bool) -> Result<Self, Failure> {
-        let flags: &[&str] = if doors { &["--dapr-store", STORE] } else { &[] };
-        let place = Place { flags, redis: doors, ..own::place(Some(folder)) };
-        let mut nodes = Nodes::prepare(own::NODES, place)?;
-        own::start(&mut nodes, &Dialer::tcp()).await?;
+    pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
+        let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
+        let cluster_options =
+            LocalClusterOptions { flags, redis: with_all_apis, ..local_cluster::cluster_options(Some(dir)) };
+        let mut nodes = LocalCluster::prepare(local_cluster::NODES, cluster_options)?;
+        local_cluster::start(&mut nodes, &Dialer::tcp()).await?;
         Ok(Self { nodes, secret: None })
     }
 
     /// Starts nodes whose connections are all encrypted.
-    pub(crate) async fn start_encrypted(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) async fn start_encrypted(dir: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
-        let place = Place { flags: &["--secret-file", secret.path()], ..own::place(Some(folder)) };
-        let mut nodes = Nodes::prepare(own::NODES, place)?;
-        own::start(&mut nodes, &secret.dialer()).await?;
+        let cluster_options = LocalClusterOptions {
+            flags: &["--secret-file", secret.path()],
+            ..local_cluster::cluster_options(Some(dir))
+        };
+        let mut nodes = LocalCluster::prepare(local_cluster::NODES, cluster_options)?;
+        local_cluster::start(&mut nodes, &secret.dialer()).await?;
         Ok(Self { nodes, secret: Some(secret) })
     }
 
@@ -45,15 +49,15 @@ impl Leasehold {
         self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer)
     }
 
-    pub(crate) async fn measure(&mut self, job: &Job, stop: &Stop) -> Result<Record, Failure> {
-        self.nodes.check()?;
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
+        self.nodes.check_none_exited()?;
         let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(self.nodes.endpoints()) };
-        let addresses = connection::addresses(&options, job.target).await?;
-        load(job, addresses, &options.dialer, options.connect_timeout, stop).await
+        let addresses = connection::target_addresses(&options, job.target).await?;
+        run_job(job, addresses, &options.dialer, options.connect_timeout, stop).await
     }
 
-    pub(crate) fn about(&self, unary: bool) -> About {
-        About {
+    pub(crate) fn describe(&self, unary: bool) -> SystemDescription {
+        SystemDescription {
             name: if self.secret.is_some() { "leasehold-tls" } else { "leasehold" },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             durability: "3 nodes, synced (fdatasync) on a quorum before responding",
@@ -69,24 +73,24 @@ impl Leasehold {
         self.nodes.addresses().cloned().collect()
     }
 
-    pub(crate) async fn end(&mut self) {
-        self.nodes.end().await;
+    pub(crate) async fn stop(&mut self) {
+        self.nodes.kill_all().await;
     }
 }
 
 /// Runs a job against servers that speak Leasehold's API.
-pub(crate) async fn load(
+pub(crate) async fn run_job(
     job: &Job,
     addresses: Vec<String>,
     dialer: &Dialer,
-    bound: Duration,
-    stop: &Stop,
-) -> Result<Record, Failure> {
-    let plan = Plan {
-        workload: job.workload(),
-        callers: job.callers,
-        held: 0,
-        held_for: None,
+    connect_timeout: Duration,
+    stop: &StopFlag,
+) -> Result<Stats, Failure> {
+    let plan = RunPlan {
+        workload: job.to_load_workload(),
+        clients: job.clients,
+        extra_locks: 0,
+        extra_locks_ttl: None,
         connections: job.connections,
         addresses,
         dialer: dialer.clone(),
@@ -94,9 +98,9 @@ pub(crate) async fn load(
         namespace: "default".to_owned(),
         ttl: job.ttl,
         warm_up: job.warm_up,
-        length: job.length,
-        bound,
+        duration: job.duration,
+        connect_timeout,
         leader_pid: None,
     };
-    Ok(load::run(&plan, stop).await?.record)
+    Ok(load::run(&plan, stop).await?.stats)
 }

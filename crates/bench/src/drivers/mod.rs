@@ -6,24 +6,24 @@ use std::time::Duration;
 use crate::load::Workload;
 use crate::load::connection::Target;
 
-mod calls;
+mod client_state;
 pub(crate) mod disk;
-pub(crate) mod doors;
 pub(crate) mod etcd;
 pub mod etcd_client;
-pub(crate) mod grpc;
-pub(crate) mod hollow;
 mod http;
 pub(crate) mod leasehold;
+pub(crate) mod leasehold_apis;
+pub(crate) mod noop_grpc;
+pub(crate) mod noop_server;
 mod pipeline;
 pub(crate) mod processes;
 pub(crate) mod redis;
-mod seat;
+mod unary;
 pub(crate) mod zookeeper;
 
 /// Workloads that several systems can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Work {
+pub(crate) enum CompareWorkload {
     Uncontended,
     Contended,
     TryBusy,
@@ -32,35 +32,35 @@ pub(crate) enum Work {
 /// One measurement of one system.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
-    pub(crate) work: Work,
-    pub(crate) callers: usize,
+    pub(crate) workload: CompareWorkload,
+    pub(crate) clients: usize,
     pub(crate) connections: usize,
     pub(crate) locks: usize,
     pub(crate) ttl: Duration,
     pub(crate) warm_up: Duration,
-    pub(crate) length: Duration,
+    pub(crate) duration: Duration,
     pub(crate) target: Target,
     pub(crate) unary: bool,
 }
 
 impl Job {
     /// A ttl for leases that are not renewed during the job.
-    fn long_ttl(&self) -> Duration {
-        self.ttl.max(self.warm_up + self.length + Duration::from_secs(300))
+    fn ttl_outlasting_run(&self) -> Duration {
+        self.ttl.max(self.warm_up + self.duration + Duration::from_secs(300))
     }
 
-    pub(crate) fn workload(&self) -> Workload {
-        match self.work {
-            Work::Uncontended => Workload::Uncontended,
-            Work::Contended => Workload::Contended { locks: self.locks },
-            Work::TryBusy => Workload::TryBusy { locks: self.locks },
+    pub(crate) fn to_load_workload(&self) -> Workload {
+        match self.workload {
+            CompareWorkload::Uncontended => Workload::Uncontended,
+            CompareWorkload::Contended => Workload::Contended { locks: self.locks },
+            CompareWorkload::TryBusy => Workload::TryBusy { locks: self.locks },
         }
     }
 }
 
 /// A description of a system for the report.
 #[derive(Debug, Clone)]
-pub(crate) struct About {
+pub(crate) struct SystemDescription {
     pub(crate) name: &'static str,
     pub(crate) version: String,
     /// How it runs, and what it has written to disk when it answers.

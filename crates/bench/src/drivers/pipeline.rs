@@ -10,70 +10,74 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use super::client_state::{ClientState, Reply, Request};
 use super::processes::unavailable;
-use super::seat::{Reply, Request, Seat};
-use crate::load::record::Record;
 use crate::load::schedule::Schedule;
+use crate::load::stats::Stats;
 
 /// How long operations that are under way at the end may take.
-const DRAIN_MAX: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The protocol of a system.
-pub(crate) trait Dialect: Send + 'static {
+pub(crate) trait WireCodec: Send + 'static {
     /// Sent at the end of the connection.
-    const FAREWELL: &'static [u8] = &[];
+    const CLOSE_MESSAGE: &'static [u8] = &[];
 
-    fn write(&mut self, request: Request, seat: &Seat, out: &mut Vec<u8>);
+    fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>);
     /// Reads the reply to a request once it is complete. The error is the system's own text.
-    fn read(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String>;
+    fn decode_reply(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String>;
 }
 
 /// A connection that is ready for work.
-pub(crate) struct Line<D> {
+pub(crate) struct PipelinedConnection<D> {
     pub(crate) stream: TcpStream,
-    pub(crate) dialect: D,
+    pub(crate) codec: D,
 }
 
 /// Lets all connections work until the end of the schedule.
-pub(crate) async fn drive<D: Dialect>(
-    lines: Vec<Line<D>>,
-    seats: Vec<Vec<Seat>>,
+pub(crate) async fn drive<D: WireCodec>(
+    connections: Vec<PipelinedConnection<D>>,
+    states: Vec<Vec<ClientState>>,
     schedule: &Schedule,
-) -> Result<Record, Failure> {
+) -> Result<Stats, Failure> {
     let mut tasks = JoinSet::new();
-    for (line, seats) in lines.into_iter().zip(seats) {
-        tasks.spawn(converse(line, seats, schedule.clone()));
+    for (connection, states) in connections.into_iter().zip(states) {
+        tasks.spawn(run_connection(connection, states, schedule.clone()));
     }
-    let all = async {
-        let mut record = Record::default();
+    let join_all = async {
+        let mut stats = Stats::default();
         while let Some(task) = tasks.join_next().await {
-            let ended = task.map_err(|error| Failure::internal(error.to_string()))?;
-            record.merge(&ended.map_err(|problem| unavailable(&problem))?);
+            let result = task.map_err(|error| Failure::internal(error.to_string()))?;
+            stats.merge(&result.map_err(|problem| unavailable(&problem))?);
         }
-        Ok(record)
+        Ok(stats)
     };
-    let bound = schedule.window.until.since(schedule.clock.now()) + DRAIN_MAX;
-    match tokio::time::timeout(bound, all).await {
-        Ok(record) => record,
+    let timeout = schedule.window.ends_at.since(schedule.clock.now()) + DRAIN_TIMEOUT;
+    match tokio::time::timeout(timeout, join_all).await {
+        Ok(stats) => stats,
         Err(_) => Err(unavailable("clients did not finish in time")),
     }
 }
 
-async fn converse<D: Dialect>(line: Line<D>, mut seats: Vec<Seat>, schedule: Schedule) -> Result<Record, String> {
-    let Line { mut stream, mut dialect } = line;
-    let mut record = Record::default();
-    record.open(schedule.window);
+async fn run_connection<D: WireCodec>(
+    connection: PipelinedConnection<D>,
+    mut states: Vec<ClientState>,
+    schedule: Schedule,
+) -> Result<Stats, String> {
+    let PipelinedConnection { mut stream, mut codec } = connection;
+    let mut stats = Stats::default();
+    stats.set_window(schedule.window);
     let (mut out, mut input) = (Vec::new(), BytesMut::with_capacity(64 << 10));
     // Requests without a reply, with their callers, in the order of the replies.
-    let mut asked = VecDeque::with_capacity(seats.len());
+    let mut in_flight = VecDeque::with_capacity(states.len());
     let now = schedule.clock.now();
-    for (number, seat) in seats.iter_mut().enumerate() {
-        if let Some(request) = seat.begin(now, schedule.is_ending(now)) {
-            dialect.write(request, seat, &mut out);
-            asked.push_back((number, request));
+    for (index, state) in states.iter_mut().enumerate() {
+        if let Some(request) = state.first_request(now, schedule.is_ending(now)) {
+            codec.encode_request(request, state, &mut out);
+            in_flight.push_back((index, request));
         }
     }
-    while !asked.is_empty() {
+    while !in_flight.is_empty() {
         if !out.is_empty() {
             stream.write_all(&out).await.map_err(|error| error.to_string())?;
             out.clear();
@@ -83,19 +87,19 @@ async fn converse<D: Dialect>(line: Line<D>, mut seats: Vec<Seat>, schedule: Sch
             return Err("the connection was closed".to_owned());
         }
         let now = schedule.clock.now();
-        let ending = schedule.is_ending(now);
-        while let Some((number, request)) = asked.front().copied()
-            && let Some(reply) = dialect.read(request, &mut input)?
+        let is_ending = schedule.is_ending(now);
+        while let Some((index, request)) = in_flight.front().copied()
+            && let Some(reply) = codec.decode_reply(request, &mut input)?
         {
-            asked.pop_front();
-            if let Some(next) = seats[number].next(&reply, now, ending, &mut record) {
-                dialect.write(next, &seats[number], &mut out);
-                asked.push_back((number, next));
+            in_flight.pop_front();
+            if let Some(next) = states[index].next_request(&reply, now, is_ending, &mut stats) {
+                codec.encode_request(next, &states[index], &mut out);
+                in_flight.push_back((index, next));
             }
         }
     }
     // All replies are there, so a failure has no effect.
-    let _ = stream.write_all(D::FAREWELL).await;
+    let _ = stream.write_all(D::CLOSE_MESSAGE).await;
     let _ = stream.shutdown().await;
-    Ok(record)
+    Ok(stats)
 }

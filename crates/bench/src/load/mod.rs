@@ -12,41 +12,41 @@ use leasehold_platform::random;
 use rand::Rng;
 use tokio::task::JoinSet;
 
-pub(crate) mod caller;
+mod busy_lock_holder;
+mod client_group;
 pub(crate) mod connection;
 mod cpu;
-mod expirer;
-mod holder;
-mod keeper;
-mod lane;
-pub(crate) mod own;
+mod expiry_client;
+mod extra_lock_holder;
+pub(crate) mod local_cluster;
 pub(crate) mod plot;
-pub(crate) mod record;
 pub(crate) mod report;
 pub(crate) mod schedule;
 mod session_batch;
+pub(crate) mod stats;
 mod svg;
 mod unary;
+pub(crate) mod virtual_client;
 pub(crate) mod worker;
 
-use caller::{Caller, Phase, WAIT_MS};
-use expirer::Expirer;
-use holder::Holder;
-use keeper::{KEEPERS_MAX, Keeper};
-use lane::Lane;
-use record::Record;
-use schedule::{Schedule, Stop};
+use busy_lock_holder::BusyLockHolder;
+use client_group::ClientGroup;
+use expiry_client::ExpiryClient;
+use extra_lock_holder::{EXTRA_LOCK_HOLDERS_MAX, ExtraLockHolder};
+use schedule::{Schedule, StopFlag};
 use session_batch::{SessionBatch, SessionPlan, batch_size};
-use worker::{Common, Contended, Habit, Worker};
+use stats::Stats;
+use virtual_client::{Phase, VirtualClient, WAIT_MS};
+use worker::{ContendedLock, SharedState, Worker, WorkerMode};
 
 /// How long preparing or cleaning up may take, apart from locks that are held beside the load.
-const PHASE_MAX: Duration = Duration::from_secs(120);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Such locks get one second more for each of these.
-const HELD_PER_SECOND: usize = 1_000;
+const EXTRA_LOCKS_PER_SECOND: usize = 1_000;
 /// How much longer than the longest wait operations may take at the end of the load.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How much longer than the run a session lives without a renewal.
-const SESSION_SPARE: Duration = Duration::from_secs(300);
+const SESSION_TTL_MARGIN: Duration = Duration::from_secs(300);
 
 /// The workload, with its own settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(crate) enum Workload {
     Contended { locks: usize },
     TryBusy { locks: usize },
     Mixed { locks: usize },
-    Sessions { sessions: usize, every: Duration },
+    Sessions { sessions: usize, renew_interval: Duration },
     Expiry { background: usize },
 }
 
@@ -86,13 +86,13 @@ impl Workload {
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct RunPlan {
     pub(crate) workload: Workload,
-    pub(crate) callers: usize,
+    pub(crate) clients: usize,
     /// Locks that are held all the time beside the load.
-    pub(crate) held: usize,
+    pub(crate) extra_locks: usize,
     /// When these locks end, counted from the beginning of the run.
-    pub(crate) held_for: Option<Duration>,
+    pub(crate) extra_locks_ttl: Option<Duration>,
     pub(crate) connections: usize,
     pub(crate) addresses: Vec<String>,
     pub(crate) dialer: Dialer,
@@ -100,178 +100,193 @@ pub(crate) struct Plan {
     pub(crate) namespace: String,
     pub(crate) ttl: Duration,
     pub(crate) warm_up: Duration,
-    pub(crate) length: Duration,
+    pub(crate) duration: Duration,
     /// How long opening a connection may take.
-    pub(crate) bound: Duration,
+    pub(crate) connect_timeout: Duration,
     /// The leader's process, if it is known. Its CPU time is measured.
     pub(crate) leader_pid: Option<u32>,
 }
 
 /// The result of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
-    pub(crate) record: Record,
+pub(crate) struct RunResult {
+    pub(crate) stats: Stats,
     /// In percent of one core, during the measured time. It exceeds 100 if the leader uses several cores.
     pub(crate) leader_cpu_percent: Option<f64>,
 }
 
 /// Runs all phases. What was prepared is released in any case.
-pub(crate) async fn run(plan: &Plan, stop: &Stop) -> Result<Outcome, Failure> {
+pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Failure> {
     let clock = Clock::system();
-    let mut lanes = open(plan).await.map_err(unavailable)?;
-    seat(plan, &clock, &mut lanes);
-    let prepared = Schedule::begin(&clock, Duration::ZERO, Duration::ZERO, stop);
-    let phase_max = PHASE_MAX + held_max(plan);
-    let soon = |clock: &Clock| clock.now().after(phase_max);
-    let mut ended = through(&mut lanes, Phase::Prepare, &prepared, soon(&clock), plan.unary).await;
+    let mut groups = connect_groups(plan).await.map_err(unavailable)?;
+    assign_clients(plan, &clock, &mut groups);
+    let untimed = Schedule::starting_now(&clock, Duration::ZERO, Duration::ZERO, stop);
+    let phase_timeout = PHASE_TIMEOUT + extra_locks_timeout(plan);
+    let phase_deadline = |clock: &Clock| clock.now().after(phase_timeout);
+    let mut phase_result = run_phase(&mut groups, Phase::Prepare, &untimed, phase_deadline(&clock), plan.unary).await;
     let mut leader_cpu_percent = None;
-    if ended.is_ok() {
-        let schedule = Schedule::begin(&clock, plan.warm_up, plan.length, stop);
-        lanes.iter_mut().for_each(|lane| lane.record.open(schedule.window));
-        let longest = Duration::from_millis(WAIT_MS).max(plan.ttl.min(Duration::from_secs(60)));
-        let deadline = schedule.window.until.after(longest + DRAIN_MAX);
-        let running = through(&mut lanes, Phase::Run, &schedule, deadline, plan.unary);
-        (ended, leader_cpu_percent) = tokio::join!(running, cpu::share(plan.leader_pid, &schedule));
+    if phase_result.is_ok() {
+        let schedule = Schedule::starting_now(&clock, plan.warm_up, plan.duration, stop);
+        groups.iter_mut().for_each(|lane| lane.stats.set_window(schedule.window));
+        let longest_wait = Duration::from_millis(WAIT_MS).max(plan.ttl.min(Duration::from_secs(60)));
+        let deadline = schedule.window.ends_at.after(longest_wait + DRAIN_TIMEOUT);
+        let running = run_phase(&mut groups, Phase::Run, &schedule, deadline, plan.unary);
+        (phase_result, leader_cpu_percent) = tokio::join!(running, cpu::usage_percent(plan.leader_pid, &schedule));
     }
-    let cleaned = through(&mut lanes, Phase::CleanUp, &prepared, soon(&clock), plan.unary).await;
-    let mut record = Record::default();
-    lanes.iter().for_each(|lane| record.merge(&lane.record));
-    ended.and(cleaned).map_err(|problem| unavailable(with_errors(&problem, &record)))?;
-    Ok(Outcome { record, leader_cpu_percent })
+    let cleanup_result = run_phase(&mut groups, Phase::Cleanup, &untimed, phase_deadline(&clock), plan.unary).await;
+    let mut stats = Stats::default();
+    groups.iter().for_each(|lane| stats.merge(&lane.stats));
+    phase_result.and(cleanup_result).map_err(|problem| unavailable(append_error_counts(&problem, &stats)))?;
+    Ok(RunResult { stats, leader_cpu_percent })
 }
 
 /// How long it may take to acquire, or to release, the locks that are held beside the load.
-fn held_max(plan: &Plan) -> Duration {
-    Duration::from_secs((plan.held / HELD_PER_SECOND) as u64)
+fn extra_locks_timeout(plan: &RunPlan) -> Duration {
+    Duration::from_secs((plan.extra_locks / EXTRA_LOCKS_PER_SECOND) as u64)
 }
 
 fn unavailable(problem: String) -> Failure {
     Failure::new(Exit::Unavailable, format!("unavailable: {problem}"))
 }
 
-fn with_errors(problem: &str, record: &Record) -> String {
-    let errors: Vec<String> = record.errors().iter().map(|(what, count)| format!("{what} {count} times")).collect();
+fn append_error_counts(problem: &str, stats: &Stats) -> String {
+    let errors: Vec<String> = stats.errors().iter().map(|(error, count)| format!("{error} {count} times")).collect();
     if errors.is_empty() { problem.to_owned() } else { format!("{problem} (errors: {})", errors.join(", ")) }
 }
 
-async fn open(plan: &Plan) -> Result<Vec<Lane>, String> {
+async fn connect_groups(plan: &RunPlan) -> Result<Vec<ClientGroup>, String> {
     let mut opening = JoinSet::new();
-    for number in 0..plan.connections {
-        let (addresses, unary, bound) = (plan.addresses.clone(), plan.unary, plan.bound);
+    for index in 0..plan.connections {
+        let (addresses, unary, connect_timeout) = (plan.addresses.clone(), plan.unary, plan.connect_timeout);
         let dialer = plan.dialer.clone();
-        opening.spawn(async move { (number, Lane::open(dialer, &addresses, number, unary, bound).await) });
+        opening
+            .spawn(async move { (index, ClientGroup::open(dialer, &addresses, index, unary, connect_timeout).await) });
     }
-    let mut lanes = Vec::with_capacity(plan.connections);
+    let mut groups = Vec::with_capacity(plan.connections);
     while let Some(opened) = opening.join_next().await {
-        let (number, lane) = opened.map_err(|error| error.to_string())?;
-        lanes.push((number, lane?));
+        let (index, lane) = opened.map_err(|error| error.to_string())?;
+        groups.push((index, lane?));
     }
-    lanes.sort_unstable_by_key(|(number, _)| *number);
-    Ok(lanes.into_iter().map(|(_, lane)| lane).collect())
+    groups.sort_unstable_by_key(|(index, _)| *index);
+    Ok(groups.into_iter().map(|(_, lane)| lane).collect())
 }
 
 /// Spreads the callers of the workload over the lanes.
-fn seat(plan: &Plan, clock: &Clock, lanes: &mut [Lane]) {
-    let callers = callers(plan, clock.now());
-    let count = lanes.len();
-    for (number, caller) in callers.into_iter().enumerate() {
-        lanes[number % count].callers.push(caller);
+fn assign_clients(plan: &RunPlan, clock: &Clock, groups: &mut [ClientGroup]) {
+    let clients = create_clients(plan, clock.now());
+    let count = groups.len();
+    for (index, caller) in clients.into_iter().enumerate() {
+        groups[index % count].clients.push(caller);
     }
 }
 
-fn callers(plan: &Plan, now: Moment) -> Vec<Box<dyn Caller>> {
+fn create_clients(plan: &RunPlan, now: Moment) -> Vec<Box<dyn VirtualClient>> {
     let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
     let names = |kind: &str, count: usize| -> Vec<String> {
-        (0..count).map(|number| format!("{prefix}{kind}-{number}")).collect()
+        (0..count).map(|index| format!("{prefix}{kind}-{index}")).collect()
     };
-    let (contended, busy) = match plan.workload {
+    let (contended, busy_locks) = match plan.workload {
         Workload::Contended { locks } => (names("contended", locks), Vec::new()),
         Workload::TryBusy { locks } => (Vec::new(), names("busy", locks)),
         Workload::Mixed { locks } => (names("contended", locks), names("busy", locks)),
         _ => (Vec::new(), Vec::new()),
     };
-    let common = Arc::new(Common {
+    let shared_state = Arc::new(SharedState {
         namespace: plan.namespace.clone(),
-        ttl_ms: millis(if let Workload::Expiry { .. } = plan.workload { TTL_DEFAULT } else { plan.ttl }),
-        session_ttl_ms: millis(held_max(plan) + plan.warm_up + plan.length + SESSION_SPARE),
-        contended: contended.into_iter().map(Contended::new).collect(),
-        busy,
+        ttl_ms: to_millis(if let Workload::Expiry { .. } = plan.workload { TTL_DEFAULT } else { plan.ttl }),
+        session_ttl_ms: to_millis(extra_locks_timeout(plan) + plan.warm_up + plan.duration + SESSION_TTL_MARGIN),
+        contended_locks: contended.into_iter().map(ContendedLock::new).collect(),
+        busy_locks,
         origin: now,
         prefix: prefix.clone(),
-        preparing: AtomicUsize::new(0),
+        clients_preparing: AtomicUsize::new(0),
     });
-    let workers = |habit: Habit, count: usize| {
-        let common = Arc::clone(&common);
-        (0..count).map(move |number| Box::new(Worker::new(&common, habit, number)) as Box<dyn Caller>)
+    let workers = |mode: WorkerMode, count: usize| {
+        let shared_state = Arc::clone(&shared_state);
+        (0..count).map(move |index| Box::new(Worker::new(&shared_state, mode, index)) as Box<dyn VirtualClient>)
     };
-    let holder = || std::iter::once(Box::new(Holder::new(&common)) as Box<dyn Caller>);
-    let mut callers: Vec<_> = match plan.workload {
-        Workload::Uncontended => workers(Habit::Own, plan.callers).collect(),
-        Workload::Contended { .. } => workers(Habit::Contended, plan.callers).collect(),
-        Workload::TryBusy { .. } => holder().chain(workers(Habit::Busy, plan.callers)).collect(),
-        Workload::Mixed { .. } => holder().chain(workers(Habit::Mixed, plan.callers)).collect(),
+    let holder = || std::iter::once(Box::new(BusyLockHolder::new(&shared_state)) as Box<dyn VirtualClient>);
+    let mut clients: Vec<_> = match plan.workload {
+        Workload::Uncontended => workers(WorkerMode::Uncontended, plan.clients).collect(),
+        Workload::Contended { .. } => workers(WorkerMode::Contended, plan.clients).collect(),
+        Workload::TryBusy { .. } => holder().chain(workers(WorkerMode::TryBusy, plan.clients)).collect(),
+        Workload::Mixed { .. } => holder().chain(workers(WorkerMode::Mixed, plan.clients)).collect(),
         Workload::Expiry { background } => {
-            let expirers = (0..plan.callers)
-                .map(|number| Box::new(Expirer::new(&common, number, millis(plan.ttl))) as Box<dyn Caller>);
-            expirers.chain(workers(Habit::Background, background)).collect()
+            let expiry_clients = (0..plan.clients).map(|index| {
+                Box::new(ExpiryClient::new(&shared_state, index, to_millis(plan.ttl))) as Box<dyn VirtualClient>
+            });
+            expiry_clients.chain(workers(WorkerMode::Background, background)).collect()
         }
-        Workload::Sessions { sessions, every } => session_batches(plan, &common, sessions, every),
+        Workload::Sessions { sessions, renew_interval } => {
+            create_session_batches(plan, &shared_state, sessions, renew_interval)
+        }
     };
-    let keepers = plan.held.min(KEEPERS_MAX);
-    let until = plan.held_for.map(|span| now.after(span));
-    let share = |number: usize| plan.held / keepers + usize::from(number < plan.held % keepers);
-    callers.extend(
-        (0..keepers).map(|number| Box::new(Keeper::new(&common, number, share(number), until)) as Box<dyn Caller>),
-    );
-    callers
+    let extra_holders = plan.extra_locks.min(EXTRA_LOCK_HOLDERS_MAX);
+    let expires_at = plan.extra_locks_ttl.map(|duration| now.after(duration));
+    let lock_count =
+        |index: usize| plan.extra_locks / extra_holders + usize::from(index < plan.extra_locks % extra_holders);
+    clients.extend((0..extra_holders).map(|index| {
+        Box::new(ExtraLockHolder::new(&shared_state, index, lock_count(index), expires_at)) as Box<dyn VirtualClient>
+    }));
+    clients
 }
 
-fn session_batches(plan: &Plan, common: &Arc<Common>, sessions: usize, every: Duration) -> Vec<Box<dyn Caller>> {
+fn create_session_batches(
+    plan: &RunPlan,
+    shared_state: &Arc<SharedState>,
+    sessions: usize,
+    renew_interval: Duration,
+) -> Vec<Box<dyn VirtualClient>> {
     let size = batch_size(sessions, plan.connections);
-    let batches = sessions.div_ceil(size);
-    let shared = Arc::new(SessionPlan { common: Arc::clone(common), ttl_ms: millis(plan.ttl), every, batches });
-    let batch = |number: usize| {
-        let count = size.min(sessions - number * size);
-        Box::new(SessionBatch::new(&shared, number, count)) as Box<dyn Caller>
+    let batch_count = sessions.div_ceil(size);
+    let session_plan = Arc::new(SessionPlan {
+        shared: Arc::clone(shared_state),
+        ttl_ms: to_millis(plan.ttl),
+        renew_interval,
+        batch_count,
+    });
+    let batch = |index: usize| {
+        let count = size.min(sessions - index * size);
+        Box::new(SessionBatch::new(&session_plan, index, count)) as Box<dyn VirtualClient>
     };
-    (0..batches).map(batch).collect()
+    (0..batch_count).map(batch).collect()
 }
 
 /// Lets all lanes go through a phase, each in a task of its own.
-async fn through(
-    lanes: &mut Vec<Lane>,
+async fn run_phase(
+    groups: &mut Vec<ClientGroup>,
     phase: Phase,
     schedule: &Schedule,
     deadline: Moment,
     unary: bool,
 ) -> Result<(), String> {
     let mut tasks = JoinSet::new();
-    for (number, mut lane) in std::mem::take(lanes).into_iter().enumerate() {
+    for (index, mut lane) in std::mem::take(groups).into_iter().enumerate() {
         let schedule = schedule.clone();
         tasks.spawn(async move {
-            let ended = match unary {
-                true => lane.drive_unary(phase, &schedule, deadline).await,
-                false => lane.drive(phase, &schedule, deadline).await,
+            let phase_result = match unary {
+                true => lane.run_phase_unary(phase, &schedule, deadline).await,
+                false => lane.run_phase(phase, &schedule, deadline).await,
             };
-            (number, lane, ended)
+            (index, lane, phase_result)
         });
     }
-    let mut ended = Ok(());
-    let mut back = Vec::with_capacity(tasks.len());
+    let mut phase_result = Ok(());
+    let mut finished = Vec::with_capacity(tasks.len());
     while let Some(task) = tasks.join_next().await {
         match task {
-            Ok((number, lane, result)) => {
-                back.push((number, lane));
-                ended = ended.and(result);
+            Ok((index, lane, result)) => {
+                finished.push((index, lane));
+                phase_result = phase_result.and(result);
             }
-            Err(error) => ended = Err(format!("a connection task failed: {error}")),
+            Err(error) => phase_result = Err(format!("a connection task failed: {error}")),
         }
     }
-    back.sort_unstable_by_key(|(number, _)| *number);
-    lanes.extend(back.into_iter().map(|(_, lane)| lane));
-    ended
+    finished.sort_unstable_by_key(|(index, _)| *index);
+    groups.extend(finished.into_iter().map(|(_, lane)| lane));
+    phase_result
 }
 
-pub(crate) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

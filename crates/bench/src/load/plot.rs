@@ -4,22 +4,22 @@ use std::path::Path;
 
 use leasehold_cli::exit::Failure;
 
-use super::report::percentile_names;
-use super::svg::Svg;
+use super::report::percentile_labels;
+use super::svg::SvgWriter;
 
 const WIDTH: f64 = 860.0;
-const PANEL: f64 = 240.0;
-const LEFT: f64 = 80.0;
-const RIGHT: f64 = 170.0;
-const TOP: f64 = 50.0;
-const GAP: f64 = 70.0;
-const COLOURS: [&str; 8] = ["#1f77b4", "#d62728", "#2ca02c", "#9467bd", "#ff7f0e", "#8c564b", "#17becf", "#7f7f7f"];
+const PANEL_HEIGHT: f64 = 240.0;
+const MARGIN_LEFT: f64 = 80.0;
+const MARGIN_RIGHT: f64 = 170.0;
+const MARGIN_TOP: f64 = 50.0;
+const PANEL_GAP: f64 = 70.0;
+const COLORS: [&str; 8] = ["#1f77b4", "#d62728", "#2ca02c", "#9467bd", "#ff7f0e", "#8c564b", "#17becf", "#7f7f7f"];
 /// Grid lines of a panel.
-const GRID: u32 = 4;
+const GRID_INTERVALS: u32 = 4;
 
 /// One curve.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct Series {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
 }
@@ -29,11 +29,11 @@ pub(crate) struct Line {
 pub(crate) struct Plot {
     pub(crate) title: String,
     /// The unit of the throughput's x axis.
-    pub(crate) over: String,
-    pub(crate) unit: String,
-    pub(crate) throughput: Vec<Line>,
+    pub(crate) x_unit: String,
+    pub(crate) throughput_unit: String,
+    pub(crate) throughput: Vec<Series>,
     /// In milliseconds, by the number of the percentile.
-    pub(crate) latencies: Vec<Line>,
+    pub(crate) latencies: Vec<Series>,
 }
 
 /// A panel: its place, and the ends of its axes.
@@ -49,76 +49,78 @@ enum Scale {
     /// Linear, from zero to this value.
     Linear(f64),
     /// Logarithmic, from one power of ten to another.
-    Decades(i32, i32),
+    Log10(i32, i32),
 }
 
 /// Lower latencies, in ms, are drawn as this one.
 const LATENCY_MS_MIN: f64 = 0.01;
 
-fn greatest(lines: &[Line], value: fn(&(f64, f64)) -> f64) -> f64 {
+fn max_coordinate(lines: &[Series], value: fn(&(f64, f64)) -> f64) -> f64 {
     lines.iter().flat_map(|line| &line.points).map(value).fold(0.0, f64::max)
 }
 
 impl Scale {
-    fn linear(lines: &[Line]) -> Self {
-        Self::Linear(greatest(lines, |point| point.1).max(1e-9) * 1.05)
+    fn linear(lines: &[Series]) -> Self {
+        Self::Linear(max_coordinate(lines, |point| point.1).max(1e-9) * 1.05)
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "latencies span a few powers of ten")]
-    fn decades(lines: &[Line]) -> Self {
+    fn log10(lines: &[Series]) -> Self {
         let values = || lines.iter().flat_map(|line| &line.points).map(|point| point.1.max(LATENCY_MS_MIN).log10());
         let (low, high) = (values().fold(0.0, f64::min).floor() as i32, values().fold(0.0, f64::max).ceil() as i32);
-        Self::Decades(low, high.max(low + 1))
+        Self::Log10(low, high.max(low + 1))
     }
 
     /// The place of a value: 0 at the bottom, 1 at the top.
-    fn share(self, value: f64) -> f64 {
+    fn normalize(self, value: f64) -> f64 {
         match self {
             Self::Linear(max) => value / max,
-            Self::Decades(low, high) => (value.max(LATENCY_MS_MIN).log10() - f64::from(low)) / f64::from(high - low),
+            Self::Log10(low, high) => (value.max(LATENCY_MS_MIN).log10() - f64::from(low)) / f64::from(high - low),
         }
     }
 
     /// Values with a grid line.
     fn ticks(self) -> Vec<f64> {
         match self {
-            Self::Linear(max) => (0..=GRID).map(|step| max * f64::from(step) / f64::from(GRID)).collect(),
-            Self::Decades(low, high) => (low..=high).map(|power| 10_f64.powi(power)).collect(),
+            Self::Linear(max) => {
+                (0..=GRID_INTERVALS).map(|step| max * f64::from(step) / f64::from(GRID_INTERVALS)).collect()
+            }
+            Self::Log10(low, high) => (low..=high).map(|power| 10_f64.powi(power)).collect(),
         }
     }
 }
 
 impl Panel {
-    fn of(top: f64, lines: &[Line], scale: Scale) -> Self {
-        Self { top, x_max: greatest(lines, |point| point.0).max(1e-9), scale }
+    fn new(top: f64, lines: &[Series], scale: Scale) -> Self {
+        Self { top, x_max: max_coordinate(lines, |point| point.0).max(1e-9), scale }
     }
 
     fn x(&self, value: f64) -> f64 {
-        LEFT + value / self.x_max * (WIDTH - LEFT - RIGHT)
+        MARGIN_LEFT + value / self.x_max * (WIDTH - MARGIN_LEFT - MARGIN_RIGHT)
     }
 
     fn y(&self, value: f64) -> f64 {
-        self.top + PANEL * (1.0 - self.scale.share(value))
+        self.top + PANEL_HEIGHT * (1.0 - self.scale.normalize(value))
     }
 
-    fn draw(&self, svg: &mut Svg, lines: &[Line], unit: &str, ticks: &[(f64, String)]) {
+    fn draw(&self, svg: &mut SvgWriter, lines: &[Series], unit: &str, ticks: &[(f64, String)]) {
         for value in self.scale.ticks() {
             let y = self.y(value);
-            svg.path(&format!("M{LEFT} {y:.1}H{:.1}", WIDTH - RIGHT), "#ddd", 1.0);
+            svg.path(&format!("M{MARGIN_LEFT} {y:.1}H{:.1}", WIDTH - MARGIN_RIGHT), "#ddd", 1.0);
             let digits = if value < 20.0 && value != 0.0 { 2 } else { 0 };
-            svg.text((LEFT - 6.0, y + 4.0), "end", &format!("{value:.digits$}"));
+            svg.text((MARGIN_LEFT - 6.0, y + 4.0), "end", &format!("{value:.digits$}"));
         }
         for (value, name) in ticks {
-            svg.text((self.x(*value), self.top + PANEL + 16.0), "middle", name);
+            svg.text((self.x(*value), self.top + PANEL_HEIGHT + 16.0), "middle", name);
         }
-        svg.text((LEFT, self.top - 8.0), "start", unit);
-        for (number, line) in lines.iter().enumerate() {
-            let colour = COLOURS[number % COLOURS.len()];
-            svg.curve(line.points.iter().map(|(x, y)| (self.x(*x), self.y(*y))), colour);
+        svg.text((MARGIN_LEFT, self.top - 8.0), "start", unit);
+        for (index, line) in lines.iter().enumerate() {
+            let color = COLORS[index % COLORS.len()];
+            svg.polyline(line.points.iter().map(|(x, y)| (self.x(*x), self.y(*y))), color);
             #[expect(clippy::cast_precision_loss, reason = "a picture has few lines")]
-            let y = self.top + 12.0 + 16.0 * number as f64;
-            let x = WIDTH - RIGHT + 10.0;
-            svg.path(&format!("M{x:.1} {:.1}h16", y - 4.0), colour, 3.0);
+            let y = self.top + 12.0 + 16.0 * index as f64;
+            let x = WIDTH - MARGIN_RIGHT + 10.0;
+            svg.path(&format!("M{x:.1} {:.1}h16", y - 4.0), color, 3.0);
             svg.text((x + 22.0, y), "start", &line.name);
         }
     }
@@ -126,20 +128,21 @@ impl Panel {
 
 impl Plot {
     #[expect(clippy::cast_precision_loss, reason = "there are few percentiles")]
-    fn svg(&self) -> String {
-        let mut svg = Svg::default();
-        svg.text((LEFT, 20.0), "start", &self.title);
-        let above = Panel::of(TOP, &self.throughput, Scale::linear(&self.throughput));
-        let ticks = (0..=GRID).map(|step| {
-            let value = above.x_max * f64::from(step) / f64::from(GRID);
-            (value, if step == GRID { format!("{value:.1} {}", self.over) } else { format!("{value:.1}") })
+    fn to_svg(&self) -> String {
+        let mut svg = SvgWriter::default();
+        svg.text((MARGIN_LEFT, 20.0), "start", &self.title);
+        let throughput_panel = Panel::new(MARGIN_TOP, &self.throughput, Scale::linear(&self.throughput));
+        let ticks = (0..=GRID_INTERVALS).map(|step| {
+            let value = throughput_panel.x_max * f64::from(step) / f64::from(GRID_INTERVALS);
+            (value, if step == GRID_INTERVALS { format!("{value:.1} {}", self.x_unit) } else { format!("{value:.1}") })
         });
-        above.draw(&mut svg, &self.throughput, &self.unit, &ticks.collect::<Vec<_>>());
-        let below = Panel::of(TOP + PANEL + GAP, &self.latencies, Scale::decades(&self.latencies));
-        let names = percentile_names().into_iter().enumerate();
-        let ticks: Vec<_> = names.map(|(number, name)| (number as f64, name)).collect();
-        below.draw(&mut svg, &self.latencies, "latency, ms", &ticks);
-        let (height, elements) = (TOP + 2.0 * PANEL + GAP + 40.0, svg.into_elements());
+        throughput_panel.draw(&mut svg, &self.throughput, &self.throughput_unit, &ticks.collect::<Vec<_>>());
+        let latency_panel =
+            Panel::new(MARGIN_TOP + PANEL_HEIGHT + PANEL_GAP, &self.latencies, Scale::log10(&self.latencies));
+        let names = percentile_labels().into_iter().enumerate();
+        let ticks: Vec<_> = names.map(|(index, name)| (index as f64, name)).collect();
+        latency_panel.draw(&mut svg, &self.latencies, "latency, ms", &ticks);
+        let (height, elements) = (MARGIN_TOP + 2.0 * PANEL_HEIGHT + PANEL_GAP + 40.0, svg.into_elements());
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
              font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n{elements}</svg>\n"
@@ -148,7 +151,8 @@ impl Plot {
 
     /// Writes the picture into a file.
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
-        std::fs::write(path, self.svg()).map_err(|error| Failure::usage(format!("--svg: {}: {error}", path.display())))
+        std::fs::write(path, self.to_svg())
+            .map_err(|error| Failure::usage(format!("--svg: {}: {error}", path.display())))
     }
 }
 
@@ -157,40 +161,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_lie_within_their_panels_and_names_are_escaped() {
-        let line = Line { name: "a<b".into(), points: vec![(0.0, 0.0), (2.0, 10.0)] };
+    fn points_stay_inside_panel_and_names_are_escaped() {
+        let line = Series { name: "a<b".into(), points: vec![(0.0, 0.0), (2.0, 10.0)] };
         let plot = Plot {
             title: "t".into(),
-            over: "seconds".into(),
-            unit: "cycles/s".into(),
+            x_unit: "seconds".into(),
+            throughput_unit: "cycles/s".into(),
             throughput: vec![line.clone()],
             latencies: vec![line],
         };
-        let svg = plot.svg();
+        let svg = plot.to_svg();
         assert!(svg.contains("a&lt;b") && !svg.contains("a<b"), "{svg}");
-        let panel = Panel::of(TOP, &plot.throughput, Scale::linear(&plot.throughput));
-        assert!((panel.x(2.0) - (WIDTH - RIGHT)).abs() < 1e-6 && panel.y(10.0) > TOP && panel.y(0.0) <= TOP + PANEL);
+        let panel = Panel::new(MARGIN_TOP, &plot.throughput, Scale::linear(&plot.throughput));
+        assert!(
+            (panel.x(2.0) - (WIDTH - MARGIN_RIGHT)).abs() < 1e-6
+                && panel.y(10.0) > MARGIN_TOP
+                && panel.y(0.0) <= MARGIN_TOP + PANEL_HEIGHT
+        );
         assert!(svg.contains(&format!("points=\"{:.1},{:.1} ", panel.x(0.0), panel.y(0.0))), "{svg}");
     }
 
     #[test]
-    fn latencies_have_powers_of_ten_around_them() {
-        let line = Line { name: String::new(), points: vec![(0.0, 0.0), (1.0, 0.5), (2.0, 230.0)] };
-        let scale = Scale::decades(&[line]);
-        assert!(matches!(scale, Scale::Decades(-2, 3)), "{scale:?}");
-        assert!(scale.share(0.0).abs() < 1e-9 && (scale.share(1_000.0) - 1.0).abs() < 1e-9);
+    fn log_scale_bounds_are_enclosing_powers_of_ten() {
+        let line = Series { name: String::new(), points: vec![(0.0, 0.0), (1.0, 0.5), (2.0, 230.0)] };
+        let scale = Scale::log10(&[line]);
+        assert!(matches!(scale, Scale::Log10(-2, 3)), "{scale:?}");
+        assert!(scale.normalize(0.0).abs() < 1e-9 && (scale.normalize(1_000.0) - 1.0).abs() < 1e-9);
     }
 
     #[test]
-    fn a_run_without_any_work_is_drawn_too() {
+    fn empty_plot_contains_no_nan() {
         let empty = Vec::new();
         let plot = Plot {
             title: String::new(),
-            over: String::new(),
-            unit: String::new(),
+            x_unit: String::new(),
+            throughput_unit: String::new(),
             throughput: empty.clone(),
             latencies: empty,
         };
-        assert!(!plot.svg().contains("NaN"));
+        assert!(!plot.to_svg().contains("NaN"));
     }
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{self, Format, note};
+use leasehold_cli::output::{self, Format, print_notice};
 use serde::Serialize;
 
-use super::plot::{Line, Plot};
-use super::record::{Measure, Record, SLOT};
-use super::{Outcome, Plan};
+use super::plot::{Plot, Series};
+use super::stats::{BUCKET_WIDTH, LatencyKind, Stats};
+use super::{RunPlan, RunResult};
 
 /// Percentiles that are drawn.
-const DRAWN: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
+const PLOTTED_PERCENTILES: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
 
 /// Latencies of one kind, in milliseconds.
 #[derive(Debug, Clone, Serialize)]
@@ -28,15 +28,15 @@ pub(crate) struct LatencyJson {
 
 impl From<&Histogram<u64>> for LatencyJson {
     fn from(histogram: &Histogram<u64>) -> Self {
-        let at = |quantile: f64| millis(histogram.value_at_quantile(quantile));
+        let at = |quantile: f64| micros_to_millis(histogram.value_at_quantile(quantile));
         Self {
             count: histogram.len(),
-            mean: rounded(histogram.mean() / 1_000.0),
+            mean: round_to_thousandths(histogram.mean() / 1_000.0),
             p50: at(0.5),
             p90: at(0.9),
             p99: at(0.99),
             p999: at(0.999),
-            max: millis(histogram.max()),
+            max: micros_to_millis(histogram.max()),
         }
     }
 }
@@ -74,106 +74,114 @@ struct OverTimeJson {
 
 /// Microseconds as milliseconds.
 #[expect(clippy::cast_precision_loss, reason = "latencies are bounded far below 2^53")]
-fn millis(micros: u64) -> f64 {
+fn micros_to_millis(micros: u64) -> f64 {
     micros as f64 / 1_000.0
 }
 
 /// Rounds to three decimals.
-pub(crate) fn rounded(number: f64) -> f64 {
+pub(crate) fn round_to_thousandths(number: f64) -> f64 {
     (number * 1_000.0).round() / 1_000.0
 }
 
-pub(crate) fn latencies(record: &Record) -> BTreeMap<&'static str, LatencyJson> {
-    record.latencies().iter().map(|(measure, histogram)| (measure.name(), histogram.into())).collect()
+pub(crate) fn latencies_json(stats: &Stats) -> BTreeMap<&'static str, LatencyJson> {
+    stats.latencies().iter().map(|(kind, histogram)| (kind.name(), histogram.into())).collect()
 }
 
 /// Prints a run.
-pub(crate) fn print(plan: &Plan, outcome: &Outcome, format: Format) -> Result<(), Failure> {
-    let record = &outcome.record;
-    let error_count = record.errors().values().sum();
+pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Result<(), Failure> {
+    let stats = &outcome.stats;
+    let error_count = stats.errors().values().sum();
     match format {
         Format::Json => {
-            output::json(&ReportJson {
+            output::print_json(&ReportJson {
                 workload: plan.workload.name(),
                 transport: if plan.unary { "unary" } else { "stream" },
-                callers: plan.callers,
+                callers: plan.clients,
                 connections: plan.connections,
-                held: plan.held,
+                held: plan.extra_locks,
                 endpoints: &plan.addresses,
-                seconds: plan.length.as_secs_f64(),
+                seconds: plan.duration.as_secs_f64(),
                 unit: plan.workload.unit(),
-                count: record.work(),
-                throughput_per_s: rounded(record.throughput()),
-                latency_ms: latencies(record),
+                count: stats.completed(),
+                throughput_per_s: round_to_thousandths(stats.throughput()),
+                latency_ms: latencies_json(stats),
                 over_time: OverTimeJson {
-                    interval_ms: u64::try_from(SLOT.as_millis()).unwrap_or(0),
-                    counts: record.slots(),
+                    interval_ms: u64::try_from(BUCKET_WIDTH.as_millis()).unwrap_or(0),
+                    counts: stats.buckets(),
                 },
                 error_count,
-                errors: record.errors(),
-                sessions_lost: record.lost,
-                leader_cpu_percent: outcome.leader_cpu_percent.map(rounded),
+                errors: stats.errors(),
+                sessions_lost: stats.sessions_lost,
+                leader_cpu_percent: outcome.leader_cpu_percent.map(round_to_thousandths),
             })?;
         }
         Format::Table => {
-            output::data(&format!("{:.0} {}/s", record.throughput(), plan.workload.unit()));
-            latency_table(record);
+            output::print_data(&format!("{:.0} {}/s", stats.throughput(), plan.workload.unit()));
+            print_latency_table(stats);
             if let Some(percent) = outcome.leader_cpu_percent {
-                output::data(&format!("leader CPU: {percent:.0} % of a core"));
+                output::print_data(&format!("leader CPU: {percent:.0} % of a core"));
             }
-            if record.lost > 0 {
-                output::data(&format!("sessions lost: {}", record.lost));
+            if stats.sessions_lost > 0 {
+                output::print_data(&format!("sessions lost: {}", stats.sessions_lost));
             }
         }
     }
-    for (what, count) in record.errors() {
-        note(&format!("leasehold: error: {what}, {count} times"));
+    for (error, count) in stats.errors() {
+        print_notice(&format!("leasehold: error: {error}, {count} times"));
     }
     Ok(())
 }
 
 /// The rows of a table of latencies, in milliseconds.
-fn latency_table(record: &Record) {
-    let row = |(measure, histogram): (&Measure, &Histogram<u64>)| {
-        let at = |quantile: f64| format!("{:.3}", millis(histogram.value_at_quantile(quantile)));
-        let name = measure.name().to_owned();
+fn print_latency_table(stats: &Stats) {
+    let row = |(kind, histogram): (&LatencyKind, &Histogram<u64>)| {
+        let at = |quantile: f64| format!("{:.3}", micros_to_millis(histogram.value_at_quantile(quantile)));
+        let name = kind.name().to_owned();
         [name, histogram.len().to_string(), at(0.5), at(0.9), at(0.99), at(0.999), at(1.0)]
     };
-    output::table(["LATENCY (ms)", "COUNT", "P50", "P90", "P99", "P99.9", "MAX"], record.latencies().iter().map(row));
+    output::print_table(
+        ["LATENCY (ms)", "COUNT", "P50", "P90", "P99", "P99.9", "MAX"],
+        stats.latencies().iter().map(row),
+    );
 }
 
 /// A picture of a run: throughput over time, latencies by percentile.
 #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^53")]
-pub(crate) fn plot(plan: &Plan, record: &Record) -> Plot {
-    let slot_s = SLOT.as_secs_f64();
-    let points =
-        record.slots().iter().enumerate().map(|(slot, count)| (slot as f64 * slot_s, *count as f64 / slot_s)).collect();
+pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
+    let bucket_s = BUCKET_WIDTH.as_secs_f64();
+    let points = stats
+        .buckets()
+        .iter()
+        .enumerate()
+        .map(|(bucket, count)| (bucket as f64 * bucket_s, *count as f64 / bucket_s))
+        .collect();
     Plot {
         title: format!(
             "leasehold bench {}: {} callers, {} connections",
             plan.workload.name(),
-            plan.callers,
+            plan.clients,
             plan.connections
         ),
-        over: "seconds".to_owned(),
-        unit: format!("{}/s", plan.workload.unit()),
-        throughput: vec![Line { name: plan.workload.unit().to_owned(), points }],
-        latencies: record
+        x_unit: "seconds".to_owned(),
+        throughput_unit: format!("{}/s", plan.workload.unit()),
+        throughput: vec![Series { name: plan.workload.unit().to_owned(), points }],
+        latencies: stats
             .latencies()
             .iter()
-            .map(|(measure, histogram)| percentiles(measure.name(), histogram))
+            .map(|(kind, histogram)| percentile_series(kind.name(), histogram))
             .collect(),
     }
 }
 
 /// Latencies in milliseconds at the drawn percentiles. The x value is the number of the percentile.
 #[expect(clippy::cast_precision_loss, reason = "there are seven of them")]
-pub(crate) fn percentiles(name: &str, histogram: &Histogram<u64>) -> Line {
-    let point = |(at, percentile): (usize, &f64)| (at as f64, millis(histogram.value_at_percentile(*percentile)));
-    Line { name: name.to_owned(), points: DRAWN.iter().enumerate().map(point).collect() }
+pub(crate) fn percentile_series(name: &str, histogram: &Histogram<u64>) -> Series {
+    let point =
+        |(at, percentile): (usize, &f64)| (at as f64, micros_to_millis(histogram.value_at_percentile(*percentile)));
+    Series { name: name.to_owned(), points: PLOTTED_PERCENTILES.iter().enumerate().map(point).collect() }
 }
 
 /// The names of the drawn percentiles.
-pub(crate) fn percentile_names() -> Vec<String> {
-    DRAWN.iter().map(|percentile| format!("p{percentile}")).collect()
+pub(crate) fn percentile_labels() -> Vec<String> {
+    PLOTTED_PERCENTILES.iter().map(|percentile| format!("p{percentile}")).collect()
 }

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use leasehold_client::clock::{Clock, Moment};
 
-use super::record::Window;
+use super::stats::MeasurementWindow;
 
 /// Tells a run to end early, after a signal.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stop(Arc<AtomicBool>);
+pub(crate) struct StopFlag(Arc<AtomicBool>);
 
-impl Stop {
-    pub(crate) fn ask(&self) {
+impl StopFlag {
+    pub(crate) fn request(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -27,24 +27,28 @@ impl Stop {
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
     pub(crate) clock: Clock,
-    pub(crate) window: Window,
-    stop: Stop,
+    pub(crate) window: MeasurementWindow,
+    stop: StopFlag,
 }
 
 impl Schedule {
     /// A run that begins now with its warm-up.
-    pub(crate) fn begin(clock: &Clock, warm_up: Duration, length: Duration, stop: &Stop) -> Self {
-        let from = clock.now().after(warm_up);
-        Self { clock: clock.clone(), window: Window { from, until: from.after(length) }, stop: stop.clone() }
+    pub(crate) fn starting_now(clock: &Clock, warm_up: Duration, duration: Duration, stop: &StopFlag) -> Self {
+        let starts_at = clock.now().after(warm_up);
+        Self {
+            clock: clock.clone(),
+            window: MeasurementWindow { starts_at, ends_at: starts_at.after(duration) },
+            stop: stop.clone(),
+        }
     }
 
     pub(crate) fn is_ending(&self, now: Moment) -> bool {
-        now >= self.window.until || self.is_stopped()
+        now >= self.window.ends_at || self.is_stopped()
     }
 
     /// Whether it ends early.
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stop.is_asked()
+        self.stop.is_requested()
     }
 }
 
@@ -54,13 +58,13 @@ pub(crate) async fn sleep_until(clock: &Clock, moment: Moment) {
 }
 
 /// The result of the future, or an error after a time limit.
-pub(crate) async fn within<T>(
-    bound: Duration,
-    what: &str,
+pub(crate) async fn with_timeout<T>(
+    timeout: Duration,
+    description: &str,
     future: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    match tokio::time::timeout(bound, future).await {
+    match tokio::time::timeout(timeout, future).await {
         Ok(result) => result,
-        Err(_) => Err(format!("timed out after {bound:?} waiting for {what}")),
+        Err(_) => Err(format!("timed out after {timeout:?} waiting for {description}")),
     }
 }

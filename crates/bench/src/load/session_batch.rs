@@ -9,130 +9,140 @@ use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{RenewLease, RenewRequest, RenewResponse};
 
-use super::caller::{Caller, Context, Phase, Step, close_lease, open_session, session_id, unexpected};
-use super::record::Measure;
-use super::worker::Common;
+use super::stats::LatencyKind;
+use super::virtual_client::{
+    Phase, Step, StepContext, VirtualClient, close_lease, new_session_id, open_session, record_unexpected_response,
+};
+use super::worker::SharedState;
 
 /// Most sessions that one message renews.
-const BATCH_MAX: usize = 500;
+const BATCH_SIZE_MAX: usize = 500;
 /// A connection has at least this many batches if there are few sessions.
 const BATCHES_PER_CONNECTION: usize = 4;
 /// How often an idle caller checks whether the run is to end.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What all batches of a run share.
 #[derive(Debug)]
 pub(crate) struct SessionPlan {
-    pub(crate) common: Arc<Common>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) ttl_ms: u64,
     /// Between two renewals of a session.
-    pub(crate) every: Duration,
+    pub(crate) renew_interval: Duration,
     /// Batches in all.
-    pub(crate) batches: usize,
+    pub(crate) batch_count: usize,
 }
 
 /// How many sessions a batch has.
 pub(crate) fn batch_size(sessions: usize, connections: usize) -> usize {
-    sessions.div_ceil(BATCHES_PER_CONNECTION * connections.max(1)).clamp(1, BATCH_MAX)
+    sessions.div_ceil(BATCHES_PER_CONNECTION * connections.max(1)).clamp(1, BATCH_SIZE_MAX)
 }
 
 pub(crate) struct SessionBatch {
     plan: Arc<SessionPlan>,
     /// Its number among the batches. They renew one after another, not all at once.
-    number: usize,
+    index: usize,
     sessions: Vec<String>,
     /// How many of its sessions are open.
-    open: usize,
-    counted: bool,
-    due: Option<Moment>,
-    sent: Option<Moment>,
+    open_count: usize,
+    is_prepared: bool,
+    renew_at: Option<Moment>,
+    sent_at: Option<Moment>,
 }
 
 impl SessionBatch {
-    pub(crate) fn new(plan: &Arc<SessionPlan>, number: usize, sessions: usize) -> Self {
-        let sessions = (0..sessions).map(|_| session_id()).collect();
-        plan.common.preparing.fetch_add(1, Ordering::Relaxed);
-        Self { plan: Arc::clone(plan), number, sessions, open: 0, counted: false, due: None, sent: None }
+    pub(crate) fn new(plan: &Arc<SessionPlan>, index: usize, sessions: usize) -> Self {
+        let sessions = (0..sessions).map(|_| new_session_id()).collect();
+        plan.shared.clients_preparing.fetch_add(1, Ordering::Relaxed);
+        Self {
+            plan: Arc::clone(plan),
+            index,
+            sessions,
+            open_count: 0,
+            is_prepared: false,
+            renew_at: None,
+            sent_at: None,
+        }
     }
 
-    fn renewal(&self) -> Operation {
+    fn renew_operation(&self) -> Operation {
         let lease = |lease: &String| RenewLease { lease: lease.clone(), ttl_ms: 0, exact_for_token: 0 };
-        let leases = self.sessions[..self.open].iter().map(lease).collect();
+        let leases = self.sessions[..self.open_count].iter().map(lease).collect();
         Operation::Renew(RenewRequest { leases, all_or_nothing: false })
     }
 
     /// Sends the renewal if it is due. Otherwise it says when to look again.
-    fn keep_alive(&mut self, now: Moment) -> Step {
-        let due = *self.due.get_or_insert_with(|| {
-            let share = u32::try_from(self.number).unwrap_or(0);
-            let all = u32::try_from(self.plan.batches).unwrap_or(1).max(1);
-            now.after(self.plan.every * share / all)
+    fn renew_if_due(&mut self, now: Moment) -> Step {
+        let renew_at = *self.renew_at.get_or_insert_with(|| {
+            let position = u32::try_from(self.index).unwrap_or(0);
+            let batch_count = u32::try_from(self.plan.batch_count).unwrap_or(1).max(1);
+            now.after(self.plan.renew_interval * position / batch_count)
         });
-        if self.open == 0 || now < due {
-            return Step::At(due.min(now.after(LOOK_EVERY)));
+        if self.open_count == 0 || now < renew_at {
+            return Step::WaitUntil(renew_at.min(now.after(POLL_INTERVAL)));
         }
-        self.sent.get_or_insert(now);
-        Step::Send(self.renewal())
+        self.sent_at.get_or_insert(now);
+        Step::Send(self.renew_operation())
     }
 
-    fn renewed(&mut self, context: &mut Context<'_>, response: &RenewResponse) {
+    fn handle_renew_response(&mut self, context: &mut StepContext<'_>, response: &RenewResponse) {
         let now = context.now;
-        if let Some(sent) = self.sent.take() {
-            context.record.took(Measure::Renew, now.since(sent), now);
+        if let Some(sent_at) = self.sent_at.take() {
+            context.stats.record_latency(LatencyKind::Renew, now.since(sent_at), now);
             // This counts from the send, so that a slow answer does not reduce the load.
-            self.due = Some(sent.after(self.plan.every));
+            self.renew_at = Some(sent_at.after(self.plan.renew_interval));
         }
         let mut alive = response.leases.iter().map(|lease| {
             if let Some(error) = &lease.error {
-                context.record.error(&error.reason);
+                context.stats.record_error(&error.reason);
             }
             lease.alive || lease.error.is_some()
         });
         let before = self.sessions.len();
         self.sessions.retain(|_| alive.next().unwrap_or(true));
-        let gone = before - self.sessions.len();
-        self.open -= gone;
-        context.record.lost += gone as u64;
-        context.record.worked(self.open as u64, now);
+        let expired = before - self.sessions.len();
+        self.open_count -= expired;
+        context.stats.sessions_lost += expired as u64;
+        context.stats.record_completed(self.open_count as u64, now);
     }
 
-    fn prepare(&mut self, context: &mut Context<'_>, answer: Option<Answer>) -> Step {
+    fn prepare(&mut self, context: &mut StepContext<'_>, answer: Option<Answer>) -> Step {
         match answer {
             None => {}
-            Some(Answer::OpenSession(_)) => self.open += 1,
-            Some(Answer::Renew(response)) => self.renewed(context, &response),
-            Some(other) => return unexpected(context, &other),
+            Some(Answer::OpenSession(_)) => self.open_count += 1,
+            Some(Answer::Renew(response)) => self.handle_renew_response(context, &response),
+            Some(other) => return record_unexpected_response(context, &other),
         }
         // Open sessions must stay alive until all callers are ready.
-        if let Step::Send(renewal) = self.keep_alive(context.now) {
+        if let Step::Send(renewal) = self.renew_if_due(context.now) {
             return Step::Send(renewal);
         }
-        if let Some(session) = self.sessions.get(self.open) {
-            return Step::Send(open_session(&self.plan.common.namespace, session, self.plan.ttl_ms));
+        if let Some(session) = self.sessions.get(self.open_count) {
+            return Step::Send(open_session(&self.plan.shared.namespace, session, self.plan.ttl_ms));
         }
-        if !self.counted {
-            self.counted = true;
-            self.plan.common.preparing.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_prepared {
+            self.is_prepared = true;
+            self.plan.shared.clients_preparing.fetch_sub(1, Ordering::Relaxed);
         }
-        if self.plan.common.preparing.load(Ordering::Relaxed) == 0 {
+        if self.plan.shared.clients_preparing.load(Ordering::Relaxed) == 0 {
             return Step::Done;
         }
-        Step::At(context.now.after(LOOK_EVERY))
+        Step::WaitUntil(context.now.after(POLL_INTERVAL))
     }
 }
 
-impl Caller for SessionBatch {
-    fn step(&mut self, context: &mut Context<'_>, answer: Option<Answer>) -> Step {
+impl VirtualClient for SessionBatch {
+    fn step(&mut self, context: &mut StepContext<'_>, answer: Option<Answer>) -> Step {
         match (context.phase, answer) {
             (Phase::Prepare, answer) => self.prepare(context, answer),
             (Phase::Run, Some(Answer::Renew(response))) => {
-                self.renewed(context, &response);
-                if context.ending { Step::Done } else { self.keep_alive(context.now) }
+                self.handle_renew_response(context, &response);
+                if context.is_ending { Step::Done } else { self.renew_if_due(context.now) }
             }
-            (Phase::Run, Some(other)) => unexpected(context, &other),
-            (Phase::Run, None) if context.ending => Step::Done,
-            (Phase::Run, None) => self.keep_alive(context.now),
-            (Phase::CleanUp, answer) => {
+            (Phase::Run, Some(other)) => record_unexpected_response(context, &other),
+            (Phase::Run, None) if context.is_ending => Step::Done,
+            (Phase::Run, None) => self.renew_if_due(context.now),
+            (Phase::Cleanup, answer) => {
                 if answer.is_some() {
                     self.sessions.pop();
                 }

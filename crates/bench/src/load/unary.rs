@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_client::clock::Moment;
-use leasehold_platform::net::NamedChannel;
+use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1::Error;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
@@ -11,82 +11,83 @@ use leasehold_proto::v1::operation::Operation as Asked;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::caller::{Caller, Context, Phase, RETRY_AFTER, Step};
-use super::connection::client;
-use super::lane::{Lane, refused};
-use super::record::Record;
+use super::client_group::{ClientGroup, record_rejection};
+use super::connection::lock_service_client;
 use super::schedule::{Schedule, sleep_until};
+use super::stats::Stats;
+use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
 
-impl Lane {
+impl ClientGroup {
     /// Lets every caller go through a phase, with unary calls.
-    pub(crate) async fn drive_unary(
+    pub(crate) async fn run_phase_unary(
         &mut self,
         phase: Phase,
         schedule: &Schedule,
         deadline: Moment,
     ) -> Result<(), String> {
-        let record = Arc::new(Mutex::new(std::mem::take(&mut self.record)));
+        let stats = Arc::new(Mutex::new(std::mem::take(&mut self.stats)));
         let mut tasks = JoinSet::new();
-        for (number, caller) in std::mem::take(&mut self.callers).into_iter().enumerate() {
-            let (record, schedule, client) = (Arc::clone(&record), schedule.clone(), client(self.channel.clone()));
+        for (index, virtual_client) in std::mem::take(&mut self.clients).into_iter().enumerate() {
+            let (stats, schedule, client) =
+                (Arc::clone(&stats), schedule.clone(), lock_service_client(self.channel.clone()));
             tasks.spawn(async move {
-                let mut caller = caller;
-                let ended = go_through(&mut *caller, client, phase, &schedule, &record).await;
-                (number, caller, ended)
+                let mut virtual_client = virtual_client;
+                let phase_result = run_client(&mut *virtual_client, client, phase, &schedule, &stats).await;
+                (index, virtual_client, phase_result)
             });
         }
-        let mut ended = Ok(());
-        let mut back = Vec::with_capacity(tasks.len());
-        let mut late = std::pin::pin!(sleep_until(&schedule.clock, deadline));
+        let mut phase_result = Ok(());
+        let mut finished = Vec::with_capacity(tasks.len());
+        let mut timeout = std::pin::pin!(sleep_until(&schedule.clock, deadline));
         loop {
             tokio::select! {
                 task = tasks.join_next() => match task {
                     None => break,
-                    Some(Ok((number, caller, result))) => {
-                        back.push((number, caller));
-                        ended = ended.and(result);
+                    Some(Ok((index, virtual_client, result))) => {
+                        finished.push((index, virtual_client));
+                        phase_result = phase_result.and(result);
                     }
-                    Some(Err(error)) => ended = Err(format!("a client task failed: {error}")),
+                    Some(Err(error)) => phase_result = Err(format!("a client task failed: {error}")),
                 },
-                () = &mut late => {
-                    ended = Err(format!("{} clients did not finish in time", tasks.len()));
+                () = &mut timeout => {
+                    phase_result = Err(format!("{} clients did not finish in time", tasks.len()));
                     break;
                 }
             }
         }
         drop(tasks);
-        back.sort_unstable_by_key(|(number, _)| *number);
-        self.callers = back.into_iter().map(|(_, caller)| caller).collect();
-        self.record = std::mem::take(&mut *record.lock().unwrap_or_else(PoisonError::into_inner));
-        ended
+        finished.sort_unstable_by_key(|(index, _)| *index);
+        self.clients = finished.into_iter().map(|(_, virtual_client)| virtual_client).collect();
+        self.stats = std::mem::take(&mut *stats.lock().unwrap_or_else(PoisonError::into_inner));
+        phase_result
     }
 }
 
-async fn go_through(
-    caller: &mut dyn Caller,
-    mut client: LockServiceClient<NamedChannel>,
+async fn run_client(
+    virtual_client: &mut dyn VirtualClient,
+    mut client: LockServiceClient<AuthChannel>,
     phase: Phase,
     schedule: &Schedule,
-    record: &Mutex<Record>,
+    stats: &Mutex<Stats>,
 ) -> Result<(), String> {
-    let mut answer = None;
+    let mut response = None;
     loop {
         let step = {
             let now = schedule.clock.now();
-            let ending = phase == Phase::Run && schedule.is_ending(now);
-            let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
-            caller.step(&mut Context { phase, now, ending, record: &mut record }, answer.take())
+            let is_ending = phase == Phase::Run && schedule.is_ending(now);
+            let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+            virtual_client.step(&mut StepContext { phase, now, is_ending, stats: &mut stats }, response.take())
         };
         match step {
             Step::Done => return Ok(()),
-            Step::At(moment) => sleep_until(&schedule.clock, moment).await,
+            Step::WaitUntil(moment) => sleep_until(&schedule.clock, moment).await,
             Step::Send(operation) => match call(&mut client, operation).await {
-                Ok(body) => answer = Some(body),
+                Ok(body) => response = Some(body),
                 Err(status) => {
                     let error =
                         Error { code: status.code().into(), message: status.message().to_owned(), ..Error::default() };
-                    refused(&error, &mut record.lock().unwrap_or_else(PoisonError::into_inner))?;
-                    tokio::time::sleep(RETRY_AFTER).await;
+                    record_rejection(&error, &mut stats.lock().unwrap_or_else(PoisonError::into_inner))?;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             },
         }
@@ -94,7 +95,7 @@ async fn go_through(
 }
 
 /// The operations that callers send.
-async fn call(client: &mut LockServiceClient<NamedChannel>, operation: Asked) -> Result<Answer, Status> {
+async fn call(client: &mut LockServiceClient<AuthChannel>, operation: Asked) -> Result<Answer, Status> {
     Ok(match operation {
         Asked::Acquire(request) => Answer::Acquire(client.acquire(request).await?.into_inner()),
         Asked::Release(request) => Answer::Release(client.release(request).await?.into_inner()),

@@ -12,30 +12,30 @@ use leasehold_proto::v1::{AcquireResponse, GetRequest, Granted};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::caller::{
-    Caller, Context, Phase, RequestIds, Step, Under, WAIT_MS, acquire, close_lease, open_session, release, session_id,
-    unexpected,
+use super::stats::LatencyKind;
+use super::virtual_client::{
+    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, WAIT_MS, acquire, close_lease,
+    new_session_id, open_session, record_unexpected_response, release,
 };
-use super::record::Measure;
 
 /// What a worker does again and again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Habit {
+pub(crate) enum WorkerMode {
     /// Acquires and releases a lock of its own.
-    Own,
+    Uncontended,
     /// The same, as load beside what is measured.
     Background,
     /// Waits for one of the contended locks, and releases it at once.
     Contended,
     /// Tries one of the locks that another holds.
-    Busy,
+    TryBusy,
     /// Of 100 actions, 70 use its own lock, 15 try held ones, 10 wait for contended ones, and 5 read.
     Mixed,
 }
 
 /// What all workers of a run share.
 #[derive(Debug)]
-pub(crate) struct Common {
+pub(crate) struct SharedState {
     pub(crate) namespace: String,
     /// Time to live of a lease that is not renewed, in ms.
     pub(crate) ttl_ms: u64,
@@ -44,223 +44,237 @@ pub(crate) struct Common {
     /// The beginning of all lock names.
     pub(crate) prefix: String,
     /// Locks that many wait for.
-    pub(crate) contended: Vec<Contended>,
+    pub(crate) contended_locks: Vec<ContendedLock>,
     /// Locks that are held during the run.
-    pub(crate) busy: Vec<String>,
+    pub(crate) busy_locks: Vec<String>,
     /// The zero point of shared times.
     pub(crate) origin: Moment,
     /// Callers that still open sessions, or take the locks beside the load.
-    pub(crate) preparing: AtomicUsize,
+    pub(crate) clients_preparing: AtomicUsize,
 }
 
 /// A lock that many wait for.
 #[derive(Debug)]
-pub(crate) struct Contended {
+pub(crate) struct ContendedLock {
     pub(crate) name: String,
     /// When its last release was sent, in ns since the origin. 0 means never.
-    released_ns: AtomicU64,
+    last_release_ns: AtomicU64,
 }
 
-impl Contended {
+impl ContendedLock {
     pub(crate) fn new(name: String) -> Self {
-        Self { name, released_ns: AtomicU64::new(0) }
+        Self { name, last_release_ns: AtomicU64::new(0) }
     }
 
     /// Notes that a caller has the lock and releases it at once. Returns how long ago the release before was sent.
-    pub(crate) fn passed_on(&self, origin: Moment, now: Moment) -> Option<Duration> {
+    pub(crate) fn record_handover(&self, origin: Moment, now: Moment) -> Option<Duration> {
         let now_ns = u64::try_from(now.since(origin).as_nanos()).unwrap_or(u64::MAX).max(1);
-        let before = self.released_ns.swap(now_ns, Ordering::Relaxed);
+        let before = self.last_release_ns.swap(now_ns, Ordering::Relaxed);
         (before != 0).then(|| Duration::from_nanos(now_ns.saturating_sub(before)))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
-    Own,
+    Uncontended,
     Contended(usize),
-    Busy(usize),
+    TryBusy(usize),
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Doing {
-    Nothing,
+enum WorkerState {
+    Idle,
     Acquiring(Action, Moment),
     Releasing(Action, u64, Moment),
-    Looking(Moment),
+    Reading(Moment),
 }
 
 pub(crate) struct Worker {
-    common: Arc<Common>,
-    habit: Habit,
+    shared: Arc<SharedState>,
+    mode: WorkerMode,
     /// Its number among the workers.
-    number: usize,
-    own: String,
+    index: usize,
+    own_lock: String,
     session: Option<String>,
-    ids: RequestIds,
-    random: StdRng,
-    doing: Doing,
+    request_ids: RequestIdGenerator,
+    rng: StdRng,
+    state: WorkerState,
 }
 
 impl Worker {
-    pub(crate) fn new(common: &Arc<Common>, habit: Habit, number: usize) -> Self {
-        let session = matches!(habit, Habit::Contended | Habit::Mixed).then(session_id);
+    pub(crate) fn new(shared: &Arc<SharedState>, mode: WorkerMode, index: usize) -> Self {
+        let session = matches!(mode, WorkerMode::Contended | WorkerMode::Mixed).then(new_session_id);
         Self {
-            own: format!("{}own-{number}", common.prefix),
-            common: Arc::clone(common),
-            habit,
-            number,
+            own_lock: format!("{}own-{index}", shared.prefix),
+            shared: Arc::clone(shared),
+            mode,
+            index,
             session,
-            ids: RequestIds::new(),
-            random: StdRng::seed_from_u64(number as u64),
-            doing: Doing::Nothing,
+            request_ids: RequestIdGenerator::new(),
+            rng: StdRng::seed_from_u64(index as u64),
+            state: WorkerState::Idle,
         }
     }
 
-    fn choose(&mut self) -> Option<Action> {
-        let (busy, contended) = (self.common.busy.len().max(1), self.common.contended.len().max(1));
-        match self.habit {
-            Habit::Own | Habit::Background => Some(Action::Own),
-            Habit::Contended => Some(Action::Contended(self.number % contended)),
-            Habit::Busy => Some(Action::Busy(self.number % busy)),
-            Habit::Mixed => match self.random.random_range(0..100) {
-                0..70 => Some(Action::Own),
-                70..85 => Some(Action::Busy(self.random.random_range(0..busy))),
-                85..95 => Some(Action::Contended(self.random.random_range(0..contended))),
+    fn choose_action(&mut self) -> Option<Action> {
+        let (busy, contended) = (self.shared.busy_locks.len().max(1), self.shared.contended_locks.len().max(1));
+        match self.mode {
+            WorkerMode::Uncontended | WorkerMode::Background => Some(Action::Uncontended),
+            WorkerMode::Contended => Some(Action::Contended(self.index % contended)),
+            WorkerMode::TryBusy => Some(Action::TryBusy(self.index % busy)),
+            WorkerMode::Mixed => match self.rng.random_range(0..100) {
+                0..70 => Some(Action::Uncontended),
+                70..85 => Some(Action::TryBusy(self.rng.random_range(0..busy))),
+                85..95 => Some(Action::Contended(self.rng.random_range(0..contended))),
                 _ => None,
             },
         }
     }
 
-    fn name(&self, action: Action) -> &String {
+    fn lock_name(&self, action: Action) -> &String {
         match action {
-            Action::Own => &self.own,
-            Action::Contended(lock) => &self.common.contended[lock].name,
-            Action::Busy(lock) => &self.common.busy[lock],
+            Action::Uncontended => &self.own_lock,
+            Action::Contended(lock) => &self.shared.contended_locks[lock].name,
+            Action::TryBusy(lock) => &self.shared.busy_locks[lock],
         }
     }
 
     /// Begins the next action, or sends again what got no answer.
-    fn next(&mut self, context: &Context<'_>) -> Step {
-        if let Doing::Nothing = self.doing {
-            if context.ending {
+    fn next_step(&mut self, context: &StepContext<'_>) -> Step {
+        if let WorkerState::Idle = self.state {
+            if context.is_ending {
                 return Step::Done;
             }
-            self.ids.fresh();
-            self.doing = match self.choose() {
-                Some(action) => Doing::Acquiring(action, context.now),
-                None => Doing::Looking(context.now),
+            self.request_ids.start_new_request();
+            self.state = match self.choose_action() {
+                Some(action) => WorkerState::Acquiring(action, context.now),
+                None => WorkerState::Reading(context.now),
             };
         }
-        Step::Send(self.operation())
+        Step::Send(self.current_operation())
     }
 
-    fn operation(&mut self) -> Operation {
-        let common = Arc::clone(&self.common);
-        match self.doing {
-            Doing::Releasing(action, token, _) => release(&common.namespace, self.name(action), token),
-            Doing::Acquiring(action, _) => {
-                let names = std::slice::from_ref(self.name(action));
+    fn current_operation(&mut self) -> Operation {
+        let shared = Arc::clone(&self.shared);
+        match self.state {
+            WorkerState::Releasing(action, token, _) => release(&shared.namespace, self.lock_name(action), token),
+            WorkerState::Acquiring(action, _) => {
+                let names = std::slice::from_ref(self.lock_name(action));
                 let request = match (action, &self.session) {
                     (Action::Contended(_), Some(session)) => {
-                        acquire(&common.namespace, names, Under::Session(session), Some(WAIT_MS))
+                        acquire(&shared.namespace, names, LeaseSource::Session(session), Some(WAIT_MS))
                     }
-                    _ => acquire(&common.namespace, names, Under::OwnLease(common.ttl_ms), None),
+                    _ => acquire(&shared.namespace, names, LeaseSource::OwnLease(shared.ttl_ms), None),
                 };
-                self.ids.mark(request)
+                self.request_ids.next_attempt(request)
             }
-            Doing::Looking(_) | Doing::Nothing => {
-                Operation::Get(GetRequest { namespace: common.namespace.clone(), name: self.own.clone(), stale: false })
-            }
+            WorkerState::Reading(_) | WorkerState::Idle => Operation::Get(GetRequest {
+                namespace: shared.namespace.clone(),
+                name: self.own_lock.clone(),
+                stale: false,
+            }),
         }
     }
 
-    fn answered(&mut self, context: &mut Context<'_>, answer: Answer) -> Step {
-        match (self.doing, answer) {
-            (Doing::Acquiring(action, sent), Answer::Acquire(AcquireResponse { result: Some(result) })) => {
-                self.acquired(context, action, sent, result)
+    fn handle_response(&mut self, context: &mut StepContext<'_>, response: Answer) -> Step {
+        match (self.state, response) {
+            (WorkerState::Acquiring(action, sent_at), Answer::Acquire(AcquireResponse { result: Some(result) })) => {
+                self.handle_acquire_result(context, action, sent_at, result)
             }
-            (Doing::Releasing(action, _, sent), Answer::Release(released)) => {
+            (WorkerState::Releasing(action, _, sent_at), Answer::Release(released)) => {
                 if !released.released {
-                    context.record.error("a lock was lost before its release");
+                    context.stats.record_error("a lock was lost before its release");
                 }
-                let took = context.now.since(sent);
-                if self.habit != Habit::Background {
-                    context.record.took(Measure::Release, took, context.now);
+                let latency = context.now.since(sent_at);
+                if self.mode != WorkerMode::Background {
+                    context.stats.record_latency(LatencyKind::Release, latency, context.now);
                 }
-                if action == Action::Own && self.habit != Habit::Background {
-                    context.record.worked(1, context.now);
+                if action == Action::Uncontended && self.mode != WorkerMode::Background {
+                    context.stats.record_completed(1, context.now);
                 }
-                self.doing = Doing::Nothing;
-                self.next(context)
+                self.state = WorkerState::Idle;
+                self.next_step(context)
             }
-            (Doing::Looking(sent), Answer::Get(_)) => {
-                context.record.took(Measure::Get, context.now.since(sent), context.now);
-                context.record.worked(1, context.now);
-                self.doing = Doing::Nothing;
-                self.next(context)
+            (WorkerState::Reading(sent_at), Answer::Get(_)) => {
+                context.stats.record_latency(LatencyKind::Get, context.now.since(sent_at), context.now);
+                context.stats.record_completed(1, context.now);
+                self.state = WorkerState::Idle;
+                self.next_step(context)
             }
-            (_, answer) => unexpected(context, &answer),
+            (_, response) => record_unexpected_response(context, &response),
         }
     }
 
-    fn acquired(&mut self, context: &mut Context<'_>, action: Action, sent: Moment, result: Acquired) -> Step {
-        let took = context.now.since(sent);
+    fn handle_acquire_result(
+        &mut self,
+        context: &mut StepContext<'_>,
+        action: Action,
+        sent_at: Moment,
+        result: Acquired,
+    ) -> Step {
+        let latency = context.now.since(sent_at);
         match (result, action) {
-            (Acquired::Granted(granted), action) => self.granted(context, action, sent, &granted),
-            (Acquired::Held(_), Action::Busy(_)) => {
-                context.record.took(Measure::Held, took, context.now);
-                context.record.worked(1, context.now);
-                self.doing = Doing::Nothing;
-                self.next(context)
+            (Acquired::Granted(granted), action) => self.handle_grant(context, action, sent_at, &granted),
+            (Acquired::Held(_), Action::TryBusy(_)) => {
+                context.stats.record_latency(LatencyKind::DeniedTryLock, latency, context.now);
+                context.stats.record_completed(1, context.now);
+                self.state = WorkerState::Idle;
+                self.next_step(context)
             }
             // The same id keeps the place in the queue. At the end, closing the session gives the place up.
-            (Acquired::WaitEnded(_), Action::Contended(_)) if context.ending => {
-                self.doing = Doing::Nothing;
+            (Acquired::WaitEnded(_), Action::Contended(_)) if context.is_ending => {
+                self.state = WorkerState::Idle;
                 Step::Done
             }
-            (Acquired::WaitEnded(_), Action::Contended(_)) => Step::Send(self.operation()),
+            (Acquired::WaitEnded(_), Action::Contended(_)) => Step::Send(self.current_operation()),
             (Acquired::Ended(_), _) => {
-                context.record.error("a lock was lost before its grant was reported");
-                self.doing = Doing::Nothing;
-                self.next(context)
+                context.stats.record_error("a lock was lost before its grant was reported");
+                self.state = WorkerState::Idle;
+                self.next_step(context)
             }
             (other, _) => {
-                self.ids.fresh();
-                unexpected(context, &Answer::Acquire(AcquireResponse { result: Some(other) }))
+                self.request_ids.start_new_request();
+                record_unexpected_response(context, &Answer::Acquire(AcquireResponse { result: Some(other) }))
             }
         }
     }
 
-    fn granted(&mut self, context: &mut Context<'_>, action: Action, sent: Moment, granted: &Granted) -> Step {
+    fn handle_grant(
+        &mut self,
+        context: &mut StepContext<'_>,
+        action: Action,
+        sent_at: Moment,
+        granted: &Granted,
+    ) -> Step {
         let now = context.now;
-        let measure = if self.habit == Habit::Background { Measure::Background } else { Measure::Acquire };
+        let kind = if self.mode == WorkerMode::Background { LatencyKind::Background } else { LatencyKind::Acquire };
         match action {
-            Action::Own => context.record.took(measure, now.since(sent), now),
+            Action::Uncontended => context.stats.record_latency(kind, now.since(sent_at), now),
             Action::Contended(lock) => {
-                context.record.worked(1, now);
-                if let Some(took) = self.common.contended[lock].passed_on(self.common.origin, now) {
-                    context.record.took(Measure::Handover, took, now);
+                context.stats.record_completed(1, now);
+                if let Some(latency) = self.shared.contended_locks[lock].record_handover(self.shared.origin, now) {
+                    context.stats.record_latency(LatencyKind::Handover, latency, now);
                 }
-                context.record.took(measure, now.since(sent), now);
+                context.stats.record_latency(kind, now.since(sent_at), now);
             }
-            Action::Busy(_) => context.record.error("a held lock was granted again"),
+            Action::TryBusy(_) => context.stats.record_error("a held lock was granted again"),
         }
         let token = granted.grants.first().map_or(0, |grant| grant.token);
-        self.doing = Doing::Releasing(action, token, now);
-        Step::Send(self.operation())
+        self.state = WorkerState::Releasing(action, token, now);
+        Step::Send(self.current_operation())
     }
 }
 
-impl Caller for Worker {
-    fn step(&mut self, context: &mut Context<'_>, answer: Option<Answer>) -> Step {
-        match (context.phase, answer, &self.session) {
-            (Phase::Run, Some(answer), _) => self.answered(context, answer),
-            (Phase::Run, None, _) => self.next(context),
+impl VirtualClient for Worker {
+    fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match (context.phase, response, &self.session) {
+            (Phase::Run, Some(response), _) => self.handle_response(context, response),
+            (Phase::Run, None, _) => self.next_step(context),
             (_, Some(_), _) | (_, None, None) => Step::Done,
             (Phase::Prepare, None, Some(session)) => {
-                Step::Send(open_session(&self.common.namespace, session, self.common.session_ttl_ms))
+                Step::Send(open_session(&self.shared.namespace, session, self.shared.session_ttl_ms))
             }
-            (Phase::CleanUp, None, Some(session)) => Step::Send(close_lease(session)),
+            (Phase::Cleanup, None, Some(session)) => Step::Send(close_lease(session)),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! This folder turns a request into a `Hold`, which every guard is made of. It may use `lease`, `wire` and the small
 //! modules next to the folders.
 
-pub(crate) mod ask;
-pub(crate) mod draft;
-pub(crate) mod obtain;
+pub(crate) mod builder;
+pub(crate) mod call;
+pub(crate) mod execute;
 pub(crate) mod request;

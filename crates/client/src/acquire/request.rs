@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use crate::clock::Moment;
 use crate::error::{Deadlock, Error};
 use crate::ids::{SessionId, Token};
-use crate::lease::held_lease::UnderLease;
-use crate::lease::inner::{ERRAND_MAX, ERRANDS_MAX, Inner};
+use crate::lease::held_lease::ParentLease;
+use crate::lease::inner::{CLEANUP_ATTEMPT_TIMEOUT, CLEANUP_TOTAL_TIMEOUT, Inner};
 use crate::mode::LockSpec;
-use crate::runtime::{sleep, within};
+use crate::runtime::{sleep, with_timeout};
 use crate::types::{Acquired, HeldInfo};
 use crate::wire::backoff::Backoff;
 
@@ -29,14 +29,14 @@ pub(crate) struct AcquireSpec {
     pub(crate) lock_delay_ms: u64,
     pub(crate) value: Vec<u8>,
     /// The lease or session that the grants hang on, if it can outlive this request.
-    pub(crate) under: Option<UnderLease>,
+    pub(crate) parent_lease: Option<ParentLease>,
 }
 
 /// What the grants are to hang on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseSpec {
     /// A lease of their own.
-    Own { ttl_ms: u64 },
+    OwnLease { ttl_ms: u64 },
     /// A session.
     Session(SessionId),
     /// The lease of the grant that is converted.
@@ -63,7 +63,7 @@ pub enum Wait {
 
 /// The outcome of an acquire.
 #[derive(Debug)]
-pub(crate) enum Obtained {
+pub(crate) enum AcquireOutcome {
     Acquired(Acquired),
     Held(HeldInfo),
     TimedOut,
@@ -74,26 +74,26 @@ pub(crate) enum Obtained {
 
 /// The outcome of a cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CancelledAs {
+pub(crate) enum CancelOutcome {
     /// Nothing is left of the request.
-    Gone,
+    Withdrawn,
     /// The request was a convert that had been granted. It stays, and the lock is held under this token now.
-    Kept(Token),
+    AlreadyConverted(Token),
 }
 
 /// The state of a convert whose caller has gone. Its lock is held in any case, but the token depends on this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum CancelState {
     /// Nothing is under way.
-    Settled,
+    Idle,
     /// It is being cancelled.
     Cancelling,
     /// It was cancelled.
-    Cancelled(CancelledAs),
+    Cancelled(CancelOutcome),
 }
 
 /// Tells the fate of a convert whose request was dropped. The cancel is repeated while there is a receiver.
-pub(crate) type FateSender = Arc<watch::Sender<Fate>>;
+pub(crate) type CancelStateSender = Arc<watch::Sender<CancelState>>;
 
 /// A request id in use. If it is dropped before it is settled, it cancels what the request did or may still do.
 #[derive(Debug)]
@@ -101,24 +101,36 @@ pub(crate) struct Request {
     inner: Arc<Inner>,
     counter: u64,
     attempt: u32,
-    first_sent: Option<Moment>,
-    settled: bool,
-    fate: Option<FateSender>,
-    under: Option<UnderLease>,
+    first_sent_at: Option<Moment>,
+    completed: bool,
+    cancel_tx: Option<CancelStateSender>,
+    parent_lease: Option<ParentLease>,
 }
 
 impl Request {
-    pub(crate) fn new(inner: &Arc<Inner>, spec: &AcquireSpec, fate: Option<FateSender>) -> Result<Self, Error> {
-        let (counter, under) = (inner.instance.begin()?, spec.under.clone());
-        Ok(Self { inner: inner.clone(), counter, attempt: 0, first_sent: None, settled: false, fate, under })
+    pub(crate) fn new(
+        inner: &Arc<Inner>,
+        spec: &AcquireSpec,
+        cancel_tx: Option<CancelStateSender>,
+    ) -> Result<Self, Error> {
+        let (counter, parent_lease) = (inner.request_ids.allocate()?, spec.parent_lease.clone());
+        Ok(Self {
+            inner: inner.clone(),
+            counter,
+            attempt: 0,
+            first_sent_at: None,
+            completed: false,
+            cancel_tx,
+            parent_lease,
+        })
     }
 
     /// Returns the next send of this id. It counts the attempt, and notes the time of the first one.
-    pub(crate) fn next_send(&mut self, spec: &AcquireSpec, wait_ms: Option<u64>) -> Operation {
+    pub(crate) fn next_attempt(&mut self, spec: &AcquireSpec, wait_ms: Option<u64>) -> Operation {
         self.attempt = self.attempt.saturating_add(1);
-        self.first_sent.get_or_insert(self.inner.clock.now());
+        self.first_sent_at.get_or_insert(self.inner.clock.now());
         let (ttl_ms, session, replaces) = match spec.lease {
-            LeaseSpec::Own { ttl_ms } => (ttl_ms, String::new(), 0),
+            LeaseSpec::OwnLease { ttl_ms } => (ttl_ms, String::new(), 0),
             LeaseSpec::Session(session) => (0, session.to_string(), 0),
             LeaseSpec::Convert(token) => (0, String::new(), token.0),
         };
@@ -128,9 +140,9 @@ impl Request {
             owner: spec.owner.clone(),
             ttl_ms,
             wait_ms,
-            request_id: Some(self.inner.instance.request_id(self.counter)),
+            request_id: Some(self.inner.request_ids.request_id(self.counter)),
             attempt: self.attempt,
-            lowest_unanswered: self.inner.instance.lowest_unanswered(),
+            lowest_unanswered: self.inner.request_ids.lowest_unanswered(),
             metadata: spec.metadata.clone(),
             session,
             replaces,
@@ -141,53 +153,56 @@ impl Request {
     }
 
     /// Returns when the id was first sent. A lease of its own counts from then (RULES.md, M49).
-    pub(crate) fn first_sent(&self) -> Option<Moment> {
-        self.first_sent
+    pub(crate) fn first_sent_at(&self) -> Option<Moment> {
+        self.first_sent_at
     }
 
     /// Notes that the outcome is known and wanted, so there is nothing to cancel.
-    pub(crate) fn settle(mut self) {
-        self.settled = true;
+    pub(crate) fn complete(mut self) {
+        self.completed = true;
     }
 
     /// Leaves the queue, or gives up a grant that was faster than the cancel. After an error, this goes on in the
     /// background.
-    pub(crate) async fn cancel(mut self, bound: Duration) -> Result<CancelledAs, Error> {
-        let deadline = self.inner.clock.now().after(bound);
-        let cancelled = cancel(&self.inner, self.counter, self.attempt, deadline).await?;
-        self.settled = true;
+    pub(crate) async fn cancel(mut self, timeout: Duration) -> Result<CancelOutcome, Error> {
+        let deadline = self.inner.clock.now().after(timeout);
+        let cancelled = send_cancel(&self.inner, self.counter, self.attempt, deadline).await?;
+        self.completed = true;
         Ok(cancelled)
     }
 }
 
 impl Drop for Request {
     fn drop(&mut self) {
-        if self.settled || self.first_sent.is_none() {
-            self.inner.instance.answered(self.counter);
+        if self.completed || self.first_sent_at.is_none() {
+            self.inner.request_ids.mark_answered(self.counter);
             return;
         }
         let (inner, counter, attempt) = (self.inner.clone(), self.counter, self.attempt);
-        let (fate, under) = (self.fate.take(), self.under.take());
-        if let Some(fate) = &fate {
-            fate.send_replace(Fate::Cancelling);
+        let (cancel_tx, parent_lease) = (self.cancel_tx.take(), self.parent_lease.take());
+        if let Some(cancel_tx) = &cancel_tx {
+            cancel_tx.send_replace(CancelState::Cancelling);
         }
-        self.inner.spawner.spawn_errand(async move {
+        self.inner.spawner.spawn_tracked(async move {
             let mut backoff = Backoff::new();
-            let trying = async {
+            let retry_loop = async {
                 loop {
-                    let deadline = inner.clock.now().after(ERRAND_MAX);
-                    match cancel(&inner, counter, attempt, deadline).await {
+                    let deadline = inner.clock.now().after(CLEANUP_ATTEMPT_TIMEOUT);
+                    match send_cancel(&inner, counter, attempt, deadline).await {
                         Ok(cancelled) => {
-                            if let Some(fate) = &fate {
-                                fate.send_replace(Fate::Cancelled(cancelled));
+                            if let Some(cancel_tx) = &cancel_tx {
+                                cancel_tx.send_replace(CancelState::Cancelled(cancelled));
                             }
                         }
                         Err(error) => {
-                            let awaited = fate.as_ref().is_some_and(|fate| fate.receiver_count() > 0);
+                            let has_subscriber =
+                                cancel_tx.as_ref().is_some_and(|cancel_tx| cancel_tx.receiver_count() > 0);
                             // A grant that no client knows of would last as long as its session.
-                            let would_last = under.as_ref().is_some_and(|under| under.may_live(&inner.clock));
-                            if (awaited || would_last) && inner.may_try_again(&error) {
-                                sleep(backoff.step()).await;
+                            let lease_may_be_alive = parent_lease
+                                .as_ref()
+                                .is_some_and(|parent_lease| parent_lease.may_be_alive(&inner.clock));
+                            if (has_subscriber || lease_may_be_alive) && inner.should_retry(&error) {
+                                sleep(backoff.next_delay()).await;
                                 continue;
                             }
                             tracing::warn!(
@@ -199,20 +214,22 @@ impl Drop for Request {
                     break;
                 }
             };
-            within(ERRANDS_MAX, trying).await;
+            with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await;
             // From now on, the cluster refuses sends of this id that are still under way, because the mark has moved
             // past it.
-            inner.instance.answered(counter);
+            inner.request_ids.mark_answered(counter);
         });
     }
 }
 
-async fn cancel(inner: &Inner, counter: u64, attempt: u32, deadline: Moment) -> Result<CancelledAs, Error> {
-    let request_id = Some(inner.instance.request_id(counter));
+async fn send_cancel(inner: &Inner, counter: u64, attempt: u32, deadline: Moment) -> Result<CancelOutcome, Error> {
+    let request_id = Some(inner.request_ids.request_id(counter));
     let reply = inner.call(Operation::Cancel(v1::CancelAcquireRequest { request_id, attempt }), deadline).await?;
     match reply.answer {
-        Answer::Cancel(v1::CancelAcquireResponse { kept_token: 0, .. }) => Ok(CancelledAs::Gone),
-        Answer::Cancel(v1::CancelAcquireResponse { kept_token, .. }) => Ok(CancelledAs::Kept(Token(kept_token))),
-        other => Err(Error::unexpected(&other)),
+        Answer::Cancel(v1::CancelAcquireResponse { kept_token: 0, .. }) => Ok(CancelOutcome::Withdrawn),
+        Answer::Cancel(v1::CancelAcquireResponse { kept_token, .. }) => {
+            Ok(CancelOutcome::AlreadyConverted(Token(kept_token)))
+        }
+        other => Err(Error::unexpected_response(&other)),
     }
 }

@@ -6,7 +6,7 @@ use leasehold_proto::v1::{
     AccessEntry, ChangeAccessRequest, ListAccessRequest, ListAccessResponse, ListPrincipalLocksRequest, PrincipalLock,
 };
 
-use super::cluster::{CallKind, in_turn};
+use super::cluster::{CallKind, call_with_failover};
 use crate::error::Error;
 use crate::options::ClientOptions;
 
@@ -18,11 +18,11 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
     let mut all = ListAccessResponse::default();
     loop {
         let request = ListAccessRequest { page_size: PAGE_SIZE, page_token: std::mem::take(&mut all.next_page_token) };
-        let asked = in_turn(options, CallKind::Read, |channel| {
+        let call = call_with_failover(options, CallKind::Read, |channel| {
             let request = request.clone();
             async move { AccessServiceClient::new(channel).list(request).await }
         });
-        let page = asked.await?;
+        let page = call.await?;
         all.entries.extend(page.entries);
         let unnamed = all.unnamed.or(page.unnamed);
         all = ListAccessResponse { entries: all.entries, unnamed, ..page };
@@ -37,11 +37,11 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
     let (mut locks, mut page_token) = (Vec::new(), String::new());
     loop {
         let request = ListPrincipalLocksRequest { principal: principal.to_owned(), page_size: PAGE_SIZE, page_token };
-        let asked = in_turn(options, CallKind::Read, |channel| {
+        let call = call_with_failover(options, CallKind::Read, |channel| {
             let request = request.clone();
             async move { AccessServiceClient::new(channel).list_locks(request).await }
         });
-        let page = asked.await?;
+        let page = call.await?;
         locks.extend(page.locks);
         if page.next_page_token.is_empty() {
             return Ok(locks);
@@ -54,9 +54,9 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
 /// it is safe to repeat the change. Endpoints are tried in turn until one responds.
 pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Option<AccessEntry>, Error> {
     let request = ChangeAccessRequest { change: Some(change) };
-    let asked = in_turn(options, CallKind::Idempotent, |channel| {
+    let call = call_with_failover(options, CallKind::Idempotent, |channel| {
         let request = request.clone();
         async move { AccessServiceClient::new(channel).change(request).await }
     });
-    Ok(asked.await?.entry)
+    Ok(call.await?.entry)
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::acquire::draft::Draft;
+use crate::acquire::builder::AcquireBuilder;
 use crate::acquire::request::Wait;
 use crate::actor::Actor;
 use crate::api::guard::{Guard, TryAcquire};
@@ -44,14 +44,14 @@ use crate::types::Acquisition;
 /// ```
 #[must_use = "no request is sent until you call an acquire method"]
 pub struct LockBuilder<M = Exclusive, L = InSession> {
-    draft: Draft,
+    builder: AcquireBuilder,
     kind: PhantomData<fn() -> (M, L)>,
 }
 
 impl LockBuilder {
     /// `draft` names one lock.
-    pub(crate) fn new(draft: Draft) -> Self {
-        Self { draft, kind: PhantomData }
+    pub(crate) fn new(builder: AcquireBuilder) -> Self {
+        Self { builder, kind: PhantomData }
     }
 }
 
@@ -71,14 +71,14 @@ impl<L> LockBuilder<Exclusive, L> {
 impl<M> LockBuilder<M, InSession> {
     /// Gives the lock its own lease instead of the session, so that it is renewed and lost independently.
     pub fn own_lease(mut self) -> LockBuilder<M, OwnLease> {
-        self.draft.own_lease();
-        LockBuilder { draft: self.draft, kind: PhantomData }
+        self.builder.use_own_lease();
+        LockBuilder { builder: self.builder, kind: PhantomData }
     }
 
     /// Identifies the requesting task within the session. The cluster reports deadlocks to named tasks, whether among
     /// themselves or with other clients.
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
-        self.draft.spec.actor = actor.into().name().to_owned();
+        self.builder.spec.actor = actor.into().name().to_owned();
         self
     }
 }
@@ -86,53 +86,53 @@ impl<M> LockBuilder<M, InSession> {
 impl<M> LockBuilder<M, OwnLease> {
     /// Sets the TTL of the lease. The default is 30 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.draft.ttl(ttl);
+        self.builder.set_ttl(ttl);
         self
     }
 
     /// Acquires without a guard: the client neither renews the lease nor releases the lock.
     pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
-        acquire_raw(self.draft.inner(), &self.draft.checked_spec()?, wait).await
+        acquire_raw(self.builder.inner(), &self.builder.build_spec()?, wait).await
     }
 }
 
 impl<M, L> LockBuilder<M, L> {
     fn with_mode<N>(mut self, mode: LockMode) -> LockBuilder<N, L> {
-        for lock in &mut self.draft.spec.locks {
+        for lock in &mut self.builder.spec.locks {
             lock.mode = mode;
         }
-        LockBuilder { draft: self.draft, kind: PhantomData }
+        LockBuilder { builder: self.builder, kind: PhantomData }
     }
 
     /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
     /// owner, or the client's for a lock with its own lease.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.draft.spec.owner = owner.into();
+        self.builder.spec.owner = owner.into();
         self
     }
 
     /// Sets the holder's metadata, which is shown to other clients.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.draft.spec.metadata = metadata.into();
+        self.builder.spec.metadata = metadata.into();
         self
     }
 
     /// Sets the value published with the grant, as version 0; see [`Guard::set_value`].
     pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
-        self.draft.spec.value = value.into();
+        self.builder.spec.value = value.into();
         self
     }
 
     /// Sets a lock delay: after the grant expires or is force-released, the lock cannot be acquired for this long. The
     /// default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.draft.lock_delay(delay);
+        self.builder.set_lock_delay(delay);
         self
     }
 
     /// Acquires the lock if it is available immediately.
     pub async fn try_acquire(self) -> Result<TryAcquire<Guard<M>>, Error> {
-        Ok(TryAcquire::of(self.draft.try_acquire().await?, Guard::new))
+        Ok(TryAcquire::from_outcome(self.builder.try_acquire().await?, Guard::new))
     }
 
     /// Waits in the lock's queue until it is granted.
@@ -140,23 +140,23 @@ impl<M, L> LockBuilder<M, L> {
     /// If the client's default session ends meanwhile, the request rejoins the end of the queue under a new session. If
     /// a session that you opened ends, this fails with [`Error::SessionLost`].
     pub async fn acquire(self) -> Result<Guard<M>, Error> {
-        self.draft.acquire().await.map(Guard::new)
+        self.builder.acquire().await.map(Guard::new)
     }
 
     /// Like [`acquire`](Self::acquire), with a timeout. Returns `None` if it times out.
     pub async fn acquire_timeout(self, wait: Duration) -> Result<Option<Guard<M>>, Error> {
-        Ok(self.draft.acquire_timeout(wait).await?.map(Guard::new))
+        Ok(self.builder.acquire_timeout(wait).await?.map(Guard::new))
     }
 }
 
 impl<M, L> Clone for LockBuilder<M, L> {
     fn clone(&self) -> Self {
-        Self { draft: self.draft.clone(), kind: PhantomData }
+        Self { builder: self.builder.clone(), kind: PhantomData }
     }
 }
 
 impl<M, L> fmt::Debug for LockBuilder<M, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("LockBuilder").field(&self.draft.spec).finish()
+        f.debug_tuple("LockBuilder").field(&self.builder.spec).finish()
     }
 }

@@ -11,11 +11,11 @@ use crate::api::raw::acquire_raw;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::inner::Renewal;
-use crate::loss::remembered;
+use crate::lease::inner::RenewalOutcome;
+use crate::loss::known_reason;
 use crate::mode::{LockMode, LockSpec};
 use crate::types::{Acquisition, Convert, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
-use crate::wire::call::millis;
+use crate::wire::call::ceil_millis;
 
 /// The number of entries on one page of a list.
 const PAGE_SIZE: u32 = 1_000;
@@ -29,7 +29,7 @@ impl Client {
         self.inner().call_deadline()
     }
 
-    async fn ask(&self, operation: Operation) -> Result<Answer, Error> {
+    async fn call(&self, operation: Operation) -> Result<Answer, Error> {
         Ok(self.inner().call(operation, self.call_deadline()).await?.answer)
     }
 
@@ -50,10 +50,10 @@ impl Client {
 
     /// Renews a lease or session for `ttl` from now. Without `ttl`, its current TTL is used.
     pub async fn renew(&self, lease: &LeaseId, ttl: Option<Duration>) -> Result<Renewed, Error> {
-        let ttl_ms = ttl.map_or(0, millis);
+        let ttl_ms = ttl.map_or(0, ceil_millis);
         Ok(match self.inner().renew(lease, ttl_ms, self.call_deadline()).await? {
-            Renewal::Alive { ttl, .. } => Renewed::Alive { ttl },
-            Renewal::Gone(reason) => Renewed::Ended { reason: remembered(reason) },
+            RenewalOutcome::Alive { ttl, .. } => Renewed::Alive { ttl },
+            RenewalOutcome::Ended(reason) => Renewed::Ended { reason: known_reason(reason) },
         })
     }
 
@@ -74,7 +74,7 @@ impl Client {
         let request = v1::OpenSessionRequest {
             namespace: self.namespace().to_owned(),
             session: id.to_string(),
-            ttl_ms: millis(ttl),
+            ttl_ms: ceil_millis(ttl),
             owner: owner.to_owned(),
             metadata: metadata.to_owned(),
         };
@@ -97,20 +97,20 @@ impl Client {
             actor: String::new(),
             lock_delay_ms: 0,
             value: Vec::new(),
-            under: None,
+            parent_lease: None,
         };
         let mut acquisition = acquire_raw(self.inner(), &spec, wait).await?;
         if let Acquisition::Acquired(acquired) = &mut acquisition
             && acquired.lease.as_str().is_empty()
         {
             // The grant came when the client had given up. The answer that named its lease was lost.
-            let asked = self.inner().clock.now();
+            let sent = self.inner().clock.now();
             let lock = self.get(name).await?;
             let holder = lock.holders.iter().find(|holder| Token(holder.token) == acquired.token);
-            let Some(holder) = holder else { return Err(Error::NotHeld { reason: remembered(lock.last_lost()) }) };
+            let Some(holder) = holder else { return Err(Error::NotHeld { reason: known_reason(lock.last_lost()) }) };
             acquired.lease = LeaseId(holder.lease.clone());
             acquired.ttl = Duration::from_millis(holder.left_ms);
-            acquired.deadline = asked.after(self.options().safe_span(acquired.ttl));
+            acquired.deadline = sent.after(self.options().minus_drift(acquired.ttl));
         }
         Ok(acquisition)
     }
@@ -135,12 +135,12 @@ impl Client {
             token: token.0,
             reason: reason.to_owned(),
         };
-        match self.ask(Operation::ForceRelease(request)).await? {
-            Answer::ForceRelease(answer) => {
-                let released = answer.released;
-                Ok(Released { released, reason: if released { None } else { remembered(answer.reason()) } })
+        match self.call(Operation::ForceRelease(request)).await? {
+            Answer::ForceRelease(response) => {
+                let released = response.released;
+                Ok(Released { released, reason: if released { None } else { known_reason(response.reason()) } })
             }
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -158,14 +158,14 @@ impl Client {
     /// Returns one page of the locks whose names begin with `prefix`, ordered by name. For the first page, `page_token`
     /// is empty.
     pub async fn list_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
-        self.ask_for_page(self.page_request(prefix, page_token)).await
+        self.fetch_page(self.page_request(prefix, page_token)).await
     }
 
     /// Returns one page of the locks that have waiters and whose names begin with `prefix`, longest wait first. For the
     /// first page, `page_token` is empty. Older nodes do not support this.
     pub async fn list_awaited_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
         let request = v1::ListRequest { longest_wait_first: true, ..self.page_request(prefix, page_token) };
-        let page = self.ask_for_page(request).await?;
+        let page = self.fetch_page(request).await?;
         if page.longest_wait_first {
             return Ok(page);
         }
@@ -181,7 +181,7 @@ impl Client {
     ) -> Result<v1::ListResponse, Error> {
         let request = self.page_request(prefix, page_token);
         let page =
-            self.ask_for_page(v1::ListRequest { longest_wait_first: true, all_namespaces: true, ..request }).await?;
+            self.fetch_page(v1::ListRequest { longest_wait_first: true, all_namespaces: true, ..request }).await?;
         if page.all_namespaces {
             return Ok(page);
         }
@@ -198,10 +198,10 @@ impl Client {
         }
     }
 
-    async fn ask_for_page(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
-        match self.ask(Operation::List(request)).await? {
+    async fn fetch_page(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
+        match self.call(Operation::List(request)).await? {
             Answer::List(page) => Ok(page),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -233,9 +233,9 @@ impl Client {
             page_token: page_token.to_owned(),
             stale: false,
         };
-        match self.ask(Operation::ListSessions(request)).await? {
+        match self.call(Operation::ListSessions(request)).await? {
             Answer::ListSessions(page) => Ok(page),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 

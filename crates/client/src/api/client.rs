@@ -7,15 +7,15 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use leasehold_proto::v1::Revision;
 
-use crate::acquire::draft::{Draft, Under};
+use crate::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::actor::Actor;
 use crate::api::builder::LockBuilder;
 use crate::api::election::Election;
+use crate::api::lock_set_builder::LockSetBuilder;
 use crate::api::raw::RawAcquire;
-use crate::api::reentrant::{ReentrantLock, Reentries};
+use crate::api::reentrant::{ReentrantLock, ReentrantLockTable};
 use crate::api::session::Session;
 use crate::api::session_builder::SessionBuilder;
-use crate::api::set_builder::LockSetBuilder;
 use crate::api::watch::{Watch, WatchTarget};
 use crate::error::Error;
 use crate::ids::SessionId;
@@ -24,9 +24,9 @@ use crate::lease::inner::Inner;
 use crate::lease::session::SessionCore;
 use crate::mode::LockSpec;
 use crate::options::ClientOptions;
-use crate::runtime::within;
+use crate::runtime::with_timeout;
 use crate::wire::connection::Connection;
-use crate::wire::feed::Feed;
+use crate::wire::feed::WatchFeed;
 
 /// A connection to a cluster, with a default session for all locks that do not specify another.
 ///
@@ -35,29 +35,29 @@ use crate::wire::feed::Feed;
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<ClientCore>,
-    pub(crate) reentries: Arc<Reentries>,
+    pub(crate) reentrant_locks: Arc<ReentrantLockTable>,
 }
 
 impl Client {
     /// Connects to all endpoints. Returns as soon as one is usable, or fails after `call_timeout`.
     pub async fn connect(options: ClientOptions) -> Result<Self, Error> {
         options.validate()?;
-        let bound = options.call_timeout;
+        let timeout = options.call_timeout;
         let inner = Inner::new(Connection::start(options));
         // One attempt may take all of `bound`. With a little more time the error can name its cause.
-        if inner.endpoints.stream(None, bound.saturating_add(Duration::from_millis(50))).await.is_none() {
-            let advice = if inner.options.is_default() {
+        if inner.endpoints.wait_for_stream(None, timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
+            let advice = if inner.options.has_default_endpoints() {
                 ": start a node with `leasehold dev`, or set LEASEHOLD_ENDPOINTS"
             } else {
                 ""
             };
-            return Err(Error::Unavailable { message: inner.endpoints.problems() + advice });
+            return Err(Error::Unavailable { message: inner.endpoints.describe_errors() + advice });
         }
-        Ok(Self::of(inner))
+        Ok(Self::from_inner(inner))
     }
 
-    pub(crate) fn of(inner: Arc<Inner>) -> Self {
-        Self { shared: ClientCore::new(inner), reentries: Arc::default() }
+    pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {
+        Self { shared: ClientCore::new(inner), reentrant_locks: Arc::default() }
     }
 
     pub(crate) fn inner(&self) -> &Arc<Inner> {
@@ -78,7 +78,7 @@ impl Client {
 
     /// Returns a builder for the lock `name`. By default, the lock is exclusive and attached to the client's session.
     pub fn lock(&self, name: impl Into<String>) -> LockBuilder {
-        LockBuilder::new(self.draft(vec![LockSpec::exclusive(name)]))
+        LockBuilder::new(self.acquire_builder(vec![LockSpec::exclusive(name)]))
     }
 
     /// Returns a builder that acquires several locks, all or nothing. By default, they are attached to the client's
@@ -88,7 +88,7 @@ impl Client {
         I: IntoIterator,
         I::Item: Into<LockSpec>,
     {
-        LockSetBuilder::new(self.draft(locks.into_iter().map(Into::into).collect()))
+        LockSetBuilder::new(self.acquire_builder(locks.into_iter().map(Into::into).collect()))
     }
 
     /// Returns a builder that acquires locks without a guard. The client neither renews nor releases them.
@@ -100,8 +100,8 @@ impl Client {
         RawAcquire::new(self.shared.clone(), locks.into_iter().map(Into::into).collect())
     }
 
-    fn draft(&self, locks: Vec<LockSpec>) -> Draft {
-        Draft::new(self.shared.clone(), Under::Default, locks)
+    fn acquire_builder(&self, locks: Vec<LockSpec>) -> AcquireBuilder {
+        AcquireBuilder::new(self.shared.clone(), LeaseSource::DefaultSession, locks)
     }
 
     /// Returns a builder for an additional session.
@@ -111,8 +111,8 @@ impl Client {
 
     /// Returns the client's default session, and opens it if necessary. After a loss, the next call opens a new one.
     pub async fn default_session(&self) -> Result<Session, Error> {
-        let bound = self.options().call_timeout;
-        let core = self.shared.default.get(&self.shared, bound).await?;
+        let timeout = self.options().call_timeout;
+        let core = self.shared.default_session.get_or_open(&self.shared, timeout).await?;
         Ok(Session::new(self.shared.clone(), core))
     }
 
@@ -120,10 +120,10 @@ impl Client {
     pub async fn attach_session(&self, id: SessionId) -> Result<Session, Error> {
         let attaching = async {
             let core = SessionCore::attach(self.inner(), id).await?;
-            self.shared.add_attached(&core);
+            self.shared.add_attached_session(&core);
             Ok(core)
         };
-        let core = self.inner().retiring.unless_begun(Box::pin(attaching)).await?;
+        let core = self.inner().shutdown_gate.run_unless_closed(Box::pin(attaching)).await?;
         Ok(Session::new(self.shared.clone(), core))
     }
 
@@ -162,13 +162,13 @@ impl Client {
 
     fn watch_from(&self, target: &WatchTarget, after: Option<Revision>) -> Watch {
         let namespace = self.options().namespace.clone();
-        Watch::new(Feed::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
+        Watch::new(WatchFeed::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
     }
 
     /// Waits up to `bound` for background releases and cancellations to be acknowledged, and returns whether they were.
     /// Call it before the process exits.
-    pub async fn settle(&self, bound: Duration) -> bool {
-        within(bound, self.inner().spawner.errands_done()).await.is_some()
+    pub async fn settle(&self, timeout: Duration) -> bool {
+        with_timeout(timeout, self.inner().spawner.wait_for_tracked_tasks()).await.is_some()
     }
 
     /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within
@@ -178,24 +178,24 @@ impl Client {
     /// it holds under other clients' sessions. It then waits for background work, and closes.
     ///
     /// Every guard is lost ([`Loss::Closed`](crate::Loss::Closed)) before its lock is released.
-    pub async fn shutdown(&self, bound: Duration) -> bool {
+    pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
-        let end = inner.clock.now().after(bound);
-        self.shared.default.retire();
-        inner.retiring.begin(bound).await;
-        let attached = self.shared.take_attached();
-        attached.iter().filter_map(Weak::upgrade).for_each(|core| core.leave());
-        let sessions = self.shared.take_opened();
+        let deadline = inner.clock.now().after(timeout);
+        self.shared.default_session.shut_down();
+        inner.shutdown_gate.close_and_drain(timeout).await;
+        let attached = self.shared.take_attached_sessions();
+        attached.iter().filter_map(Weak::upgrade).for_each(|core| core.detach());
+        let sessions = self.shared.take_opened_sessions();
         let closing = sessions
             .iter()
             .filter_map(Weak::upgrade)
-            .map(|core| async move { core.close(inner.left_until(end)).await.is_ok() });
-        let own = inner.keeper.take_own();
-        let closing_own = own.iter().map(|held| async { inner.close_lease(&held.lease, end).await.is_ok() });
-        let all = within(inner.left_until(end), join(join_all(closing), join_all(closing_own))).await;
-        let settled = self.settle(inner.left_until(end)).await;
+            .map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
+        let own_leases = inner.renewer.take_own_leases();
+        let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
+        let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;
+        let settled = self.settle(inner.time_until(deadline)).await;
         self.close();
-        settled && all.is_some_and(|(sessions, own)| sessions.into_iter().chain(own).all(|ok| ok))
+        settled && all.is_some_and(|(sessions, own_leases)| sessions.into_iter().chain(own_leases).all(|ok| ok))
     }
 
     /// Closes the client immediately: every guard is lost, and every call ends. Unreleased locks expire with their

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use leasehold_platform::net::NamedChannel;
+use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
     BackupRequest, GetLimitsRequest, GetLimitsResponse, LimitChange, RaiseLevelRequest, RaiseLevelResponse,
@@ -15,12 +15,12 @@ use tonic::Code;
 
 use crate::error::Error;
 use crate::options::ClientOptions;
-use crate::runtime::within;
-use crate::wire::attempts::{Attempts, Rejection};
+use crate::runtime::with_timeout;
+use crate::wire::attempts::{AttemptTracker, Rejection};
 use crate::wire::transport;
 
 /// How long to wait for an answer that names a leader, once a node has answered that knows none.
-const LEADER_WAIT: Duration = Duration::from_millis(500);
+const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A backup with 10,000 namespaces that have all limits of their own takes some 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
@@ -28,13 +28,14 @@ const BACKUP_BYTES_MAX: usize = 16 << 20;
 /// or any response if none does.
 pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, Error> {
     options.validate()?;
-    let mut answers: FuturesUnordered<_> = options.endpoints.iter().map(|address| ask(options, address)).collect();
+    let mut responses: FuturesUnordered<_> =
+        options.endpoints.iter().map(|address| fetch_status(options, address)).collect();
     let mut leaderless = None;
     let mut problems = Vec::new();
     let first_wait = options.connect_timeout.saturating_mul(3).saturating_add(options.call_timeout);
     loop {
-        let patience = if leaderless.is_some() { LEADER_WAIT } else { first_wait };
-        match within(patience, answers.next()).await.flatten() {
+        let timeout = if leaderless.is_some() { LEADER_STATUS_TIMEOUT } else { first_wait };
+        match with_timeout(timeout, responses.next()).await.flatten() {
             Some(Ok(status)) if status.leader.is_some() => return Ok(status),
             Some(Ok(status)) => leaderless = Some(status),
             Some(Err(problem)) => problems.push(problem),
@@ -44,19 +45,19 @@ pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, E
     leaderless.ok_or_else(|| Error::Unavailable { message: problems.join("; ") })
 }
 
-async fn ask(options: &ClientOptions, address: &str) -> Result<StatusResponse, String> {
-    let asked = async {
+async fn fetch_status(options: &ClientOptions, address: &str) -> Result<StatusResponse, String> {
+    let call = async {
         transport::resolve(&options.dialer, address, options.call_timeout).await?;
         transport::cluster_status(&options.dialer, address, options.connect_timeout).await
     };
-    asked.await.map_err(|problem| format!("{address}: {problem}"))
+    call.await.map_err(|problem| format!("{address}: {problem}"))
 }
 
 /// Raises the cluster's format level to `level`, or to the highest that all members support. Rejected if a member is
 /// unreachable or does not support the level. Endpoints are tried in turn until one responds.
 pub async fn raise_level(options: &ClientOptions, level: Option<u32>) -> Result<RaiseLevelResponse, Error> {
     let request = RaiseLevelRequest { level: level.unwrap_or(0) };
-    ask_in_turn(options, CallKind::Idempotent, |mut node| async move { node.raise_level(request).await }).await
+    call_cluster_service(options, CallKind::Idempotent, |mut node| async move { node.raise_level(request).await }).await
 }
 
 /// Transfers leadership to `node`, or to the most up-to-date follower. Rejected if the node is unreachable or has not
@@ -65,14 +66,14 @@ pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Resu
     let request = TransferLeaderRequest { node: node.unwrap_or(0) };
     // Without a node, a second transfer would go to a third one.
     let kind = if node.is_some() { CallKind::Idempotent } else { CallKind::AtMostOnce };
-    ask_in_turn(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
+    call_cluster_service(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
 }
 
 /// Permanently removes a node from the cluster. Rejected if the remaining live nodes would not form a quorum. Endpoints
 /// are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
     let request = RemoveNodeRequest { node };
-    ask_in_turn(options, CallKind::Idempotent, |mut client| async move { client.remove_node(request).await })
+    call_cluster_service(options, CallKind::Idempotent, |mut client| async move { client.remove_node(request).await })
         .await
         .map(drop)
 }
@@ -80,21 +81,21 @@ pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error
 /// Returns the contents of a backup file for `leasehold serve --restore`. It contains limits and members, but no locks.
 /// Endpoints are tried in turn until one responds.
 pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
-    let asked = ask_in_turn(options, CallKind::Read, |client| async move {
+    let call = call_cluster_service(options, CallKind::Read, |client| async move {
         client.max_decoding_message_size(BACKUP_BYTES_MAX).backup(BackupRequest {}).await
     });
-    asked.await.map(|saved| saved.text)
+    call.await.map(|backup| backup.text)
 }
 
 /// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all
 /// namespaces and those of the cluster as a whole.
 pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<GetLimitsResponse, Error> {
     let request = GetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), stale: false };
-    let asked = ask_in_turn(options, CallKind::Read, |mut node| {
+    let call = call_cluster_service(options, CallKind::Read, |mut node| {
         let request = request.clone();
         async move { node.get_limits(request).await }
     });
-    asked.await
+    call.await
 }
 
 /// Changes limits of a namespace, or those shared by all namespaces. Other limits are unchanged. Requires format level
@@ -105,7 +106,7 @@ pub async fn set_limits(
     changes: Vec<LimitChange>,
 ) -> Result<SetLimitsResponse, Error> {
     let request = SetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), changes };
-    ask_in_turn(options, CallKind::Idempotent, |mut node| {
+    call_cluster_service(options, CallKind::Idempotent, |mut node| {
         let request = request.clone();
         async move { node.set_limits(request).await }
     })
@@ -122,36 +123,36 @@ pub(super) enum CallKind {
     AtMostOnce,
 }
 
-async fn ask_in_turn<T, F>(
+async fn call_cluster_service<T, F>(
     options: &ClientOptions,
     kind: CallKind,
-    ask: impl Fn(ClusterServiceClient<NamedChannel>) -> F,
+    call: impl Fn(ClusterServiceClient<AuthChannel>) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
-    in_turn(options, kind, |channel| ask(ClusterServiceClient::new(channel))).await
+    call_with_failover(options, kind, |channel| call(ClusterServiceClient::new(channel))).await
 }
 
 /// Asks one endpoint after the other, until one answers.
-pub(super) async fn in_turn<T, F>(
+pub(super) async fn call_with_failover<T, F>(
     options: &ClientOptions,
     kind: CallKind,
-    ask: impl Fn(NamedChannel) -> F,
+    call: impl Fn(AuthChannel) -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
     options.validate()?;
     let mut problems = Vec::new();
-    let mut attempts = Attempts::new(kind != CallKind::Read);
+    let mut attempts = AttemptTracker::new(kind != CallKind::Read);
     for address in &options.endpoints {
         if let Err(problem) = transport::resolve(&options.dialer, address, options.call_timeout).await {
             problems.push(format!("{address}: {problem}"));
             continue;
         }
-        let bounds = (options.connect_timeout, options.call_timeout);
-        let status = match transport::ask_alone(&options.dialer, address, bounds, &ask).await {
+        let timeouts = (options.connect_timeout, options.call_timeout);
+        let status = match transport::call_on_new_connection(&options.dialer, address, timeouts, &call).await {
             Ok(response) => return Ok(response),
             Err(status) => status,
         };
@@ -160,7 +161,7 @@ where
         let error = match code {
             Code::Unavailable => None,
             Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::Aborted => {
-                attempts.record_unknown(&problem);
+                attempts.record_unknown_outcome(&problem);
                 None
             }
             Code::InvalidArgument | Code::OutOfRange => {
@@ -180,12 +181,12 @@ where
             }
         };
         if let Some(error) = error {
-            return Err(attempts.rejected(Rejection::new(reason, error)));
+            return Err(attempts.rejection_error(Rejection::new(reason, error)));
         }
         problems.push(problem);
-        if kind == CallKind::AtMostOnce && attempts.is_in_doubt() {
+        if kind == CallKind::AtMostOnce && attempts.is_outcome_unknown() {
             break;
         }
     }
-    Err(attempts.exhausted(problems.join("; ")))
+    Err(attempts.exhausted_error(problems.join("; ")))
 }

@@ -9,16 +9,18 @@ use std::sync::Arc;
 use leasehold_proto::v1;
 use tokio::sync::watch;
 
-use crate::acquire::obtain::{give_up_at, obtain};
-use crate::acquire::request::{AcquireSpec, CancelledAs, Fate, FateSender, LeaseSpec, Obtained, Wait};
+use crate::acquire::execute::{deadline_for_wait, execute_acquire};
+use crate::acquire::request::{
+    AcquireOutcome, AcquireSpec, CancelOutcome, CancelState, CancelStateSender, LeaseSpec, Wait,
+};
 use crate::api::guard::Guard;
 use crate::clock::Clock;
 use crate::error::{Deadlock, Error};
 use crate::ids::Token;
-use crate::lease::held_lease::UnderLease;
-use crate::lease::hold::Hold;
-use crate::lease::session::Asking;
-use crate::loss::{Loss, remembered};
+use crate::lease::guard_core::GuardCore;
+use crate::lease::held_lease::ParentLease;
+use crate::lease::session::InFlightRequest;
+use crate::loss::{Loss, known_reason};
 use crate::mode::{Exclusive, GrantInfo, LockMode, LockSpec, Shared};
 use crate::runtime::sleep;
 use crate::types::HeldInfo;
@@ -87,7 +89,7 @@ pub struct Upgrade {
 
 impl Upgrade {
     pub(crate) fn new(guard: Guard<Shared>) -> Self {
-        Self { conversion: Conversion::new(guard.into_hold(), LockMode::Exclusive) }
+        Self { conversion: Conversion::new(guard.into_core(), LockMode::Exclusive) }
     }
 
     /// Tries to upgrade, or waits until the lock has no other holder. If you drop the future, the attempt is cancelled
@@ -99,15 +101,15 @@ impl Upgrade {
     /// Returns the shared lock, or `None` after a success. First waits for the outcome of any dropped attempt. If that
     /// attempt succeeded, it is undone by a downgrade, and the lock gets a new token.
     pub async fn give_up(mut self) -> Option<Guard<Shared>> {
-        if let Some(token) = self.conversion.settled().await {
-            let exclusive = self.conversion.converted(token)?;
+        if let Some(token) = self.conversion.wait_for_pending_cancel().await {
+            let exclusive = self.conversion.complete(token)?;
             return match downgrade(Guard::new(exclusive)).await {
                 Ok(shared) => Some(shared),
                 // The lock is lost, and its guard says why. How it was held does not matter any more.
-                Err(NotDowngraded { guard, .. }) => Some(Guard::new(guard.into_hold())),
+                Err(NotDowngraded { guard, .. }) => Some(Guard::new(guard.into_core())),
             };
         }
-        self.conversion.take().map(Guard::new)
+        self.conversion.take_core().map(Guard::new)
     }
 
     /// Makes one attempt. If that fails, the shared lock comes back.
@@ -125,14 +127,14 @@ impl Upgrade {
 
 /// Repeats the downgrade until it is answered or the lock is lost.
 pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, NotDowngraded> {
-    let mut conversion = Conversion::new(guard.into_hold(), LockMode::Shared);
+    let mut conversion = Conversion::new(guard.into_core(), LockMode::Shared);
     let mut backoff = Backoff::new();
     let error = loop {
         match conversion.run(Wait::Try).await {
-            Ok(hold) => return Ok(Guard::new(hold)),
+            Ok(core) => return Ok(Guard::new(core)),
             Err(UpgradeFailure::Failed(error)) if error.is_retryable() && !conversion.is_lost() => {
                 tracing::debug!(%error, "retrying a downgrade");
-                sleep(backoff.step()).await;
+                sleep(backoff.next_delay()).await;
             }
             Err(UpgradeFailure::Failed(error)) => break error,
             Err(UpgradeFailure::Lost(Loss::Ended { reason, .. })) => break Error::NotHeld { reason },
@@ -140,8 +142,8 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
             Err(other) => break Error::Server { message: format!("unexpected downgrade result {other:?}") },
         }
     };
-    match conversion.take() {
-        Some(hold) => Err(NotDowngraded { guard: Guard::new(hold), error }),
+    match conversion.take_core() {
+        Some(core) => Err(NotDowngraded { guard: Guard::new(core), error }),
         None => unreachable!("a conversion that failed leaves the lock"),
     }
 }
@@ -150,68 +152,68 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
 #[derive(Debug)]
 struct Conversion {
     /// `None` once the conversion has succeeded, or the lock was taken back.
-    hold: Option<Hold>,
-    to: LockMode,
-    fate: FateSender,
+    core: Option<GuardCore>,
+    target_mode: LockMode,
+    cancel_tx: CancelStateSender,
     /// While this receiver is there, cancels are repeated.
-    listening: watch::Receiver<Fate>,
+    cancel_rx: watch::Receiver<CancelState>,
     /// There from the first attempt on. It keeps the conversion of the grant from being taken for a loss.
-    asking: Option<Asking>,
+    in_flight: Option<InFlightRequest>,
 }
 
 impl Conversion {
-    fn new(hold: Hold, to: LockMode) -> Self {
-        let (fate, listening) = watch::channel(Fate::Settled);
-        Self { hold: Some(hold), to, fate: Arc::new(fate), listening, asking: None }
+    fn new(core: GuardCore, target_mode: LockMode) -> Self {
+        let (cancel_tx, cancel_rx) = watch::channel(CancelState::Idle);
+        Self { core: Some(core), target_mode, cancel_tx: Arc::new(cancel_tx), cancel_rx, in_flight: None }
     }
 
     fn is_lost(&self) -> bool {
-        self.hold.as_ref().is_none_or(|hold| !hold.is_held())
+        self.core.as_ref().is_none_or(|core| !core.is_held())
     }
 
-    async fn run(&mut self, wait: Wait) -> Result<Hold, UpgradeFailure> {
+    async fn run(&mut self, wait: Wait) -> Result<GuardCore, UpgradeFailure> {
         // An earlier attempt may have succeeded after its future was dropped.
-        if let Some(token) = self.settled().await {
-            return self.converted(token).ok_or(UpgradeFailure::Failed(Error::Closed));
+        if let Some(token) = self.wait_for_pending_cancel().await {
+            return self.complete(token).ok_or(UpgradeFailure::Failed(Error::Closed));
         }
-        let Some(hold) = &self.hold else {
+        let Some(core) = &self.core else {
             let problem = "this upgrade has already succeeded".to_owned();
             return Err(UpgradeFailure::Failed(Error::Options { field: "upgrade", problem }));
         };
-        if let Some(loss) = hold.loss() {
+        if let Some(loss) = core.loss() {
             return Err(UpgradeFailure::Lost(loss));
         }
-        if self.asking.is_none() {
-            self.asking = hold.converting();
+        if self.in_flight.is_none() {
+            self.in_flight = core.begin_conversion();
         }
-        let spec = self.spec(hold);
-        let give_up = give_up_at(&hold.inner, wait);
-        let obtained = tokio::select! {
+        let spec = self.spec(core);
+        let wait_deadline = deadline_for_wait(&core.inner, wait);
+        let outcome = tokio::select! {
             biased;
-            obtained = obtain(&hold.inner, &spec, wait, give_up, Some(&self.fate)) => obtained,
-            loss = hold.grants.until_lost() => return Err(UpgradeFailure::Lost(loss)),
+            outcome = execute_acquire(&core.inner, &spec, wait, wait_deadline, Some(&self.cancel_tx)) => outcome,
+            loss = core.grants.wait_until_lost() => return Err(UpgradeFailure::Lost(loss)),
         };
-        match obtained {
-            Ok(Obtained::Acquired(acquired)) => {
-                self.converted(acquired.token).ok_or(UpgradeFailure::Failed(Error::Closed))
+        match outcome {
+            Ok(AcquireOutcome::Acquired(acquired)) => {
+                self.complete(acquired.token).ok_or(UpgradeFailure::Failed(Error::Closed))
             }
-            Ok(Obtained::Held(held)) => Err(UpgradeFailure::Held(held)),
-            Ok(Obtained::TimedOut) => Err(UpgradeFailure::TimedOut),
-            Ok(Obtained::Deadlock(deadlock)) => Err(UpgradeFailure::Deadlock(deadlock)),
-            Ok(Obtained::Ended(reason)) => Err(self.lost(reason)),
-            Err(Error::NotHeld { reason }) => Err(self.lost(reason.unwrap_or_default())),
-            Err(error) => match self.settled().await {
-                Some(token) => self.converted(token).ok_or(UpgradeFailure::Failed(Error::Closed)),
+            Ok(AcquireOutcome::Held(held)) => Err(UpgradeFailure::Held(held)),
+            Ok(AcquireOutcome::TimedOut) => Err(UpgradeFailure::TimedOut),
+            Ok(AcquireOutcome::Deadlock(deadlock)) => Err(UpgradeFailure::Deadlock(deadlock)),
+            Ok(AcquireOutcome::Ended(reason)) => Err(self.record_loss(reason)),
+            Err(Error::NotHeld { reason }) => Err(self.record_loss(reason.unwrap_or_default())),
+            Err(error) => match self.wait_for_pending_cancel().await {
+                Some(token) => self.complete(token).ok_or(UpgradeFailure::Failed(Error::Closed)),
                 None => Err(UpgradeFailure::Failed(error)),
             },
         }
     }
 
-    fn spec(&self, hold: &Hold) -> AcquireSpec {
-        let grant = hold.grants.first();
+    fn spec(&self, core: &GuardCore) -> AcquireSpec {
+        let grant = core.grants.first();
         AcquireSpec {
-            namespace: hold.namespace.clone(),
-            locks: vec![LockSpec { name: grant.name.clone(), mode: self.to }],
+            namespace: core.namespace.clone(),
+            locks: vec![LockSpec { name: grant.name.clone(), mode: self.target_mode }],
             owner: String::new(),
             metadata: String::new(),
             lease: LeaseSpec::Convert(grant.token),
@@ -219,100 +221,105 @@ impl Conversion {
             actor: String::new(),
             lock_delay_ms: 0,
             value: Vec::new(),
-            under: Some(hold.under()),
+            parent_lease: Some(core.parent_lease()),
         }
     }
 
     /// Returns the lock under its new grant.
-    fn converted(&mut self, token: Token) -> Option<Hold> {
-        let hold = self.hold.take()?;
-        let name = hold.grants.first().name.clone();
-        let converted = hold.converted(GrantInfo { name, mode: self.to, token });
+    fn complete(&mut self, token: Token) -> Option<GuardCore> {
+        let core = self.core.take()?;
+        let name = core.grants.first().name.clone();
+        let converted = core.into_converted(GrantInfo { name, mode: self.target_mode, token });
         // Only now that the new grant is watched: the news of its end may have come before.
-        self.asking = None;
-        self.fate.send_replace(Fate::Settled);
+        self.in_flight = None;
+        self.cancel_tx.send_replace(CancelState::Idle);
         Some(converted)
     }
 
     /// Notes that the cluster has ended the grant.
-    fn lost(&self, reason: v1::LossReason) -> UpgradeFailure {
-        let loss = Loss::Ended { reason: remembered(reason), note: String::new() };
-        let Some(hold) = &self.hold else { return UpgradeFailure::Lost(loss) };
-        hold.grants.lose(hold.grants.first().token, loss.clone());
+    fn record_loss(&self, reason: v1::LossReason) -> UpgradeFailure {
+        let loss = Loss::Ended { reason: known_reason(reason), note: String::new() };
+        let Some(core) = &self.core else { return UpgradeFailure::Lost(loss) };
+        core.grants.mark_lost(core.grants.first().token, loss.clone());
         // The watch may have said more about it.
-        UpgradeFailure::Lost(hold.loss().unwrap_or(loss))
+        UpgradeFailure::Lost(core.loss().unwrap_or(loss))
     }
 
     /// Waits until no request is under way. Returns the token if one of them has converted the lock.
-    async fn settled(&mut self) -> Option<Token> {
-        let hold = self.hold.as_ref()?;
-        let mut fate = self.listening.clone();
-        let over = async {
-            match fate.wait_for(|fate| *fate != Fate::Cancelling).await.as_deref() {
-                Ok(Fate::Cancelled(cancelled)) => Some(*cancelled),
-                Ok(Fate::Settled | Fate::Cancelling) | Err(_) => None,
+    async fn wait_for_pending_cancel(&mut self) -> Option<Token> {
+        let core = self.core.as_ref()?;
+        let mut state = self.cancel_rx.clone();
+        let cancel_finished = async {
+            match state.wait_for(|state| *state != CancelState::Cancelling).await.as_deref() {
+                Ok(CancelState::Cancelled(cancelled)) => Some(*cancelled),
+                Ok(CancelState::Idle | CancelState::Cancelling) | Err(_) => None,
             }
         };
         let cancelled = tokio::select! {
             biased;
-            cancelled = over => cancelled,
-            _ = hold.grants.until_lost() => None,
+            cancelled = cancel_finished => cancelled,
+            _ = core.grants.wait_until_lost() => None,
         };
         match cancelled {
-            Some(CancelledAs::Kept(token)) => Some(token),
-            Some(CancelledAs::Gone) | None => None,
+            Some(CancelOutcome::AlreadyConverted(token)) => Some(token),
+            Some(CancelOutcome::Withdrawn) | None => None,
         }
     }
 
     /// Returns the lock as it is held. No request may be under way, unless the lock is lost.
-    fn take(&mut self) -> Option<Hold> {
-        let (hold, asking) = (self.hold.take()?, self.asking.take());
-        let fate = *self.fate.borrow();
-        if !matches!(fate, Fate::Settled | Fate::Cancelled(CancelledAs::Gone)) {
+    fn take_core(&mut self) -> Option<GuardCore> {
+        let (core, in_flight) = (self.core.take()?, self.in_flight.take());
+        let cancel_state = *self.cancel_tx.borrow();
+        if !matches!(cancel_state, CancelState::Idle | CancelState::Cancelled(CancelOutcome::Withdrawn)) {
             // The lock is lost here. The cluster may have converted it all the same, while another client keeps its
             // session alive.
-            let (inner, namespace) = (hold.inner.clone(), hold.namespace.clone());
-            let (mut grant, under, mut fate) = (hold.grants.first().clone(), hold.under(), self.listening.clone());
-            inner.spawner.clone().spawn_errand(async move {
-                let _asking = asking;
-                if let Some(token) = late_token(&mut fate, &under, &inner.clock).await {
+            let (inner, namespace) = (core.inner.clone(), core.namespace.clone());
+            let (mut grant, parent_lease, mut cancel_state) =
+                (core.grants.first().clone(), core.parent_lease(), self.cancel_rx.clone());
+            inner.spawner.clone().spawn_tracked(async move {
+                let _in_flight = in_flight;
+                if let Some(token) = wait_for_late_conversion(&mut cancel_state, &parent_lease, &inner.clock).await {
                     grant.token = token;
-                    inner.give_back(&namespace, &[grant], &under).await;
+                    inner.release_with_retries(&namespace, &[grant], &parent_lease).await;
                 }
             });
         }
-        Some(hold)
+        Some(core)
     }
 }
 
 /// Waits until a request that is being cancelled is over. Returns the token if it has converted the lock all the same.
-async fn late_token(fate: &mut watch::Receiver<Fate>, under: &UnderLease, clock: &Clock) -> Option<Token> {
-    let over = tokio::select! {
-        over = fate.wait_for(|fate| *fate != Fate::Cancelling) => over.as_deref().ok().copied(),
-        () = under.has_ended(clock) => None,
+async fn wait_for_late_conversion(
+    state: &mut watch::Receiver<CancelState>,
+    parent_lease: &ParentLease,
+    clock: &Clock,
+) -> Option<Token> {
+    let final_state = tokio::select! {
+        final_state = state.wait_for(|state| *state != CancelState::Cancelling) => final_state.as_deref().ok().copied(),
+        () = parent_lease.wait_until_ended(clock) => None,
     };
-    match over {
-        Some(Fate::Cancelled(CancelledAs::Kept(token))) => Some(token),
+    match final_state {
+        Some(CancelState::Cancelled(CancelOutcome::AlreadyConverted(token))) => Some(token),
         _ => None,
     }
 }
 
 impl Drop for Conversion {
     fn drop(&mut self) {
-        if *self.fate.borrow() == Fate::Settled {
+        if *self.cancel_tx.borrow() == CancelState::Idle {
             return;
         }
-        let Some(mut hold) = self.hold.take() else { return };
+        let Some(mut core) = self.core.take() else { return };
         // The caller wants the lock given back, whichever token it is held under.
-        hold.abandon();
-        let (inner, mut fate, asking) = (hold.inner.clone(), self.listening.clone(), self.asking.take());
-        inner.spawner.clone().spawn_errand(async move {
-            let _asking = asking;
-            let (mut grant, under) = (hold.grants.first().clone(), hold.under());
-            if let Some(token) = late_token(&mut fate, &under, &hold.inner.clock).await {
+        core.detach();
+        let (inner, mut cancel_rx, in_flight) = (core.inner.clone(), self.cancel_rx.clone(), self.in_flight.take());
+        inner.spawner.clone().spawn_tracked(async move {
+            let _in_flight = in_flight;
+            let (mut grant, parent_lease) = (core.grants.first().clone(), core.parent_lease());
+            if let Some(token) = wait_for_late_conversion(&mut cancel_rx, &parent_lease, &core.inner.clock).await {
                 grant.token = token;
             }
-            hold.inner.give_back(&hold.namespace, &[grant], &under).await;
+            core.inner.release_with_retries(&core.namespace, &[grant], &parent_lease).await;
         });
     }
 }

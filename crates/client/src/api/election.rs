@@ -16,7 +16,7 @@ use crate::loss::Loss;
 use crate::types::{Released, ValueSet};
 
 /// How often to try to replace a value that another process with the same token changes at the same time.
-const PROCLAIM_TRIES: u32 = 8;
+const PROCLAIM_ATTEMPTS_MAX: u32 = 8;
 
 /// An election; see [`Client::election`]. Candidates queue for the lock of the same name, so they become leader in
 /// order of arrival. It is cheap to clone.
@@ -55,7 +55,7 @@ pub struct Leader {
 
 impl Leader {
     /// Finds the leader among the holders of a lock.
-    pub(crate) fn of(lock: v1::LockInfo) -> Option<Self> {
+    pub(crate) fn from_lock(lock: v1::LockInfo) -> Option<Self> {
         let holder = lock.holders.into_iter().find(|holder| holder.mode() == v1::Mode::Exclusive)?;
         let v1::Holder { token, owner, lease, metadata, value, version, .. } = holder;
         Some(Self { token: Token(token), owner, lease: LeaseId(lease), metadata, value, version })
@@ -76,7 +76,7 @@ impl Election {
     /// Waits to become leader, behind earlier candidates. Dropping the future withdraws the candidacy.
     pub async fn campaign(&self, value: impl Into<Vec<u8>>) -> Result<Leadership, Error> {
         let value = value.into();
-        Ok(Leadership::new(self.candidate(&value).acquire().await?, value))
+        Ok(Leadership::new(self.lock_builder(&value).acquire().await?, value))
     }
 
     /// Waits to become leader, with a timeout. Returns `None` if it times out.
@@ -86,22 +86,22 @@ impl Election {
         wait: Duration,
     ) -> Result<Option<Leadership>, Error> {
         let value = value.into();
-        Ok(self.candidate(&value).acquire_timeout(wait).await?.map(|guard| Leadership::new(guard, value)))
+        Ok(self.lock_builder(&value).acquire_timeout(wait).await?.map(|guard| Leadership::new(guard, value)))
     }
 
     /// Becomes leader if there is currently none.
     pub async fn try_campaign(&self, value: impl Into<Vec<u8>>) -> Result<TryAcquire<Leadership>, Error> {
         let value = value.into();
-        Ok(self.candidate(&value).try_acquire().await?.map(|guard| Leadership::new(guard, value)))
+        Ok(self.lock_builder(&value).try_acquire().await?.map(|guard| Leadership::new(guard, value)))
     }
 
-    fn candidate(&self, value: &[u8]) -> LockBuilder {
+    fn lock_builder(&self, value: &[u8]) -> LockBuilder {
         self.client.lock(&self.name).value(value)
     }
 
     /// Returns the current leader, if any. The read is linearizable.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        Ok(Leader::of(self.client.get(&self.name).await?))
+        Ok(Leader::from_lock(self.client.get(&self.name).await?))
     }
 
     /// Streams the leaders and their values, starting with the current one. The stream survives reconnects and
@@ -173,7 +173,7 @@ impl Leadership {
     /// Publishes a new value. Fails with [`Error::NotHeld`] if this process is no longer the leader.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<(), Error> {
         let value = value.into();
-        for _ in 0..PROCLAIM_TRIES {
+        for _ in 0..PROCLAIM_ATTEMPTS_MAX {
             match self.guard.set_value(self.version, value.clone()).await? {
                 ValueSet::Set { version } => {
                     self.version = version;
@@ -187,7 +187,7 @@ impl Leadership {
             }
         }
         Err(Error::Server {
-            message: format!("the value was changed by another client {PROCLAIM_TRIES} times in a row"),
+            message: format!("the value was changed by another client {PROCLAIM_ATTEMPTS_MAX} times in a row"),
         })
     }
 

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::acquire::draft::Tried;
+use crate::acquire::builder::TryOutcome;
 use crate::acquire::request::Wait;
 use crate::api::convert::{NotDowngraded, NotUpgraded, Upgrade};
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::hold::Hold;
+use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::{Exclusive, LockMode, Permits, Shared};
-use crate::runtime::left_at_most;
+use crate::runtime::wait_until_remaining_at_most;
 use crate::types::{HeldInfo, Released, ValueSet};
 
 /// A held lock. The client renews it until the guard is released, dropped or lost. The type parameter is the lock mode:
@@ -38,85 +38,85 @@ use crate::types::{HeldInfo, Released, ValueSet};
 /// ```
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M = Exclusive> {
-    hold: Hold,
+    core: GuardCore,
     mode: PhantomData<fn() -> M>,
 }
 
 impl<M> Guard<M> {
-    pub(crate) fn new(hold: Hold) -> Self {
-        Self { hold, mode: PhantomData }
+    pub(crate) fn new(core: GuardCore) -> Self {
+        Self { core, mode: PhantomData }
     }
 
-    pub(crate) fn into_hold(self) -> Hold {
-        self.hold
+    pub(crate) fn into_core(self) -> GuardCore {
+        self.core
     }
 
     /// Returns the name of the lock.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.hold.grants.first().name
+        &self.core.grants.first().name
     }
 
     /// Returns the fencing token. It increases with every grant.
     #[must_use]
     pub fn token(&self) -> Token {
-        self.hold.grants.first().token
+        self.core.grants.first().token
     }
 
     /// Returns the lease or session that the lock is attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
-        self.hold.tell_lease()
+        self.core.share_lease_id()
     }
 
     /// Returns the session that the lock is attached to, or `None` if it has its own lease.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
-        self.hold.session()
+        self.core.session()
     }
 
     /// Returns whether the lock is held, based on the client's clock and the cluster's reports. Each call reads the
     /// clock.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.hold.is_held()
+        self.core.is_held()
     }
 
     /// Returns how long you can rely on the lock if no further renewal succeeds, or zero once it is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
-        self.hold.deadline_left()
+        self.core.deadline_left()
     }
 
     /// Returns why the lock was lost, if it was.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.hold.loss()
+        self.core.loss()
     }
 
     /// Waits until the lock is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
-        self.hold.grants.until_lost().await
+        self.core.grants.wait_until_lost().await
     }
 
     /// Waits until at most `margin` is left, or the lock is lost. Stop the protected work when this returns.
     pub async fn left_at_most(&self, margin: Duration) {
-        left_at_most(margin, self.hold.grants.lost(), || self.deadline_left()).await;
+        wait_until_remaining_at_most(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when the lock is lost. Use it for the work that the lock protects.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.hold.grants.lost().child_token()
+        self.core.grants.loss_token().child_token()
     }
 
     /// Replaces the value published with the grant, if it still has this version. A grant starts at version 0, and each
     /// change increments it.
     pub async fn set_value(&self, version: u64, value: impl Into<Vec<u8>>) -> Result<ValueSet, Error> {
-        let hold = &self.hold;
-        let set = hold.inner.set_value(&hold.namespace, self.name(), self.token(), version, value.into()).await?;
+        let core = &self.core;
+        let set = core.inner.set_value(&core.namespace, self.name(), self.token(), version, value.into()).await?;
         if let ValueSet::NotHeld { reason } = set {
-            hold.grants.lose(self.token(), Loss::Ended { reason, note: String::new() });
+            core.grants.mark_lost(self.token(), Loss::Ended { reason, note: String::new() });
         }
         Ok(set)
     }
@@ -124,7 +124,7 @@ impl<M> Guard<M> {
     /// Releases the lock and waits for the response. Fails if none arrives in time. In that case, or if you drop the
     /// future, the release continues in the background.
     pub async fn release(self) -> Result<Released, Error> {
-        let released = self.hold.release().await?;
+        let released = self.core.release().await?;
         let first = released.first().map(|lock| Released { released: lock.released, reason: lock.reason });
         first.ok_or_else(|| Error::Server { message: "empty response to a release request".to_owned() })
     }
@@ -138,7 +138,7 @@ impl<M> Guard<M> {
     /// Before the runtime ends, flush pending releases with [`Client::shutdown`](crate::Client::shutdown) or
     /// [`Client::settle`](crate::Client::settle).
     pub fn release_in_background(self) {
-        self.hold.release_in_background();
+        self.core.release_in_background();
     }
 }
 
@@ -200,17 +200,17 @@ impl Guard<Permits> {
     /// Returns how many permits are held.
     #[must_use]
     pub fn permits(&self) -> u32 {
-        self.of_limit().0
+        self.permits_and_limit().0
     }
 
     /// Returns how many permits the lock has.
     #[must_use]
     pub fn limit(&self) -> u32 {
-        self.of_limit().1
+        self.permits_and_limit().1
     }
 
-    fn of_limit(&self) -> (u32, u32) {
-        match self.hold.grants.first().mode {
+    fn permits_and_limit(&self) -> (u32, u32) {
+        match self.core.grants.first().mode {
             LockMode::Permits { permits, limit } => (permits, limit),
             LockMode::Exclusive | LockMode::Shared => (0, 0),
         }
@@ -219,10 +219,10 @@ impl Guard<Permits> {
 
 impl<M> fmt::Debug for Guard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let grant = self.hold.grants.first();
+        let grant = self.core.grants.first();
         f.debug_struct("Guard")
             .field("grant", grant)
-            .field("lease", &self.hold.grants.lease.lease)
+            .field("lease", &self.core.grants.lease.id)
             .field("loss", &self.loss())
             .finish()
     }
@@ -238,10 +238,10 @@ pub enum TryAcquire<G = Guard> {
 }
 
 impl<G> TryAcquire<G> {
-    pub(crate) fn of(tried: Tried, guard: impl FnOnce(Hold) -> G) -> Self {
-        match tried {
-            Tried::Acquired(hold) => Self::Acquired(guard(hold)),
-            Tried::Held(held) => Self::Held(held),
+    pub(crate) fn from_outcome(outcome: TryOutcome, guard: impl FnOnce(GuardCore) -> G) -> Self {
+        match outcome {
+            TryOutcome::Acquired(core) => Self::Acquired(guard(core)),
+            TryOutcome::Held(held) => Self::Held(held),
         }
     }
 

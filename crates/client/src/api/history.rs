@@ -3,7 +3,7 @@
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_proto::v1::{HistoryRequest, HistoryResponse};
 
-use super::cluster::{CallKind, in_turn};
+use super::cluster::{CallKind, call_with_failover};
 use crate::error::Error;
 use crate::options::ClientOptions;
 
@@ -11,9 +11,9 @@ use crate::options::ClientOptions;
 /// that responds builds them from the events that it keeps in memory. Older nodes do not support this call.
 pub async fn history(options: &ClientOptions, name: &str, limit: u32) -> Result<HistoryResponse, Error> {
     let request = HistoryRequest { namespace: options.namespace.clone(), name: name.to_owned(), limit };
-    let asked = in_turn(options, CallKind::Read, |channel| {
+    let call = call_with_failover(options, CallKind::Read, |channel| {
         let request = request.clone();
         async move { LockServiceClient::new(channel).history(request).await }
     });
-    asked.await
+    call.await
 }

@@ -7,28 +7,28 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::hold::Hold;
+use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
-use crate::runtime::left_at_most;
+use crate::runtime::wait_until_remaining_at_most;
 use crate::types::ReleasedLock;
 
 /// Several locks that were granted together, each with its own token. The client renews and releases them together. The
 /// guard is lost as soon as any of them is lost.
 #[must_use = "dropping the guard releases the locks"]
 pub struct MultiGuard {
-    hold: Hold,
+    core: GuardCore,
 }
 
 impl MultiGuard {
-    pub(crate) fn new(hold: Hold) -> Self {
-        Self { hold }
+    pub(crate) fn new(core: GuardCore) -> Self {
+        Self { core }
     }
 
     /// Returns the locks and their tokens, in the order requested.
     #[must_use]
     pub fn grants(&self) -> &[GrantInfo] {
-        &self.hold.grants.grants
+        &self.core.grants.grants
     }
 
     /// Returns the fencing token of one of the locks.
@@ -40,67 +40,67 @@ impl MultiGuard {
     /// Returns the lease or session that the locks are attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
-        self.hold.tell_lease()
+        self.core.share_lease_id()
     }
 
     /// Returns the session that the locks are attached to, or `None` if they have their own lease.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
-        self.hold.session()
+        self.core.session()
     }
 
     /// Returns whether all locks are held, based on the client's clock and the cluster's reports. Each call reads the
     /// clock.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.hold.is_held()
+        self.core.is_held()
     }
 
     /// Returns how long you can rely on the locks if no further renewal succeeds, or zero once any is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
-        self.hold.deadline_left()
+        self.core.deadline_left()
     }
 
     /// Returns the reason for the first loss, if any.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.hold.loss()
+        self.core.loss()
     }
 
     /// Returns the locks that were lost, and why. The others are still held.
     #[must_use]
     pub fn lost_locks(&self) -> Vec<(String, Loss)> {
-        self.hold.grants.lost_locks(&self.hold.inner.clock)
+        self.core.grants.lost_locks(&self.core.inner.clock)
     }
 
     /// Waits until any lock is lost, and returns the reason; [`MultiGuard::lost_locks`] lists which. For locks with
     /// their own lease, a release by another client (by token) is detected within a third of the TTL.
     pub async fn lost(&self) -> Loss {
-        self.hold.grants.until_lost().await
+        self.core.grants.wait_until_lost().await
     }
 
     /// Waits until at most `margin` is left, or any lock is lost.
     pub async fn left_at_most(&self, margin: Duration) {
-        left_at_most(margin, self.hold.grants.lost(), || self.deadline_left()).await;
+        wait_until_remaining_at_most(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when any lock is lost.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.hold.grants.lost().child_token()
+        self.core.grants.loss_token().child_token()
     }
 
     /// Releases all locks in one log entry, and waits for the response. Returns one result per lock, in the order of
     /// the grants. If you drop the future, the release continues in the background.
     pub async fn release(self) -> Result<Vec<ReleasedLock>, Error> {
-        self.hold.release().await
+        self.core.release().await
     }
 
     /// Releases all locks without waiting for the response; see
     /// [`Guard::release_in_background`](crate::Guard::release_in_background).
     pub fn release_in_background(self) {
-        self.hold.release_in_background();
+        self.core.release_in_background();
     }
 }
 

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::lease::inner::Inner;
 use crate::runtime::sleep;
 use crate::wire::backoff::Backoff;
-use crate::wire::feed::{Feed, WatchItem};
+use crate::wire::feed::{WatchFeed, WatchItem};
 
 /// A stream of [`Leader`]s; see [`Election::observe`](crate::Election::observe). It ends when you drop it or close the
 /// client. An error is its last item.
@@ -28,8 +28,8 @@ impl Observe {
         let inner = client.inner().clone();
         let namespace = inner.options.namespace.clone();
         let target = WatchTarget::Lock(name.to_owned()).to_wire();
-        let feed = Feed::new(inner.connection.clone(), namespace, target, None);
-        let watch = LeaderWatch { feed, name: name.to_owned(), last: None, look: false };
+        let feed = WatchFeed::new(inner.connection.clone(), namespace, target, None);
+        let watch = LeaderWatch { feed, name: name.to_owned(), last_reported: None, needs_read: false };
         let leaders = unfold(Some((inner, watch)), |state| async {
             let (inner, mut watch) = state?;
             Some(match watch.next(&inner).await {
@@ -63,49 +63,49 @@ impl fmt::Debug for Observe {
 
 /// Reads who leads whenever an event of the lock may have changed it.
 struct LeaderWatch {
-    feed: Feed,
+    feed: WatchFeed,
     name: String,
     /// The token and version that were returned last.
-    last: Option<(u64, u64)>,
+    last_reported: Option<(u64, u64)>,
     /// Whether something has happened since the last read.
-    look: bool,
+    needs_read: bool,
 }
 
 impl LeaderWatch {
     async fn next(&mut self, inner: &Inner) -> Result<Leader, Error> {
         let mut backoff = Backoff::new();
         loop {
-            while !self.look {
+            while !self.needs_read {
                 let item = self.feed.next().await?;
-                self.look = tells_of_leader(&item);
+                self.needs_read = may_affect_leader(&item);
             }
             // The same read also sees what these events tell.
-            self.feed.take_ready().for_each(drop);
+            self.feed.drain_buffered().for_each(drop);
             match inner.get(&inner.options.namespace, &self.name).await {
                 Ok(lock) => {
-                    self.look = false;
-                    if let Some(leader) = Leader::of(lock).filter(|leader| self.is_news(leader)) {
+                    self.needs_read = false;
+                    if let Some(leader) = Leader::from_lock(lock).filter(|leader| self.record_if_newer(leader)) {
                         return Ok(leader);
                     }
                 }
-                Err(error) if error.is_retryable() => sleep(backoff.step()).await,
+                Err(error) if error.is_retryable() => sleep(backoff.next_delay()).await,
                 Err(error) => return Err(error),
             }
         }
     }
 
-    fn is_news(&mut self, leader: &Leader) -> bool {
-        let seen = (leader.token.0, leader.version);
-        let news = self.last.is_none_or(|last| seen > last);
-        if news {
-            self.last = Some(seen);
+    fn record_if_newer(&mut self, leader: &Leader) -> bool {
+        let current = (leader.token.0, leader.version);
+        let is_newer = self.last_reported.is_none_or(|last_reported| current > last_reported);
+        if is_newer {
+            self.last_reported = Some(current);
         }
-        news
+        is_newer
     }
 }
 
 /// Returns whether there may be another leader now, or another value.
-fn tells_of_leader(item: &WatchItem) -> bool {
+fn may_affect_leader(item: &WatchItem) -> bool {
     match item {
         WatchItem::Started { .. } | WatchItem::Gap { .. } => true,
         WatchItem::Progress(_) => false,

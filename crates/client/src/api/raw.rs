@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::acquire::draft::{Draft, Under};
-use crate::acquire::obtain::{give_up_at, obtain};
-use crate::acquire::request::{AcquireSpec, LeaseSpec, Obtained, Wait};
+use crate::acquire::builder::{AcquireBuilder, LeaseSource};
+use crate::acquire::execute::{deadline_for_wait, execute_acquire};
+use crate::acquire::request::{AcquireOutcome, AcquireSpec, LeaseSpec, Wait};
 use crate::actor::Actor;
 use crate::error::Error;
 use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
-use crate::lease::held_lease::UnderLease;
+use crate::lease::held_lease::ParentLease;
 use crate::lease::inner::Inner;
-use crate::loss::remembered;
+use crate::loss::known_reason;
 use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;
 use crate::types::Acquisition;
@@ -22,75 +22,75 @@ use crate::types::Acquisition;
 #[derive(Debug, Clone)]
 #[must_use = "no request is sent until you call `run`"]
 pub struct RawAcquire {
-    draft: Draft,
+    builder: AcquireBuilder,
 }
 
 impl RawAcquire {
     pub(crate) fn new(shared: Arc<ClientCore>, locks: Vec<LockSpec>) -> Self {
-        let mut draft = Draft::new(shared, Under::Default, locks);
-        draft.ttl(TTL_DEFAULT);
-        Self { draft }
+        let mut builder = AcquireBuilder::new(shared, LeaseSource::DefaultSession, locks);
+        builder.set_ttl(TTL_DEFAULT);
+        Self { builder }
     }
 
     /// Sets the TTL of the new lease. The default is 30 s. A grant under a session has no TTL of its own.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.draft.ttl(ttl);
+        self.builder.set_ttl(ttl);
         self
     }
 
     /// Attaches the grants to this session, which must be renewed elsewhere.
     pub fn session(mut self, session: SessionId) -> Self {
-        self.draft.spec.lease = LeaseSpec::Session(session);
-        self.draft.spec.under = Some(UnderLease::Unknown);
+        self.builder.spec.lease = LeaseSpec::Session(session);
+        self.builder.spec.parent_lease = Some(ParentLease::RenewedElsewhere);
         self
     }
 
     /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the client's
     /// owner, or the session's.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.draft.spec.owner = owner.into();
+        self.builder.spec.owner = owner.into();
         self
     }
 
     /// Sets the holder's metadata, which is shown to other clients.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.draft.spec.metadata = metadata.into();
+        self.builder.spec.metadata = metadata.into();
         self
     }
 
     /// Sets the value published with each grant, as version 0.
     pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
-        self.draft.spec.value = value.into();
+        self.builder.spec.value = value.into();
         self
     }
 
     /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
     /// The default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.draft.lock_delay(delay);
+        self.builder.set_lock_delay(delay);
         self
     }
 
     /// Identifies the requesting task within the session. Requires a session.
     pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
-        self.draft.spec.actor = actor.into().name().to_owned();
+        self.builder.spec.actor = actor.into().name().to_owned();
         self
     }
 
     /// Sends the request. If you drop the future, the request is cancelled in the background.
     pub async fn run(self, wait: Wait) -> Result<Acquisition, Error> {
-        acquire_raw(self.draft.inner(), &self.draft.checked_spec()?, wait).await
+        acquire_raw(self.builder.inner(), &self.builder.build_spec()?, wait).await
     }
 }
 
 /// Acquires, and returns the outcome as it is.
 pub(crate) async fn acquire_raw(inner: &Arc<Inner>, spec: &AcquireSpec, wait: Wait) -> Result<Acquisition, Error> {
-    let give_up = give_up_at(inner, wait);
-    match obtain(inner, spec, wait, give_up, None).await? {
-        Obtained::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),
-        Obtained::Held(held) => Ok(Acquisition::Held(held)),
-        Obtained::TimedOut => Ok(Acquisition::TimedOut),
-        Obtained::Deadlock(deadlock) => Ok(Acquisition::Deadlock(deadlock)),
-        Obtained::Ended(reason) => Err(Error::NotHeld { reason: remembered(reason) }),
+    let wait_deadline = deadline_for_wait(inner, wait);
+    match execute_acquire(inner, spec, wait, wait_deadline, None).await? {
+        AcquireOutcome::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),
+        AcquireOutcome::Held(held) => Ok(Acquisition::Held(held)),
+        AcquireOutcome::TimedOut => Ok(Acquisition::TimedOut),
+        AcquireOutcome::Deadlock(deadlock) => Ok(Acquisition::Deadlock(deadlock)),
+        AcquireOutcome::Ended(reason) => Err(Error::NotHeld { reason: known_reason(reason) }),
     }
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::acquire::obtain::give_up_at;
+use crate::acquire::execute::deadline_for_wait;
 use crate::acquire::request::Wait;
 use crate::actor::Actor;
 use crate::api::builder::LockBuilder;
 use crate::api::client::Client;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::error::Error;
-use crate::runtime::within;
+use crate::runtime::with_timeout;
 use crate::types::{HeldInfo, Released};
 
 /// A lock that its holder in this process can acquire again; see [`Client::reentrant`]. It is cheap to clone. All
@@ -59,10 +59,10 @@ impl ReentrantLock {
     pub async fn acquire(&self, holder: &Actor) -> Result<ReentrantGuard, Error> {
         let entry = self.entry(holder);
         let mut slot = entry.slot.lock().await;
-        if let Some(held) = again(&slot) {
+        if let Some(held) = try_reenter(&slot) {
             return Ok(held);
         }
-        Ok(self.entered(&entry, &mut slot, self.builder(holder).acquire().await?))
+        Ok(self.store_guard(&entry, &mut slot, self.builder(holder).acquire().await?))
     }
 
     /// Reacquires the lock, or acquires it if it is available immediately. While another task of the same actor is
@@ -73,40 +73,40 @@ impl ReentrantLock {
             let held = HeldInfo { name: self.name.to_string(), ..HeldInfo::default() };
             return Ok(TryAcquire::Held(held));
         };
-        if let Some(held) = again(&slot) {
+        if let Some(held) = try_reenter(&slot) {
             return Ok(TryAcquire::Acquired(held));
         }
-        let tried = self.builder(holder).try_acquire().await?;
-        Ok(tried.map(|guard| self.entered(&entry, &mut slot, guard)))
+        let outcome = self.builder(holder).try_acquire().await?;
+        Ok(outcome.map(|guard| self.store_guard(&entry, &mut slot, guard)))
     }
 
     /// Reacquires the lock, or waits for it with a timeout. Returns `None` if it times out.
     pub async fn acquire_timeout(&self, holder: &Actor, wait: Duration) -> Result<Option<ReentrantGuard>, Error> {
         let inner = self.client.inner();
-        let end = give_up_at(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
+        let deadline = deadline_for_wait(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
         let entry = self.entry(holder);
-        let Some(mut slot) = within(wait, entry.slot.lock()).await else { return Ok(None) };
-        if let Some(held) = again(&slot) {
+        let Some(mut slot) = with_timeout(wait, entry.slot.lock()).await else { return Ok(None) };
+        if let Some(held) = try_reenter(&slot) {
             return Ok(Some(held));
         }
         // The wait for another task of the same actor may have used up the time. The cluster is asked all the same.
-        let left = inner.left_until(end).max(Duration::from_millis(1));
-        let acquired = self.builder(holder).acquire_timeout(left).await?;
-        Ok(acquired.map(|guard| self.entered(&entry, &mut slot, guard)))
+        let remaining = inner.time_until(deadline).max(Duration::from_millis(1));
+        let acquired = self.builder(holder).acquire_timeout(remaining).await?;
+        Ok(acquired.map(|guard| self.store_guard(&entry, &mut slot, guard)))
     }
 
     fn builder(&self, holder: &Actor) -> LockBuilder {
         self.client.lock(&*self.name).actor(holder)
     }
 
-    fn entry(&self, holder: &Actor) -> Use {
-        self.client.reentries.using(Key { name: self.name.clone(), holder: holder.clone() })
+    fn entry(&self, holder: &Actor) -> EntryRef {
+        self.client.reentrant_locks.entry_ref(EntryKey { name: self.name.clone(), holder: holder.clone() })
     }
 
-    fn entered(&self, entry: &Use, slot: &mut Weak<Held>, guard: Guard) -> ReentrantGuard {
-        let held = Arc::new(Held { guard: Some(guard), _use: entry.again() });
-        *slot = Arc::downgrade(&held);
-        ReentrantGuard { held }
+    fn store_guard(&self, entry: &EntryRef, slot: &mut Weak<SharedGuard>, guard: Guard) -> ReentrantGuard {
+        let shared = Arc::new(SharedGuard { guard: Some(guard), _entry: entry.clone_ref() });
+        *slot = Arc::downgrade(&shared);
+        ReentrantGuard { shared }
     }
 }
 
@@ -117,29 +117,29 @@ impl fmt::Debug for ReentrantLock {
 }
 
 /// Returns the lock once more if this actor holds it and has not lost it.
-fn again(slot: &Weak<Held>) -> Option<ReentrantGuard> {
-    let held = slot.upgrade()?;
-    let guard = ReentrantGuard { held };
+fn try_reenter(slot: &Weak<SharedGuard>) -> Option<ReentrantGuard> {
+    let shared = slot.upgrade()?;
+    let guard = ReentrantGuard { shared };
     guard.is_held().then_some(guard)
 }
 
 /// One of a holder's guards on a reentrant lock. The documentation of [`Guard`] applies to all of them.
 #[must_use = "dropping the holder's last guard releases the lock"]
 pub struct ReentrantGuard {
-    held: Arc<Held>,
+    shared: Arc<SharedGuard>,
 }
 
 impl ReentrantGuard {
     /// Returns how many guards the holder currently has on the lock.
     #[must_use]
     pub fn depth(&self) -> usize {
-        Arc::strong_count(&self.held)
+        Arc::strong_count(&self.shared)
     }
 
     /// Releases this guard. If it is the last one, releases the lock and waits for the response. Returns `None` if the
     /// lock is still held.
     pub async fn release(self) -> Result<Option<Released>, Error> {
-        match self.into_last() {
+        match self.into_guard_if_last() {
             Some(guard) => guard.release().await.map(Some),
             None => Ok(None),
         }
@@ -147,13 +147,13 @@ impl ReentrantGuard {
 
     /// Releases this guard. If it is the last one, releases the lock as [`Guard::release_in_background`] does.
     pub fn release_in_background(self) {
-        if let Some(guard) = self.into_last() {
+        if let Some(guard) = self.into_guard_if_last() {
             guard.release_in_background();
         }
     }
 
-    fn into_last(self) -> Option<Guard> {
-        Arc::into_inner(self.held)?.guard.take()
+    fn into_guard_if_last(self) -> Option<Guard> {
+        Arc::into_inner(self.shared)?.guard.take()
     }
 }
 
@@ -161,7 +161,7 @@ impl Deref for ReentrantGuard {
     type Target = Guard;
 
     fn deref(&self) -> &Guard {
-        match &self.held.guard {
+        match &self.shared.guard {
             Some(guard) => guard,
             None => unreachable!("taken only by the last one's release"),
         }
@@ -170,56 +170,56 @@ impl Deref for ReentrantGuard {
 
 impl fmt::Debug for ReentrantGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReentrantGuard").field("guard", &self.held.guard).field("depth", &self.depth()).finish()
+        f.debug_struct("ReentrantGuard").field("guard", &self.shared.guard).field("depth", &self.depth()).finish()
     }
 }
 
-struct Held {
+struct SharedGuard {
     guard: Option<Guard>,
-    _use: Use,
+    _entry: EntryRef,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Key {
+struct EntryKey {
     name: Arc<str>,
     holder: Actor,
 }
 
 /// The task of an actor that asks the cluster has this locked.
-type Slot = tokio::sync::Mutex<Weak<Held>>;
+type GuardSlot = tokio::sync::Mutex<Weak<SharedGuard>>;
 
 /// The re-entrant locks that actors hold or ask for.
 #[derive(Default)]
-pub(crate) struct Reentries(Mutex<HashMap<Key, (usize, Arc<Slot>)>>);
+pub(crate) struct ReentrantLockTable(Mutex<HashMap<EntryKey, (usize, Arc<GuardSlot>)>>);
 
-impl Reentries {
-    fn using(self: &Arc<Self>, key: Key) -> Use {
+impl ReentrantLockTable {
+    fn entry_ref(self: &Arc<Self>, key: EntryKey) -> EntryRef {
         let mut entries = self.0.lock();
-        let (uses, slot) = entries.entry(key.clone()).or_default();
-        *uses += 1;
-        Use { slot: slot.clone(), key, entries: self.clone() }
+        let (ref_count, slot) = entries.entry(key.clone()).or_default();
+        *ref_count += 1;
+        EntryRef { slot: slot.clone(), key, table: self.clone() }
     }
 }
 
 /// Keeps an entry in the table.
-struct Use {
-    slot: Arc<Slot>,
-    key: Key,
-    entries: Arc<Reentries>,
+struct EntryRef {
+    slot: Arc<GuardSlot>,
+    key: EntryKey,
+    table: Arc<ReentrantLockTable>,
 }
 
-impl Use {
-    fn again(&self) -> Self {
-        self.entries.using(self.key.clone())
+impl EntryRef {
+    fn clone_ref(&self) -> Self {
+        self.table.entry_ref(self.key.clone())
     }
 }
 
-impl Drop for Use {
+impl Drop for EntryRef {
     fn drop(&mut self) {
-        let mut entries = self.entries.0.lock();
-        if let Some((uses, _)) = entries.get_mut(&self.key) {
-            *uses -= 1;
-            if *uses == 0 {
+        let mut entries = self.table.0.lock();
+        if let Some((ref_count, _)) = entries.get_mut(&self.key) {
+            *ref_count -= 1;
+            if *ref_count == 0 {
                 entries.remove(&self.key);
             }
         }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::acquire::draft::{Draft, Under};
+use crate::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::api::builder::LockBuilder;
-use crate::api::set_builder::LockSetBuilder;
+use crate::api::lock_set_builder::LockSetBuilder;
 use crate::error::Error;
 use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
 use crate::lease::session::SessionCore;
 use crate::loss::Loss;
 use crate::mode::LockSpec;
-use crate::runtime::left_at_most;
+use crate::runtime::wait_until_remaining_at_most;
 use crate::types::LeaseClosed;
 
 /// A session that this client renews through any reachable node. It lasts until it is closed or lost, or until its last
@@ -37,7 +37,7 @@ impl Session {
     /// Returns the session id. Anyone who knows the id can use the session.
     #[must_use]
     pub fn id(&self) -> SessionId {
-        self.core.tell_id()
+        self.core.share_id()
     }
 
     /// Returns the session's TTL.
@@ -48,7 +48,7 @@ impl Session {
 
     /// Returns a builder for the lock `name` under this session.
     pub fn lock(&self, name: impl Into<String>) -> LockBuilder {
-        LockBuilder::new(self.draft(vec![LockSpec::exclusive(name)]))
+        LockBuilder::new(self.acquire_builder(vec![LockSpec::exclusive(name)]))
     }
 
     /// Returns a builder that acquires several locks under this session, all or nothing.
@@ -57,11 +57,11 @@ impl Session {
         I: IntoIterator,
         I::Item: Into<LockSpec>,
     {
-        LockSetBuilder::new(self.draft(locks.into_iter().map(Into::into).collect()))
+        LockSetBuilder::new(self.acquire_builder(locks.into_iter().map(Into::into).collect()))
     }
 
-    fn draft(&self, locks: Vec<LockSpec>) -> Draft {
-        Draft::new(self.shared.clone(), Under::Session(self.core.clone()), locks)
+    fn acquire_builder(&self, locks: Vec<LockSpec>) -> AcquireBuilder {
+        AcquireBuilder::new(self.shared.clone(), LeaseSource::Session(self.core.clone()), locks)
     }
 
     /// Returns whether the session is alive, based on the client's clock and the cluster's reports. Each call reads the
@@ -74,7 +74,7 @@ impl Session {
     /// Returns how long you can rely on the session if no further renewal succeeds, or zero once it is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
-        if self.is_alive() { self.core.inner.left_until(self.core.lease().deadline()) } else { Duration::ZERO }
+        if self.is_alive() { self.core.inner.time_until(self.core.lease().deadline()) } else { Duration::ZERO }
     }
 
     /// Returns why it was lost, if it was.
@@ -85,18 +85,18 @@ impl Session {
 
     /// Waits until it is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
-        self.core.until_lost().await
+        self.core.wait_until_lost().await
     }
 
     /// Waits until at most `margin` is left, or it is lost.
     pub async fn left_at_most(&self, margin: Duration) {
-        left_at_most(margin, self.core.lease().lost(), || self.deadline_left()).await;
+        wait_until_remaining_at_most(margin, self.core.lease().loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when the session is lost.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.core.lease().lost().child_token()
+        self.core.lease().loss_token().child_token()
     }
 
     /// Closes the session and releases all its locks, even if other handles to it exist. Its guards are lost

@@ -7,63 +7,63 @@ use crate::api::session::Session;
 use crate::error::Error;
 use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
-use crate::lease::session::SessionDraft;
+use crate::lease::session::SessionOptions;
 
 /// A builder for a session; see [`Client::session`](crate::Client::session).
 #[derive(Debug, Clone)]
 #[must_use = "no request is sent until you call `open`"]
 pub struct SessionBuilder {
     shared: Arc<ClientCore>,
-    draft: SessionDraft,
+    options: SessionOptions,
 }
 
 impl SessionBuilder {
     pub(crate) fn new(shared: Arc<ClientCore>) -> Self {
-        let draft = SessionDraft::new(&shared.inner.options);
-        Self { shared, draft }
+        let options = SessionOptions::new(&shared.inner.options);
+        Self { shared, options }
     }
 
     /// Sets the TTL. The default is the client's `session_ttl`.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.draft.ttl = ttl;
+        self.options.ttl = ttl;
         self
     }
 
     /// Sets the owner label of the session, and of each of its locks that has none of its own. The default is the
     /// client's owner.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.draft.owner = owner.into();
+        self.options.owner = owner.into();
         self
     }
 
     /// Sets a note that is shown in the session's metadata, next to the host and process id. The default is the
     /// client's `session_note`.
     pub fn note(mut self, note: impl Into<String>) -> Self {
-        self.draft.note = note.into();
+        self.options.note = note.into();
         self
     }
 
     /// Sets the session's metadata, replacing the host, process id and note.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.draft.metadata = Some(metadata.into());
+        self.options.metadata = Some(metadata.into());
         self
     }
 
     /// Sets the session id. Prefer the random default: anyone who knows the id can use the session.
     pub fn id(mut self, id: SessionId) -> Self {
-        self.draft.id = Some(id);
+        self.options.id = Some(id);
         self
     }
 
     /// Opens the session. If you drop the future, the session is closed in the background.
     pub async fn open(self) -> Result<Session, Error> {
-        let Self { shared, draft } = self;
+        let Self { shared, options } = self;
         let opening = async {
-            let core = draft.open(shared.inner.clone()).await?;
-            shared.add_opened(&core);
+            let core = options.open(shared.inner.clone()).await?;
+            shared.add_opened_session(&core);
             Ok(core)
         };
-        let core = shared.inner.retiring.unless_begun(Box::pin(opening)).await?;
+        let core = shared.inner.shutdown_gate.run_unless_closed(Box::pin(opening)).await?;
         Ok(Session::new(shared, core))
     }
 }

@@ -10,7 +10,7 @@ use leasehold_proto::v1::watch_request::Target;
 
 use crate::error::Error;
 use crate::ids::SessionId;
-use crate::wire::feed::{Feed, WatchItem};
+use crate::wire::feed::{WatchFeed, WatchItem};
 
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,12 +49,12 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn new(feed: Feed) -> Self {
+    pub(crate) fn new(feed: WatchFeed) -> Self {
         let items = unfold(Some(feed), |feed| async {
             let mut feed = feed?;
             Some(match feed.next().await {
                 Ok(item) => {
-                    let complete = position(&item).filter(|revision| !feed.is_within(*revision));
+                    let complete = revision_of(&item).filter(|revision| !feed.has_more_events_at(*revision));
                     (Ok((item, complete)), Some(feed))
                 }
                 Err(error) => (Err(error), None),
@@ -90,7 +90,7 @@ impl futures_util::Stream for Watch {
     }
 }
 
-fn position(item: &WatchItem) -> Option<Revision> {
+fn revision_of(item: &WatchItem) -> Option<Revision> {
     match item {
         WatchItem::Started { from } | WatchItem::Gap { from, .. } => Some(*from),
         WatchItem::Event(event) => event.revision,

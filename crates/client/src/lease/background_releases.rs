@@ -31,9 +31,9 @@ impl BackgroundReleases {
         if pending.is_empty() {
             return None;
         }
-        let of_lock =
+        let entries_for_lock =
             |lock: &LockSpec| pending.range((lock.name.clone(), Token(0))..=(lock.name.clone(), Token(u64::MAX)));
-        let releases: Vec<_> = locks.iter().flat_map(of_lock).map(|(_, done)| done.clone()).collect();
+        let releases: Vec<_> = locks.iter().flat_map(entries_for_lock).map(|(_, done)| done.clone()).collect();
         if releases.is_empty() {
             return None;
         }

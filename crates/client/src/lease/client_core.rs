@@ -11,37 +11,37 @@ use crate::lease::session::{DefaultSession, SessionCore};
 /// Guards do not keep it alive. So the default session can be closed with the last clone of the client.
 pub(crate) struct ClientCore {
     pub(crate) inner: Arc<Inner>,
-    pub(crate) default: DefaultSession,
+    pub(crate) default_session: DefaultSession,
     /// Sessions that this client opened. A shutdown closes them.
-    opened: Mutex<Vec<Weak<SessionCore>>>,
+    opened_sessions: Mutex<Vec<Weak<SessionCore>>>,
     /// Sessions that another client opened. A shutdown only leaves them.
-    attached: Mutex<Vec<Weak<SessionCore>>>,
+    attached_sessions: Mutex<Vec<Weak<SessionCore>>>,
 }
 
 impl ClientCore {
     pub(crate) fn new(inner: Arc<Inner>) -> Arc<Self> {
-        let (opened, attached) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { inner, default: DefaultSession::default(), opened, attached })
+        let (opened_sessions, attached_sessions) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { inner, default_session: DefaultSession::default(), opened_sessions, attached_sessions })
     }
 
-    pub(crate) fn add_opened(&self, core: &Arc<SessionCore>) {
-        add(&self.opened, core);
+    pub(crate) fn add_opened_session(&self, core: &Arc<SessionCore>) {
+        prune_and_push(&self.opened_sessions, core);
     }
 
-    pub(crate) fn add_attached(&self, core: &Arc<SessionCore>) {
-        add(&self.attached, core);
+    pub(crate) fn add_attached_session(&self, core: &Arc<SessionCore>) {
+        prune_and_push(&self.attached_sessions, core);
     }
 
-    pub(crate) fn take_opened(&self) -> Vec<Weak<SessionCore>> {
-        std::mem::take(&mut *self.opened.lock())
+    pub(crate) fn take_opened_sessions(&self) -> Vec<Weak<SessionCore>> {
+        std::mem::take(&mut *self.opened_sessions.lock())
     }
 
-    pub(crate) fn take_attached(&self) -> Vec<Weak<SessionCore>> {
-        std::mem::take(&mut *self.attached.lock())
+    pub(crate) fn take_attached_sessions(&self) -> Vec<Weak<SessionCore>> {
+        std::mem::take(&mut *self.attached_sessions.lock())
     }
 }
 
-fn add(sessions: &Mutex<Vec<Weak<SessionCore>>>, core: &Arc<SessionCore>) {
+fn prune_and_push(sessions: &Mutex<Vec<Weak<SessionCore>>>, core: &Arc<SessionCore>) {
     let mut sessions = sessions.lock();
     sessions.retain(|session| session.strong_count() > 0);
     sessions.push(Arc::downgrade(core));

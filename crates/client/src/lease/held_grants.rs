@@ -20,21 +20,25 @@ pub(crate) struct HeldGrants {
     /// Grants that were lost while their lease lives, in the order in which the client heard of it.
     losses: Mutex<Vec<(Token, Loss)>>,
     /// Cancelled when one of the grants, or the lease, is lost.
-    lost: CancellationToken,
+    loss_token: CancellationToken,
 }
 
 impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
         assert!(!grants.is_empty(), "a grant of nothing");
-        let lost = lease.lost().child_token();
-        Self { lease, grants, losses: Mutex::default(), lost }
+        let loss_token = lease.loss_token().child_token();
+        Self { lease, grants, losses: Mutex::default(), loss_token }
     }
 
     /// Returns the grant that replaced the only one. A task that waits for the loss of the old grant hears of the loss
     /// of the new one.
-    pub(crate) fn converted(&self, grant: GrantInfo) -> Self {
+    pub(crate) fn with_converted_grant(&self, grant: GrantInfo) -> Self {
         let converted = Self::new(self.lease.clone(), vec![grant]);
-        if self.lost.is_cancelled() { converted } else { Self { lost: self.lost.clone(), ..converted } }
+        if self.loss_token.is_cancelled() {
+            converted
+        } else {
+            Self { loss_token: self.loss_token.clone(), ..converted }
+        }
     }
 
     pub(crate) fn first(&self) -> &GrantInfo {
@@ -58,47 +62,52 @@ impl HeldGrants {
 
     /// Returns the locks that were lost, in the order of the grants.
     pub(crate) fn lost_locks(&self, clock: &Clock) -> Vec<(String, Loss)> {
-        let with_lease = if self.lease.is_held(clock) { None } else { self.lease.loss() };
+        let lease_loss = if self.lease.is_held(clock) { None } else { self.lease.loss() };
         let losses = self.losses.lock();
         let loss_of = |token: Token| losses.iter().find(|(lost, _)| *lost == token).map(|(_, loss)| loss.clone());
         let lost = |grant: &GrantInfo| {
-            let loss = loss_of(grant.token).or_else(|| with_lease.clone())?;
+            let loss = loss_of(grant.token).or_else(|| lease_loss.clone())?;
             Some((grant.name.clone(), loss))
         };
         self.grants.iter().filter_map(lost).collect()
     }
 
     /// Notes that one of them is no longer held. The first reason stays.
-    pub(crate) fn lose(&self, token: Token, loss: Loss) {
+    pub(crate) fn mark_lost(&self, token: Token, loss: Loss) {
         let mut losses = self.losses.lock();
         if losses.iter().all(|(lost, _)| *lost != token) {
             losses.push((token, loss));
         }
         drop(losses);
-        self.lost.cancel();
+        self.loss_token.cancel();
     }
 
     /// Returns the grants that may still have to be released. The others have ended, as the cluster has said, or are
     /// given back with their lease.
-    pub(crate) fn releasable(&self) -> Vec<GrantInfo> {
-        let ends_here = self.lease.kind == LeaseKind::Own || !self.lease.is_shared();
-        if self.lease.loss().is_some_and(|loss| loss.is_told() || (loss == Loss::Closed && ends_here)) {
+    pub(crate) fn releasable_grants(&self) -> Vec<GrantInfo> {
+        let lease_closed_locally = self.lease.kind == LeaseKind::OwnLease || !self.lease.is_shared();
+        if self
+            .lease
+            .loss()
+            .is_some_and(|loss| loss.is_reported_by_cluster() || (loss == Loss::Closed && lease_closed_locally))
+        {
             return Vec::new();
         }
         let losses = self.losses.lock();
-        let told = |token: Token| losses.iter().any(|(lost, loss)| *lost == token && loss.is_told());
-        self.grants.iter().filter(|grant| !told(grant.token)).cloned().collect()
+        let is_reported_lost =
+            |token: Token| losses.iter().any(|(lost, loss)| *lost == token && loss.is_reported_by_cluster());
+        self.grants.iter().filter(|grant| !is_reported_lost(grant.token)).cloned().collect()
     }
 
     /// Waits until one of them is lost.
-    pub(crate) async fn until_lost(&self) -> Loss {
-        self.lost.cancelled().await;
+    pub(crate) async fn wait_until_lost(&self) -> Loss {
+        self.loss_token.cancelled().await;
         let first = self.losses.lock().first().map(|(_, loss)| loss.clone());
         first.or_else(|| self.lease.loss()).unwrap_or(Loss::Closed)
     }
 
     /// The token that is cancelled when one of them is lost.
-    pub(crate) fn lost(&self) -> &CancellationToken {
-        &self.lost
+    pub(crate) fn loss_token(&self) -> &CancellationToken {
+        &self.loss_token
     }
 }

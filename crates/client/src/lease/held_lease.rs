@@ -12,14 +12,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Clock, Moment};
 use crate::ids::LeaseId;
-use crate::loss::{Loss, remembered};
-use crate::runtime::within;
+use crate::loss::{Loss, known_reason};
+use crate::runtime::with_timeout;
 
 /// How a lease belongs to the grants that hang on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseKind {
     /// It was made with one acquire, and ends with it.
-    Own,
+    OwnLease,
     /// This client keeps it for many grants.
     Session,
 }
@@ -27,35 +27,35 @@ pub(crate) enum LeaseKind {
 /// Shared by guards, sessions and the keeper.
 #[derive(Debug)]
 pub(crate) struct HeldLease {
-    pub(crate) lease: LeaseId,
+    pub(crate) id: LeaseId,
     pub(crate) kind: LeaseKind,
     /// The time to live that was asked for. The renewals are spaced by it.
     pub(crate) ttl: Duration,
-    state: Mutex<State>,
+    state: Mutex<LeaseState>,
     /// Whether another client may keep it alive, too. Its id was given to the caller, or came from there.
     shared: AtomicBool,
-    lost: CancellationToken,
+    loss_token: CancellationToken,
     /// Notified when some of its grants may be lost although it lives.
-    pub(crate) in_doubt: Notify,
+    pub(crate) recheck_grants: Notify,
 }
 
 #[derive(Debug)]
-struct State {
+struct LeaseState {
     deadline: Moment,
     /// How many of its grants had been ended by force at the last renewal.
-    forced: u64,
+    force_release_count: u64,
     loss: Option<Loss>,
 }
 
 impl HeldLease {
-    pub(crate) fn new(kind: LeaseKind, lease: LeaseId, ttl: Duration, deadline: Moment) -> Self {
-        let state = Mutex::new(State { deadline, forced: 0, loss: None });
-        let (shared, lost) = (AtomicBool::new(false), CancellationToken::new());
-        Self { lease, kind, ttl, state, shared, lost, in_doubt: Notify::new() }
+    pub(crate) fn new(kind: LeaseKind, id: LeaseId, ttl: Duration, deadline: Moment) -> Self {
+        let state = Mutex::new(LeaseState { deadline, force_release_count: 0, loss: None });
+        let (shared, loss_token) = (AtomicBool::new(false), CancellationToken::new());
+        Self { id, kind, ttl, state, shared, loss_token, recheck_grants: Notify::new() }
     }
 
     /// Notes that the caller knows its id, and may give it to others.
-    pub(crate) fn share(&self) {
+    pub(crate) fn mark_shared(&self) {
         self.shared.store(true, Ordering::Release);
     }
 
@@ -73,7 +73,7 @@ impl HeldLease {
         if state.loss.is_none() && clock.now() >= state.deadline {
             state.loss = Some(Loss::Expired);
             drop(state);
-            self.lost.cancel();
+            self.loss_token.cancel();
             return false;
         }
         state.loss.is_none()
@@ -87,34 +87,34 @@ impl HeldLease {
     }
 
     /// Takes in how many of its grants have been ended by force so far. The news of one of them may have been lost.
-    pub(crate) fn forced(&self, count: u64) {
+    pub(crate) fn record_force_release_count(&self, count: u64) {
         let mut state = self.state.lock();
-        if count > state.forced {
-            state.forced = count;
+        if count > state.force_release_count {
+            state.force_release_count = count;
             drop(state);
-            self.in_doubt.notify_one();
+            self.recheck_grants.notify_one();
         }
     }
 
     /// Takes over a grant that was made when so many had been ended by force. If there are more by now, this grant may
     /// be among them, and no other news of that will come.
-    pub(crate) fn granted_after(&self, forced: u64) {
-        if self.state.lock().forced > forced {
-            self.in_doubt.notify_one();
+    pub(crate) fn check_missed_force_releases(&self, count_at_grant: u64) {
+        if self.state.lock().force_release_count > count_at_grant {
+            self.recheck_grants.notify_one();
         }
     }
 
     /// Notes that it is lost. The first reason stays.
-    pub(crate) fn lose(&self, loss: Loss) {
+    pub(crate) fn mark_lost(&self, loss: Loss) {
         self.state.lock().loss.get_or_insert(loss);
-        self.lost.cancel();
+        self.loss_token.cancel();
     }
 
     /// Notes that it has ended, as the cluster says.
-    pub(crate) fn ended(&self, reason: LossReason) {
-        self.lose(match self.kind {
-            LeaseKind::Own => Loss::of_grant(reason, ""),
-            LeaseKind::Session => Loss::SessionEnded { reason: remembered(reason) },
+    pub(crate) fn mark_ended(&self, reason: LossReason) {
+        self.mark_lost(match self.kind {
+            LeaseKind::OwnLease => Loss::from_reason(reason, ""),
+            LeaseKind::Session => Loss::SessionEnded { reason: known_reason(reason) },
         });
     }
 
@@ -123,45 +123,45 @@ impl HeldLease {
     }
 
     /// Returns whether the cluster itself has said that it has ended. Then nothing is left to give back.
-    pub(crate) fn is_told_to_have_ended(&self) -> bool {
-        self.state.lock().loss.as_ref().is_some_and(Loss::is_told)
+    pub(crate) fn is_reported_ended(&self) -> bool {
+        self.state.lock().loss.as_ref().is_some_and(Loss::is_reported_by_cluster)
     }
 
     /// The token that is cancelled when it is lost.
-    pub(crate) fn lost(&self) -> &CancellationToken {
-        &self.lost
+    pub(crate) fn loss_token(&self) -> &CancellationToken {
+        &self.loss_token
     }
 }
 
 /// The lease or session of a grant that may have to be released. It decides how long the grant could last without a
 /// release.
 #[derive(Debug, Clone)]
-pub(crate) enum UnderLease {
+pub(crate) enum ParentLease {
     /// This client keeps it alive. If no other client does, it ends at its deadline.
-    Kept(Arc<HeldLease>),
+    RenewedLocally(Arc<HeldLease>),
     /// Another client keeps this session alive. Only the cluster knows when it ends.
-    Unknown,
+    RenewedElsewhere,
 }
 
-impl UnderLease {
-    pub(crate) fn may_live(&self, clock: &Clock) -> bool {
+impl ParentLease {
+    pub(crate) fn may_be_alive(&self, clock: &Clock) -> bool {
         match self {
-            Self::Kept(lease) => {
-                !lease.is_told_to_have_ended() && (lease.is_shared() || clock.now() < lease.deadline())
+            Self::RenewedLocally(lease) => {
+                !lease.is_reported_ended() && (lease.is_shared() || clock.now() < lease.deadline())
             }
-            Self::Unknown => true,
+            Self::RenewedElsewhere => true,
         }
     }
 
     /// Waits until this client has lost it and no other client can keep it alive. That may never be known.
-    pub(crate) async fn has_ended(&self, clock: &Clock) {
-        let Self::Kept(lease) = self else { return pending().await };
+    pub(crate) async fn wait_until_ended(&self, clock: &Clock) {
+        let Self::RenewedLocally(lease) = self else { return pending().await };
         while lease.is_held(clock) {
             // There may be no other task that reads the clock.
-            let left = lease.deadline().since(clock.now());
-            within(left, lease.lost().cancelled()).await;
+            let remaining = lease.deadline().since(clock.now());
+            with_timeout(remaining, lease.loss_token().cancelled()).await;
         }
-        if lease.is_shared() && !lease.is_told_to_have_ended() {
+        if lease.is_shared() && !lease.is_reported_ended() {
             pending().await
         }
     }
@@ -177,62 +177,62 @@ mod tests {
     use crate::clock::TimeSource;
 
     #[derive(Default)]
-    struct ByHand(AtomicU64);
+    struct ManualTime(AtomicU64);
 
-    impl TimeSource for Arc<ByHand> {
+    impl TimeSource for Arc<ManualTime> {
         fn boottime(&self) -> Duration {
             Duration::from_millis(self.0.load(Ordering::Relaxed))
         }
     }
 
-    fn lease_of_one_second(kind: LeaseKind) -> (HeldLease, Clock, Arc<ByHand>) {
-        let hand = Arc::new(ByHand::default());
-        let clock = Clock::new(Arc::new(hand.clone()));
+    fn one_second_lease(kind: LeaseKind) -> (HeldLease, Clock, Arc<ManualTime>) {
+        let time = Arc::new(ManualTime::default());
+        let clock = Clock::new(Arc::new(time.clone()));
         let ttl = Duration::from_secs(1);
-        (HeldLease::new(kind, "ab".into(), ttl, clock.now().after(ttl)), clock, hand)
+        (HeldLease::new(kind, "ab".into(), ttl, clock.now().after(ttl)), clock, time)
     }
 
     #[test]
-    fn it_is_lost_at_its_deadline_and_stays_lost() {
-        let (lease, clock, hand) = lease_of_one_second(LeaseKind::Own);
-        hand.0.store(999, Ordering::Relaxed);
+    fn lease_is_lost_at_deadline_and_stays_lost() {
+        let (lease, clock, time) = one_second_lease(LeaseKind::OwnLease);
+        time.0.store(999, Ordering::Relaxed);
         assert!(lease.is_held(&clock));
-        hand.0.store(1_000, Ordering::Relaxed);
+        time.0.store(1_000, Ordering::Relaxed);
         assert!(!lease.is_held(&clock));
-        assert!(lease.lost().is_cancelled());
+        assert!(lease.loss_token().is_cancelled());
         lease.extend(clock.now().after(Duration::from_secs(5)));
         assert!(!lease.is_held(&clock), "an answer after the loss revives nothing");
         assert_eq!(lease.loss(), Some(Loss::Expired));
     }
 
     #[test]
-    fn an_older_answer_never_shortens_it() {
-        let (lease, clock, hand) = lease_of_one_second(LeaseKind::Own);
+    fn stale_response_does_not_shorten_deadline() {
+        let (lease, clock, time) = one_second_lease(LeaseKind::OwnLease);
         let start = clock.now();
         lease.extend(start.after(Duration::from_millis(1_500)));
         lease.extend(start.after(Duration::from_millis(1_200)));
-        hand.0.store(1_400, Ordering::Relaxed);
+        time.0.store(1_400, Ordering::Relaxed);
         assert!(lease.is_held(&clock));
         assert_eq!(lease.deadline(), start.after(Duration::from_millis(1_500)));
     }
 
     #[test]
-    fn a_grant_that_is_older_than_a_forced_release_is_looked_at() {
-        let (lease, _, _) = lease_of_one_second(LeaseKind::Session);
-        let told = || lease.in_doubt.notified().now_or_never().is_some();
-        lease.forced(1);
-        assert!(told());
-        lease.granted_after(1);
-        assert!(!told());
-        lease.granted_after(0);
-        assert!(told());
+    fn grant_older_than_force_release_triggers_recheck() {
+        let (lease, _, _) = one_second_lease(LeaseKind::Session);
+        let recheck_requested = || lease.recheck_grants.notified().now_or_never().is_some();
+        lease.record_force_release_count(1);
+        assert!(recheck_requested());
+        lease.check_missed_force_releases(1);
+        assert!(!recheck_requested());
+        lease.check_missed_force_releases(0);
+        assert!(recheck_requested());
     }
 
     #[test]
-    fn the_first_reason_stays() {
-        let (lease, _, _) = lease_of_one_second(LeaseKind::Session);
-        lease.ended(LossReason::Expired);
-        lease.lose(Loss::Closed);
+    fn first_loss_reason_is_kept() {
+        let (lease, _, _) = one_second_lease(LeaseKind::Session);
+        lease.mark_ended(LossReason::Expired);
+        lease.mark_lost(Loss::Closed);
         assert_eq!(lease.loss(), Some(Loss::SessionEnded { reason: Some(LossReason::Expired) }));
     }
 }

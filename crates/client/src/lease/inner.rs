@@ -12,32 +12,32 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, Token};
 use crate::lease::background_releases::BackgroundReleases;
-use crate::lease::held_lease::UnderLease;
-use crate::lease::keeper::{Keeper, renewal_of};
-use crate::lease::retiring::Retiring;
-use crate::lease::returning::Returning;
-use crate::loss::{Loss, remembered};
+use crate::lease::held_lease::ParentLease;
+use crate::lease::in_flight_releases::InFlightReleases;
+use crate::lease::renewer::{Renewer, renewal_for};
+use crate::lease::shutdown_gate::ShutdownGate;
+use crate::loss::{Loss, known_reason};
 use crate::mode::GrantInfo;
-use crate::runtime::{sleep, within};
+use crate::runtime::{sleep, with_timeout};
 use crate::types::{LeaseClosed, Released, ReleasedLock, ValueSet};
 use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
-use crate::wire::instance::Instance;
+use crate::wire::request_ids::RequestIdAllocator;
 
 /// How long one try of a release or cancel in the background may take.
-pub(crate) const ERRAND_MAX: Duration = Duration::from_secs(60);
+pub(crate) const CLEANUP_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long it is tried in all. A cluster that is out of reach for a day is taken to be gone for good.
-pub(crate) const ERRANDS_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const CLEANUP_TOTAL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// The connection, and what the client keeps over it.
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) connection: Arc<Connection>,
-    pub(crate) instance: Instance,
-    pub(crate) keeper: Arc<Keeper>,
-    pub(crate) returning: Returning,
+    pub(crate) request_ids: RequestIdAllocator,
+    pub(crate) renewer: Arc<Renewer>,
+    pub(crate) in_flight_releases: InFlightReleases,
     pub(crate) background_releases: BackgroundReleases,
-    pub(crate) retiring: Retiring,
+    pub(crate) shutdown_gate: ShutdownGate,
 }
 
 /// The handles make their calls over the same connection.
@@ -51,38 +51,39 @@ impl Deref for Inner {
 
 /// The outcome of a renewal.
 #[derive(Debug)]
-pub(crate) enum Renewal {
+pub(crate) enum RenewalOutcome {
     /// The lease lives until this deadline at least, by the client's clock.
     Alive { deadline: Moment, ttl: Duration },
     /// The lease has ended.
-    Gone(v1::LossReason),
+    Ended(v1::LossReason),
 }
 
 impl Inner {
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
         let Connection { options, spawner, endpoints, stop, .. } = &*connection;
-        let keeper = Keeper::start(options, endpoints.clone(), spawner, stop);
-        let (instance, returning, retiring) = (Instance::new(), Returning::default(), Retiring::default());
+        let renewer = Renewer::start(options, endpoints.clone(), spawner, stop);
+        let (request_ids, in_flight_releases, shutdown_gate) =
+            (RequestIdAllocator::new(), InFlightReleases::default(), ShutdownGate::default());
         Arc::new(Self {
             connection,
-            instance,
-            keeper,
-            returning,
+            request_ids,
+            renewer,
+            in_flight_releases,
             background_releases: BackgroundReleases::default(),
-            retiring,
+            shutdown_gate,
         })
     }
 
-    pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<Renewal, Error> {
-        let request = v1::RenewRequest { leases: vec![renewal_of(lease, ttl_ms)], all_or_nothing: false };
+    pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<RenewalOutcome, Error> {
+        let request = v1::RenewRequest { leases: vec![renewal_for(lease, ttl_ms)], all_or_nothing: false };
         let reply = self.call(Operation::Renew(request), deadline).await?;
-        let Answer::Renew(answer) = &reply.answer else { return Err(Error::unexpected(&reply.answer)) };
-        let [renewed] = answer.leases.as_slice() else { return Err(Error::unexpected(&reply.answer)) };
+        let Answer::Renew(response) = &reply.answer else { return Err(Error::unexpected_response(&reply.answer)) };
+        let [renewed] = response.leases.as_slice() else { return Err(Error::unexpected_response(&reply.answer)) };
         if !renewed.alive {
-            return Ok(Renewal::Gone(renewed.reason()));
+            return Ok(RenewalOutcome::Ended(renewed.reason()));
         }
         let ttl = Duration::from_millis(renewed.ttl_ms);
-        Ok(Renewal::Alive { deadline: reply.sent.after(self.options.safe_span(ttl)), ttl })
+        Ok(RenewalOutcome::Alive { deadline: reply.sent_at.after(self.options.minus_drift(ttl)), ttl })
     }
 
     pub(crate) async fn release(
@@ -95,8 +96,8 @@ impl Inner {
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
         let request = v1::ReleaseRequest { namespace, name, token: token.0, ..Default::default() };
         let reply = self.call(Operation::Release(request), deadline).await?;
-        let Answer::Release(answer) = &reply.answer else { return Err(Error::unexpected(&reply.answer)) };
-        let (released, reason) = release_found(answer.released, answer.reason());
+        let Answer::Release(response) = &reply.answer else { return Err(Error::unexpected_response(&reply.answer)) };
+        let (released, reason) = release_outcome(response.released, response.reason());
         Ok(Released { released, reason })
     }
 
@@ -108,61 +109,63 @@ impl Inner {
         all_or_nothing: bool,
         deadline: Moment,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        let held = |(name, token): &(String, Token)| v1::HeldLock { name: name.clone(), token: token.0 };
+        let to_held_lock = |(name, token): &(String, Token)| v1::HeldLock { name: name.clone(), token: token.0 };
         let request = v1::ReleaseRequest {
             namespace: namespace.to_owned(),
-            locks: locks.iter().map(held).collect(),
+            locks: locks.iter().map(to_held_lock).collect(),
             all_or_nothing,
             ..Default::default()
         };
         let reply = self.call(Operation::Release(request), deadline).await?;
-        let Answer::Release(answer) = &reply.answer else { return Err(Error::unexpected(&reply.answer)) };
-        if answer.locks.len() != locks.len() {
-            return Err(Error::unexpected(&reply.answer));
+        let Answer::Release(response) = &reply.answer else { return Err(Error::unexpected_response(&reply.answer)) };
+        if response.locks.len() != locks.len() {
+            return Err(Error::unexpected_response(&reply.answer));
         }
-        let found = |((name, token), answer): (&(String, Token), &v1::ReleasedLock)| {
-            let (released, reason) = release_found(answer.released, answer.reason());
-            ReleasedLock { name: name.clone(), token: *token, released, reason, still_held: answer.still_held }
+        let to_result = |((name, token), response): (&(String, Token), &v1::ReleasedLock)| {
+            let (released, reason) = release_outcome(response.released, response.reason());
+            ReleasedLock { name: name.clone(), token: *token, released, reason, still_held: response.still_held }
         };
-        Ok(locks.iter().zip(&answer.locks).map(found).collect())
+        Ok(locks.iter().zip(&response.locks).map(to_result).collect())
     }
 
     /// Releases locks that are no longer used. It repeats this while their lease could keep them from others: a session
     /// lives on without them.
-    pub(crate) async fn give_back(&self, namespace: &str, grants: &[GrantInfo], under: &UnderLease) {
+    pub(crate) async fn release_with_retries(&self, namespace: &str, grants: &[GrantInfo], parent_lease: &ParentLease) {
         if grants.is_empty() {
             return;
         }
         let release = |deadline| self.release_grants(namespace, grants, deadline);
-        if let Err(error) = self.see_to_it(Some(under), release).await {
+        if let Err(error) = self.retry_while_lease_alive(Some(parent_lease), release).await {
             tracing::warn!(?grants, %error, "failed to release locks; they stay held until their lease expires");
         }
     }
 
     /// Repeats `ask` in the background while the lease under it may live. Returns the error after which it gave up.
-    pub(crate) async fn see_to_it<T, F>(
+    pub(crate) async fn retry_while_lease_alive<T, F>(
         &self,
-        under: Option<&UnderLease>,
-        ask: impl Fn(Moment) -> F,
+        parent_lease: Option<&ParentLease>,
+        call: impl Fn(Moment) -> F,
     ) -> Result<(), Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let trying = async {
+        let retry_loop = async {
             let mut backoff = Backoff::new();
             loop {
-                let Err(error) = ask(self.clock.now().after(ERRAND_MAX)).await else { return Ok(()) };
-                if !self.may_try_again(&error) || !under.is_some_and(|under| under.may_live(&self.clock)) {
+                let Err(error) = call(self.clock.now().after(CLEANUP_ATTEMPT_TIMEOUT)).await else { return Ok(()) };
+                if !self.should_retry(&error)
+                    || !parent_lease.is_some_and(|parent_lease| parent_lease.may_be_alive(&self.clock))
+                {
                     return Err(error);
                 }
-                sleep(backoff.step()).await;
+                sleep(backoff.next_delay()).await;
             }
         };
-        within(ERRANDS_MAX, trying).await.unwrap_or(Ok(()))
+        with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await.unwrap_or(Ok(()))
     }
 
     /// Returns whether a request in the background is worth another try after this error.
-    pub(crate) fn may_try_again(&self, error: &Error) -> bool {
+    pub(crate) fn should_retry(&self, error: &Error) -> bool {
         error.is_retryable() && !self.stop.is_cancelled()
     }
 
@@ -186,8 +189,10 @@ impl Inner {
         let request = v1::CloseLeaseRequest { lease: lease.0.clone() };
         let reply = self.call(Operation::CloseLease(request), deadline).await?;
         match reply.answer {
-            Answer::CloseLease(answer) => Ok(LeaseClosed { closed: answer.closed, grants_ended: answer.grants_ended }),
-            other => Err(Error::unexpected(&other)),
+            Answer::CloseLease(response) => {
+                Ok(LeaseClosed { closed: response.closed, grants_ended: response.grants_ended })
+            }
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -199,11 +204,11 @@ impl Inner {
     ) -> Result<(Duration, Moment), Error> {
         let reply = self.call(Operation::OpenSession(request), deadline).await?;
         match reply.answer {
-            Answer::OpenSession(answer) => {
-                let ttl = Duration::from_millis(answer.ttl_ms);
-                Ok((ttl, reply.sent.after(self.options.safe_span(ttl))))
+            Answer::OpenSession(response) => {
+                let ttl = Duration::from_millis(response.ttl_ms);
+                Ok((ttl, reply.sent_at.after(self.options.minus_drift(ttl))))
             }
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -211,8 +216,8 @@ impl Inner {
         let request = v1::GetSessionRequest { session: session.0.clone(), stale: false };
         let reply = self.call(Operation::GetSession(request), self.call_deadline()).await?;
         match reply.answer {
-            Answer::GetSession(answer) => Ok(answer),
-            other => Err(Error::unexpected(&other)),
+            Answer::GetSession(response) => Ok(response),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -221,7 +226,7 @@ impl Inner {
         let reply = self.call(Operation::Get(request), self.call_deadline()).await?;
         match reply.answer {
             Answer::Get(v1::GetResponse { lock: Some(lock) }) => Ok(lock),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
@@ -235,34 +240,34 @@ impl Inner {
         let request = v1::CheckTokenRequest { namespace, name, token: token.0, stale: false };
         let reply = self.call(Operation::CheckToken(request), self.call_deadline()).await?;
         match reply.answer {
-            Answer::CheckToken(answer) => Ok(answer),
-            other => Err(Error::unexpected(&other)),
+            Answer::CheckToken(response) => Ok(response),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 
     /// Returns how a grant was lost, if it was. It asks until there is an answer: meanwhile, the holder's own clock
     /// ends the lease in time.
-    pub(crate) async fn look_for_loss(&self, namespace: &str, name: &str, token: Token) -> Option<Loss> {
-        let checked = Self::persist(|| self.check_token(namespace, name, token)).await;
+    pub(crate) async fn check_for_loss(&self, namespace: &str, name: &str, token: Token) -> Option<Loss> {
+        let checked = Self::retry_until_ok(|| self.check_token(namespace, name, token)).await;
         if checked.current {
             return None;
         }
         let lost = checked.loss.filter(|loss| loss.token == token.0).unwrap_or_default();
-        Some(Loss::of_grant(lost.reason(), &lost.note))
+        Some(Loss::from_reason(lost.reason(), &lost.note))
     }
 
     /// Asks until there is an answer.
-    pub(crate) async fn persist<T, F>(ask: impl Fn() -> F) -> T
+    pub(crate) async fn retry_until_ok<T, F>(call: impl Fn() -> F) -> T
     where
         F: Future<Output = Result<T, Error>>,
     {
         let mut backoff = Backoff::new();
         loop {
-            match ask().await {
-                Ok(answer) => return answer,
+            match call().await {
+                Ok(response) => return response,
                 Err(error) => tracing::debug!(%error, "retrying a read"),
             }
-            sleep(backoff.step()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 
@@ -278,12 +283,12 @@ impl Inner {
         let request = v1::SetValueRequest { namespace, name, token: token.0, version, value };
         let reply = self.call(Operation::SetValue(request), self.call_deadline()).await?;
         match reply.answer {
-            Answer::SetValue(answer) => Ok(answer.into()),
-            other => Err(Error::unexpected(&other)),
+            Answer::SetValue(response) => Ok(response.into()),
+            other => Err(Error::unexpected_response(&other)),
         }
     }
 }
 
-fn release_found(released: bool, reason: v1::LossReason) -> (bool, Option<v1::LossReason>) {
-    (released, if released { None } else { remembered(reason) })
+fn release_outcome(released: bool, reason: v1::LossReason) -> (bool, Option<v1::LossReason>) {
+    (released, if released { None } else { known_reason(reason) })
 }

@@ -5,11 +5,11 @@
 
 pub(crate) mod background_releases;
 pub(crate) mod client_core;
+pub(crate) mod guard_core;
 pub(crate) mod held_grants;
 pub(crate) mod held_lease;
-pub(crate) mod hold;
+pub(crate) mod in_flight_releases;
 pub(crate) mod inner;
-pub(crate) mod keeper;
-pub(crate) mod retiring;
-pub(crate) mod returning;
+pub(crate) mod renewer;
 pub(crate) mod session;
+pub(crate) mod shutdown_gate;

@@ -5,35 +5,35 @@ use std::time::Duration;
 use leasehold_platform::random;
 use rand::Rng;
 
-const FIRST: Duration = Duration::from_millis(20);
-const LAST: Duration = Duration::from_secs(1);
+const DELAY_MIN: Duration = Duration::from_millis(20);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The pause doubles from 20 ms to 1 s. Each one is drawn from the upper half of its span.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    next: Duration,
+    base_delay: Duration,
 }
 
 impl Backoff {
     pub(crate) fn new() -> Self {
-        Self { next: FIRST }
+        Self { base_delay: DELAY_MIN }
     }
 
     pub(crate) fn reset(&mut self) {
-        self.next = FIRST;
+        self.base_delay = DELAY_MIN;
     }
 
     /// Returns how long to wait now.
-    pub(crate) fn step(&mut self) -> Duration {
-        let span = self.next;
-        self.next = (span * 2).min(LAST);
-        jitter(span)
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        let delay = self.base_delay;
+        self.base_delay = (delay * 2).min(DELAY_MAX);
+        jitter(delay)
     }
 }
 
 /// Returns a random span between half of `span` and all of it.
-pub(crate) fn jitter(span: Duration) -> Duration {
-    span.mul_f64(random::rng().random_range(0.5..=1.0))
+pub(crate) fn jitter(delay: Duration) -> Duration {
+    delay.mul_f64(random::rng().random_range(0.5..=1.0))
 }
 
 #[cfg(test)]
@@ -41,13 +41,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grows_to_its_bound_and_starts_again() {
+    fn backoff_grows_to_max_and_resets() {
         let mut backoff = Backoff::new();
         for _ in 0..20 {
-            assert!(backoff.step() <= LAST);
+            assert!(backoff.next_delay() <= DELAY_MAX);
         }
-        assert!(backoff.step() >= LAST / 2);
+        assert!(backoff.next_delay() >= DELAY_MAX / 2);
         backoff.reset();
-        assert!(backoff.step() <= FIRST);
+        assert!(backoff.next_delay() <= DELAY_MIN);
     }
 }

@@ -8,21 +8,21 @@ use leasehold_proto::v1::operation::Operation;
 
 use crate::clock::Moment;
 use crate::error::Error;
-use crate::runtime::{sleep, within};
-use crate::wire::attempts::Attempts;
+use crate::runtime::{sleep, with_timeout};
+use crate::wire::attempts::AttemptTracker;
 use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
-use crate::wire::stream::Broken;
-use crate::wire::verdict::{Retry, Verdict};
+use crate::wire::retry_decision::{RetryDecision, RetryableError};
+use crate::wire::stream::StreamError;
 
 /// An operation without an answer is sent again to another endpoint after this time. The time doubles with each send,
 /// so that a cluster that is merely slow gets to answer.
-pub(crate) const RESEND_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const INITIAL_RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of the attempt after one that a node failed after `elapsed`. A node gives up just before the
 /// timeout of an attempt, so between distant sites every attempt with the first timeout could fail.
 pub(crate) fn timeout_after_error(timeout: Duration, elapsed: Duration) -> Duration {
-    if elapsed >= RESEND_AFTER / 2 { timeout.max(2 * RESEND_AFTER) } else { timeout }
+    if elapsed >= INITIAL_RESEND_TIMEOUT / 2 { timeout.max(2 * INITIAL_RESEND_TIMEOUT) } else { timeout }
 }
 
 /// An answer, with the time from which its spans count.
@@ -30,67 +30,77 @@ pub(crate) fn timeout_after_error(timeout: Duration, elapsed: Duration) -> Durat
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// When the send that got the answer went out.
-    pub(crate) sent: Moment,
+    pub(crate) sent_at: Moment,
 }
 
 /// The trouble that one request has met. It decides what the caller hears when the time is up.
 #[derive(Debug)]
-pub(crate) struct Troubles {
-    pub(crate) attempts: Attempts,
+pub(crate) struct RetryState {
+    pub(crate) attempts: AttemptTracker,
     backoff: Backoff,
-    last: Option<String>,
+    last_error: Option<String>,
     /// The endpoint that failed last.
-    pub(crate) avoid: Option<usize>,
+    pub(crate) last_failed_endpoint: Option<usize>,
 }
 
-impl Troubles {
-    pub(crate) fn new(writes: bool) -> Self {
-        Self { attempts: Attempts::new(writes), backoff: Backoff::new(), last: None, avoid: None }
+impl RetryState {
+    pub(crate) fn new(is_write: bool) -> Self {
+        Self {
+            attempts: AttemptTracker::new(is_write),
+            backoff: Backoff::new(),
+            last_error: None,
+            last_failed_endpoint: None,
+        }
     }
 
     /// Notes a send that failed. Returns how long to wait before the next one.
-    pub(crate) fn note(&mut self, endpoint: usize, may_have_happened: bool, message: String) -> Duration {
-        if may_have_happened {
-            self.attempts.record_unknown(&message);
+    pub(crate) fn record_failure(&mut self, endpoint: usize, outcome_unknown: bool, message: String) -> Duration {
+        if outcome_unknown {
+            self.attempts.record_unknown_outcome(&message);
         }
-        let first_here = self.avoid != Some(endpoint);
-        let first_of_all = self.last.is_none();
-        self.avoid = Some(endpoint);
-        self.last = Some(message);
+        let is_other_endpoint = self.last_failed_endpoint != Some(endpoint);
+        let is_first_failure = self.last_error.is_none();
+        self.last_failed_endpoint = Some(endpoint);
+        self.last_error = Some(message);
         // The first move to another node needs no pause.
-        if first_of_all && first_here { Duration::ZERO } else { self.backoff.step() }
+        if is_first_failure && is_other_endpoint { Duration::ZERO } else { self.backoff.next_delay() }
     }
 
     /// The same for an error that a node returned.
-    pub(crate) fn note_retry(&mut self, connection: &Connection, endpoint: usize, retry: Retry) -> Duration {
-        if retry.may_have_happened {
+    pub(crate) fn record_retryable_error(
+        &mut self,
+        connection: &Connection,
+        endpoint: usize,
+        retry: RetryableError,
+    ) -> Duration {
+        if retry.outcome_unknown {
             // The node's message describes only its own attempt.
             let address = connection.endpoints.address(endpoint);
-            self.attempts.record_unknown(&format!("{address} did not complete the request ({})", retry.reason));
+            self.attempts.record_unknown_outcome(&format!("{address} did not complete the request ({})", retry.reason));
         }
-        self.note(endpoint, false, retry.message).max(retry.after)
+        self.record_failure(endpoint, false, retry.message).max(retry.retry_after)
     }
 
     /// Starts anew after a time without trouble.
-    pub(crate) fn recovered(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.backoff.reset();
-        self.avoid = None;
+        self.last_failed_endpoint = None;
     }
 
     /// Returns the error for a caller whose time is up.
-    pub(crate) fn out_of_time(&self, connection: &Connection) -> Error {
-        if connection.stop.is_cancelled() && !self.attempts.is_in_doubt() {
+    pub(crate) fn timeout_error(&self, connection: &Connection) -> Error {
+        if connection.stop.is_cancelled() && !self.attempts.is_outcome_unknown() {
             return Error::Closed;
         }
-        let message = self.last.clone().unwrap_or_else(|| connection.endpoints.problems());
-        self.attempts.exhausted(message)
+        let message = self.last_error.clone().unwrap_or_else(|| connection.endpoints.describe_errors());
+        self.attempts.exhausted_error(message)
     }
 }
 
 impl Connection {
     /// Sends `operation` until it is answered, and until `deadline` at most. It must be safe to send it twice.
     pub(crate) async fn call(&self, operation: Operation, deadline: Moment) -> Result<Reply, Error> {
-        let writes = !matches!(
+        let is_write = !matches!(
             operation,
             Operation::Get(_)
                 | Operation::List(_)
@@ -98,57 +108,61 @@ impl Connection {
                 | Operation::GetSession(_)
                 | Operation::ListSessions(_)
         );
-        let mut troubles = Troubles::new(writes);
-        let mut patience = RESEND_AFTER;
+        let mut retry_state = RetryState::new(is_write);
+        let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
         loop {
-            let left = self.left_until(deadline);
+            let remaining = self.time_until(deadline);
             let stream = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Err(troubles.out_of_time(self)),
-                stream = self.endpoints.stream(troubles.avoid, left) => stream,
+                () = self.stop.cancelled() => return Err(retry_state.timeout_error(self)),
+                stream = self.endpoints.wait_for_stream(retry_state.last_failed_endpoint, remaining) => stream,
             };
-            let Some(stream) = stream.filter(|_| !left.is_zero()) else {
-                return Err(troubles.out_of_time(self));
+            let Some(stream) = stream.filter(|_| !remaining.is_zero()) else {
+                return Err(retry_state.timeout_error(self));
             };
-            let sent = self.clock.now();
+            let sent_at = self.clock.now();
             // The node says that it cannot do it before this client sends it elsewhere. So nothing is in doubt.
-            let limit = patience.min(left);
-            let answered = within(limit, stream.call(operation.clone(), millis(limit))).await;
-            let pause = match answered {
-                Some(Ok(Answer::Error(error))) => match Verdict::from(error) {
-                    Verdict::Final(rejection) => return Err(troubles.attempts.rejected(rejection)),
-                    Verdict::Again(retry) => {
+            let timeout = resend_timeout.min(remaining);
+            let result = with_timeout(timeout, stream.call(operation.clone(), ceil_millis(timeout))).await;
+            let pause = match result {
+                Some(Ok(Answer::Error(error))) => match RetryDecision::from(error) {
+                    RetryDecision::Fail(rejection) => return Err(retry_state.attempts.rejection_error(rejection)),
+                    RetryDecision::Retry(retry) => {
                         self.endpoints.demote(stream.endpoint);
-                        patience = timeout_after_error(patience, self.clock.now().since(sent));
-                        troubles.note_retry(self, stream.endpoint, retry)
+                        resend_timeout = timeout_after_error(resend_timeout, self.clock.now().since(sent_at));
+                        retry_state.record_retryable_error(self, stream.endpoint, retry)
                     }
                 },
-                Some(Ok(answer)) => return Ok(Reply { answer: troubles.attempts.resolve(&operation, answer)?, sent }),
-                Some(Err(broken)) => {
-                    troubles.note(stream.endpoint, broken == Broken::Ended, self.broken_text(stream.endpoint))
+                Some(Ok(answer)) => {
+                    return Ok(Reply { answer: retry_state.attempts.reconcile_response(&operation, answer)?, sent_at });
                 }
+                Some(Err(stream_error)) => retry_state.record_failure(
+                    stream.endpoint,
+                    stream_error == StreamError::Closed,
+                    self.connection_lost_message(stream.endpoint),
+                ),
                 None => {
                     self.endpoints.demote(stream.endpoint);
-                    patience *= 2;
-                    troubles.note(stream.endpoint, true, self.silence_text(stream.endpoint));
+                    resend_timeout *= 2;
+                    retry_state.record_failure(stream.endpoint, true, self.timeout_message(stream.endpoint));
                     Duration::ZERO
                 }
             };
-            sleep(pause.min(self.left_until(deadline))).await;
+            sleep(pause.min(self.time_until(deadline))).await;
         }
     }
 
-    pub(crate) fn broken_text(&self, endpoint: usize) -> String {
-        let why = self.endpoints.problem(endpoint).map_or(String::new(), |problem| format!(": {problem}"));
+    pub(crate) fn connection_lost_message(&self, endpoint: usize) -> String {
+        let why = self.endpoints.last_error(endpoint).map_or(String::new(), |problem| format!(": {problem}"));
         format!("the connection to {} was lost{why}", self.endpoints.address(endpoint))
     }
 
-    pub(crate) fn silence_text(&self, endpoint: usize) -> String {
+    pub(crate) fn timeout_message(&self, endpoint: usize) -> String {
         format!("timed out waiting for {}", self.endpoints.address(endpoint))
     }
 }
 
 /// Returns whole milliseconds. They are rounded up, because zero has another meaning.
-pub(crate) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1)
+pub(crate) fn ceil_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1)
 }

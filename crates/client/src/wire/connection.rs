@@ -22,11 +22,11 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn start(options: ClientOptions) -> Arc<Self> {
-        Self::over(options, Endpoints::start)
+        Self::with_endpoints(options, Endpoints::start)
     }
 
     /// Starts with the endpoints that `connect` makes.
-    pub(crate) fn over(
+    pub(crate) fn with_endpoints(
         options: ClientOptions,
         connect: impl FnOnce(&ClientOptions, &Spawner, &CancellationToken) -> Arc<Endpoints>,
     ) -> Arc<Self> {
@@ -37,7 +37,7 @@ impl Connection {
         Arc::new(Self { options, clock, spawner, endpoints, stop })
     }
 
-    pub(crate) fn left_until(&self, deadline: Moment) -> Duration {
+    pub(crate) fn time_until(&self, deadline: Moment) -> Duration {
         deadline.since(self.clock.now())
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use leasehold_platform::net::NamedChannel;
+use leasehold_platform::net::AuthChannel;
 use leasehold_platform::random;
 use parking_lot::Mutex;
 use rand::Rng;
@@ -19,9 +19,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::options::ClientOptions;
-use crate::runtime::{Spawner, within};
+use crate::runtime::{Spawner, with_timeout};
 use crate::wire::discovery;
-use crate::wire::failure;
+use crate::wire::error_messages;
 use crate::wire::leader;
 use crate::wire::link;
 use crate::wire::pinned::{self, PinnedConnector};
@@ -29,59 +29,59 @@ use crate::wire::stream::Stream;
 
 /// After so many answers in a row that come from no node, an endpoint counts as something else. One is not enough: a
 /// proxy may answer for a node that is just starting.
-const STRANGERS_MAX: u32 = 5;
+const PERMANENT_FAILURES_MAX: u32 = 5;
 /// The most endpoints that are learnt. A cluster has a handful of nodes.
-const LEARNT_MAX: usize = 16;
+const DISCOVERED_ENDPOINTS_MAX: usize = 16;
 /// The most connections to single IP addresses of host names.
-const PINNED_MAX: usize = 8;
+const PINNED_ENDPOINTS_MAX: usize = 8;
 
 /// The endpoints, and which of them can be used now.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
     /// The endpoints in the options, then room for pinned ones, then room for those that are learnt.
-    slots: Vec<Slot>,
+    slots: Vec<EndpointSlot>,
     /// The number of endpoints in the options.
-    listed: usize,
+    listed_count: usize,
     /// The index of the first learnt slot.
-    configured: usize,
+    discovered_start: usize,
     /// No slot from this one on was ever taken.
-    end: AtomicUsize,
+    slots_end: AtomicUsize,
     /// The first endpoint to use. It is random, so the clients spread over the nodes.
     start: usize,
     /// Counts the changes of all slots.
     changes: watch::Sender<u64>,
     /// The cluster of the configured endpoints, once a node has told it.
-    cluster: Mutex<Option<String>>,
+    cluster_id: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
-struct Slot(Mutex<SlotState>);
+struct EndpointSlot(Mutex<EndpointState>);
 
 #[derive(Debug, Default)]
-struct SlotState {
+struct EndpointState {
     /// Empty if the slot is free.
     address: String,
     /// The IP address of a pinned endpoint.
     ip: Option<IpAddr>,
-    live: Option<Live>,
+    live: Option<LiveStream>,
     /// The role that the node reported last on this stream.
     is_leader: Option<bool>,
     /// Why there is no stream.
-    problem: Option<String>,
+    last_error: Option<String>,
     /// How often in a row something else than a node has answered.
-    strangers: u32,
+    permanent_failures: u32,
     /// Whether it failed a call since another one did. Then others are used first.
     demoted: bool,
     /// Ends the task of a learnt endpoint.
-    forgotten: CancellationToken,
+    stop_task: CancellationToken,
 }
 
 /// A stream, and the connection that it runs on.
 #[derive(Debug, Clone)]
-pub(crate) struct Live {
+pub(crate) struct LiveStream {
     pub(crate) stream: Arc<Stream>,
     /// None in tests without a network.
-    pub(crate) channel: Option<NamedChannel>,
+    pub(crate) channel: Option<AuthChannel>,
 }
 
 impl Endpoints {
@@ -90,16 +90,17 @@ impl Endpoints {
         assert!(!options.endpoints.is_empty(), "options were validated");
         let has_names = options.endpoints.iter().any(|address| pinned::is_host_name(address));
         let start = random::rng().random_range(0..options.endpoints.len());
-        let endpoints = Arc::new(Self::of(&options.endpoints, if has_names { PINNED_MAX } else { 0 }, start));
-        for index in 0..endpoints.listed {
-            spawner.spawn(link::keep_open(endpoints.clone(), index, options.clone(), stop.clone()));
+        let endpoints =
+            Arc::new(Self::new(&options.endpoints, if has_names { PINNED_ENDPOINTS_MAX } else { 0 }, start));
+        for index in 0..endpoints.listed_count {
+            spawner.spawn(link::maintain_stream(endpoints.clone(), index, options.clone(), stop.clone()));
         }
         let pinned = PinnedConnector::new(endpoints.clone(), options.clone(), spawner.clone(), stop.clone());
         if has_names {
             spawner.spawn(pinned.clone().connect_on_failure());
         }
-        if endpoints.configured > 1 && options.dialer.prefers_leader() {
-            spawner.spawn(leader::follow(endpoints.clone(), pinned, options.namespace.clone(), stop.clone()));
+        if endpoints.discovered_start > 1 && options.dialer.prefers_leader() {
+            spawner.spawn(leader::track_leader(endpoints.clone(), pinned, options.namespace.clone(), stop.clone()));
         }
         if options.dialer.takes_learnt_addresses() {
             spawner.spawn(discovery::run(endpoints.clone(), options.clone(), spawner.clone(), stop.clone()));
@@ -107,78 +108,100 @@ impl Endpoints {
         endpoints
     }
 
-    pub(crate) fn of(listed: &[String], pinned_max: usize, start: usize) -> Self {
-        let slot = |address: &String| Slot(Mutex::new(SlotState { address: address.clone(), ..SlotState::default() }));
-        let room = std::iter::repeat_with(Slot::default).take(pinned_max + LEARNT_MAX);
-        let slots = listed.iter().map(slot).chain(room).collect();
-        let (listed, configured) = (listed.len(), listed.len() + pinned_max);
-        let end = AtomicUsize::new(configured);
-        Self { slots, listed, configured, end, start, changes: watch::Sender::new(0), cluster: Mutex::default() }
+    pub(crate) fn new(listed_count: &[String], pinned_max: usize, start: usize) -> Self {
+        let slot = |address: &String| {
+            EndpointSlot(Mutex::new(EndpointState { address: address.clone(), ..EndpointState::default() }))
+        };
+        let spare_slots = std::iter::repeat_with(EndpointSlot::default).take(pinned_max + DISCOVERED_ENDPOINTS_MAX);
+        let slots = listed_count.iter().map(slot).chain(spare_slots).collect();
+        let (listed_count, discovered_start) = (listed_count.len(), listed_count.len() + pinned_max);
+        let slots_end = AtomicUsize::new(discovered_start);
+        Self {
+            slots,
+            listed_count,
+            discovered_start,
+            slots_end,
+            start,
+            changes: watch::Sender::new(0),
+            cluster_id: Mutex::default(),
+        }
     }
 
     /// One endpoint with a stream that is already there.
     #[cfg(any(test, fuzzing))]
-    pub(crate) fn of_one(stream: Arc<Stream>) -> Arc<Self> {
-        let endpoints = Self::of(&[String::new()], 0, 0);
-        endpoints.opened(0, Live { stream, channel: None });
+    pub(crate) fn from_stream(stream: Arc<Stream>) -> Arc<Self> {
+        let endpoints = Self::new(&[String::new()], 0, 0);
+        endpoints.record_connected(0, LiveStream { stream, channel: None });
         Arc::new(endpoints)
     }
 
     /// Returns a live stream. Configured endpoints come before learnt ones, and demoted ones after both. It takes the
     /// endpoint to `avoid` only if there is no other.
     pub(crate) fn pick(&self, avoid: Option<usize>) -> Option<Arc<Stream>> {
-        self.pick_another(&BTreeSet::new(), avoid)
+        self.pick_excluding(&BTreeSet::new(), avoid)
     }
 
     /// Does the same without these endpoints.
-    pub(crate) fn pick_another(&self, than: &BTreeSet<usize>, avoid: Option<usize>) -> Option<Arc<Stream>> {
-        self.best(self.all().filter(|index| !than.contains(index)), avoid, |live| live.stream.clone())
+    pub(crate) fn pick_excluding(&self, excluded: &BTreeSet<usize>, avoid: Option<usize>) -> Option<Arc<Stream>> {
+        self.select_best(self.all_indices().filter(|index| !excluded.contains(index)), avoid, |live| {
+            live.stream.clone()
+        })
     }
 
-    fn all(&self) -> Range<usize> {
-        0..self.end.load(Ordering::Relaxed)
+    fn all_indices(&self) -> Range<usize> {
+        0..self.slots_end.load(Ordering::Relaxed)
     }
 
-    fn best<T>(
+    fn select_best<T>(
         &self,
-        among: impl Iterator<Item = usize>,
+        candidates: impl Iterator<Item = usize>,
         avoid: Option<usize>,
-        take: impl Fn(&Live) -> T,
+        extract: impl Fn(&LiveStream) -> T,
     ) -> Option<T> {
         let mut best = None;
-        for index in among {
+        for index in candidates {
             let slot = self.slots[index].0.lock();
             let Some(live) = &slot.live else { continue };
             let is_leader = slot.is_leader == Some(true);
-            let rank = (Some(index) == avoid, slot.demoted, self.is_learnt(index), !is_leader, self.place(index));
+            let rank = (
+                Some(index) == avoid,
+                slot.demoted,
+                self.is_discovered(index),
+                !is_leader,
+                self.preference_rank(index),
+            );
             if best.as_ref().is_none_or(|(other, _)| rank < *other) {
-                best = Some((rank, take(live)));
+                best = Some((rank, extract(live)));
             }
         }
-        best.map(|(_, taken)| taken)
+        best.map(|(_, value)| value)
     }
 
     /// The place of an endpoint in the order in which this client uses them.
-    fn place(&self, index: usize) -> usize {
+    fn preference_rank(&self, index: usize) -> usize {
         if self.is_pinned(index) {
             return index;
         }
-        let (first, count) = if self.is_learnt(index) { (self.configured, LEARNT_MAX) } else { (0, self.listed) };
+        let (first, count) = if self.is_discovered(index) {
+            (self.discovered_start, DISCOVERED_ENDPOINTS_MAX)
+        } else {
+            (0, self.listed_count)
+        };
         first + (index - first + count - self.start % count) % count
     }
 
     fn is_pinned(&self, index: usize) -> bool {
-        (self.listed..self.configured).contains(&index)
+        (self.listed_count..self.discovered_start).contains(&index)
     }
 
     /// Returns the endpoint that gets new operations.
-    pub(crate) fn in_use(&self) -> Option<usize> {
-        self.best(self.all(), None, |live| live.stream.endpoint)
+    pub(crate) fn active_endpoint(&self) -> Option<usize> {
+        self.select_best(self.all_indices(), None, |live| live.stream.endpoint)
     }
 
     /// Returns whether the node in use is the leader, or `None` if it has not reported its role.
-    pub(crate) fn uses_leader(&self) -> Option<bool> {
-        self.slots[self.in_use()?].0.lock().is_leader
+    pub(crate) fn is_active_endpoint_leader(&self) -> Option<bool> {
+        self.slots[self.active_endpoint()?].0.lock().is_leader
     }
 
     /// Records the role in a node's response. A node that newly reports leadership is no longer demoted.
@@ -194,8 +217,8 @@ impl Endpoints {
 
     /// Forgets the roles of the configured nodes that are not in use, and pings them to learn their current ones.
     pub(crate) fn probe_roles(&self, namespace: &str) {
-        let in_use = self.in_use();
-        for index in (0..self.configured).filter(|index| Some(*index) != in_use) {
+        let active_endpoint = self.active_endpoint();
+        for index in (0..self.discovered_start).filter(|index| Some(*index) != active_endpoint) {
             let mut slot = self.slots[index].0.lock();
             slot.is_leader = None;
             if let Some(live) = &slot.live {
@@ -206,37 +229,40 @@ impl Endpoints {
 
     /// Returns whether every listed endpoint has completed a connection attempt.
     pub(crate) fn all_listed_tried(&self) -> bool {
-        self.slots[..self.listed]
+        self.slots[..self.listed_count]
             .iter()
             .map(|slot| slot.0.lock())
-            .all(|slot| slot.live.is_some() || slot.problem.is_some())
+            .all(|slot| slot.live.is_some() || slot.last_error.is_some())
     }
 
     /// Reserves a slot for one IP address of `address`, until [`Endpoints::free`]. Returns `None` if the IP address
     /// already has one, or if none is free.
     pub(crate) fn pin(&self, address: &str, ip: IpAddr) -> Option<usize> {
-        let mut slots: Vec<_> = self.slots[self.listed..self.configured].iter().map(|slot| slot.0.lock()).collect();
+        let mut slots: Vec<_> =
+            self.slots[self.listed_count..self.discovered_start].iter().map(|slot| slot.0.lock()).collect();
         if slots.iter().any(|slot| slot.ip == Some(ip) && slot.address == address) {
             return None;
         }
         let free = slots.iter().position(|slot| slot.address.is_empty())?;
-        *slots[free] = SlotState { address: address.to_owned(), ip: Some(ip), ..SlotState::default() };
-        Some(self.listed + free)
+        *slots[free] = EndpointState { address: address.to_owned(), ip: Some(ip), ..EndpointState::default() };
+        Some(self.listed_count + free)
     }
 
-    pub(crate) fn is_learnt(&self, index: usize) -> bool {
-        index >= self.configured
+    pub(crate) fn is_discovered(&self, index: usize) -> bool {
+        index >= self.discovered_start
     }
 
     /// Returns the endpoint to ask for the state of the cluster, with its connection. A configured one comes first even
     /// if it was demoted: its answer may show that it serves again.
-    pub(crate) fn to_ask(&self) -> Option<(usize, NamedChannel)> {
-        let take = |live: &Live| Some((live.stream.endpoint, live.channel.clone()?));
-        self.best(0..self.configured, None, take).or_else(|| self.best(self.all(), None, take)).flatten()
+    pub(crate) fn pick_for_discovery(&self) -> Option<(usize, AuthChannel)> {
+        let extract = |live: &LiveStream| Some((live.stream.endpoint, live.channel.clone()?));
+        self.select_best(0..self.discovered_start, None, extract)
+            .or_else(|| self.select_best(self.all_indices(), None, extract))
+            .flatten()
     }
 
     /// Returns whether an endpoint among these has a stream and was not demoted.
-    fn serves(&self, mut indices: impl Iterator<Item = usize>) -> bool {
+    fn is_any_available(&self, mut indices: impl Iterator<Item = usize>) -> bool {
         indices.any(|index| {
             let state = self.slots[index].0.lock();
             state.live.is_some() && !state.demoted
@@ -244,44 +270,45 @@ impl Endpoints {
     }
 
     /// Returns whether learnt endpoints can be left alone.
-    pub(crate) fn configured_serve(&self) -> bool {
-        self.serves(0..self.configured)
+    pub(crate) fn has_available_configured(&self) -> bool {
+        self.is_any_available(0..self.discovered_start)
     }
 
     /// Returns whether there is a stream to a learnt endpoint.
-    pub(crate) fn learnt_live(&self) -> bool {
-        (self.configured..self.slots.len()).any(|index| self.slots[index].0.lock().live.is_some())
+    pub(crate) fn has_connected_discovered(&self) -> bool {
+        (self.discovered_start..self.slots.len()).any(|index| self.slots[index].0.lock().live.is_some())
     }
 
     /// Returns whether no endpoint serves, so that another one is needed.
-    pub(crate) fn none_serves(&self) -> bool {
-        !self.serves(self.all())
+    pub(crate) fn is_none_available(&self) -> bool {
+        !self.is_any_available(self.all_indices())
     }
 
     /// Waits until something is true of the endpoints.
-    pub(crate) async fn until(&self, is_true: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
         // This cannot fail, because `self` has the sender.
-        let _ = self.changes.subscribe().wait_for(|_| is_true(self)).await;
+        let _ = self.changes.subscribe().wait_for(|_| condition(self)).await;
     }
 
     /// Returns how many learnt endpoints this client tries before this one.
-    pub(crate) fn learnt_before(&self, endpoint: usize) -> u32 {
-        let known = (self.configured..self.slots.len()).filter(|index| !self.slots[*index].0.lock().address.is_empty());
-        known.map(|index| u32::from(self.place(index) < self.place(endpoint))).sum()
+    pub(crate) fn discovered_rank(&self, endpoint: usize) -> u32 {
+        let known =
+            (self.discovered_start..self.slots.len()).filter(|index| !self.slots[*index].0.lock().address.is_empty());
+        known.map(|index| u32::from(self.preference_rank(index) < self.preference_rank(endpoint))).sum()
     }
 
     /// Does the same as [`Endpoints::pick`], but waits for a stream, for `bound` at most.
-    pub(crate) async fn stream(&self, avoid: Option<usize>, bound: Duration) -> Option<Arc<Stream>> {
+    pub(crate) async fn wait_for_stream(&self, avoid: Option<usize>, timeout: Duration) -> Option<Arc<Stream>> {
         if let Some(stream) = self.pick(avoid) {
             return Some(stream);
         }
         let mut changes = self.changes.subscribe();
-        within(bound, async move {
+        with_timeout(timeout, async move {
             loop {
                 if let Some(stream) = self.pick(avoid) {
                     return Some(stream);
                 }
-                if self.all_are_strangers() {
+                if self.have_all_failed_permanently() {
                     return None;
                 }
                 if changes.changed().await.is_err() {
@@ -294,21 +321,21 @@ impl Endpoints {
     }
 
     /// Returns whether all of them are something else than nodes. Waiting does not change that.
-    fn all_are_strangers(&self) -> bool {
-        self.all().map(|index| self.slots[index].0.lock()).all(|slot| {
+    fn have_all_failed_permanently(&self) -> bool {
+        self.all_indices().map(|index| self.slots[index].0.lock()).all(|slot| {
             // A free slot has no address.
-            slot.strangers >= STRANGERS_MAX || slot.address.is_empty()
+            slot.permanent_failures >= PERMANENT_FAILURES_MAX || slot.address.is_empty()
         })
     }
 
     /// Uses others first from now on if this endpoint is in use.
     pub(crate) fn demote(&self, endpoint: usize) {
-        if self.in_use() != Some(endpoint) {
+        if self.active_endpoint() != Some(endpoint) {
             return;
         }
         self.slots[endpoint].0.lock().demoted = true;
         // If all have failed, the one that failed last is the last one to try again.
-        if self.none_serves() {
+        if self.is_none_available() {
             let others = self.slots.iter().enumerate().filter(|(index, _)| *index != endpoint);
             others.for_each(|(_, slot)| slot.0.lock().demoted = false);
         }
@@ -316,19 +343,19 @@ impl Endpoints {
     }
 
     /// Notes that an endpoint serves again.
-    pub(crate) fn restore(&self, endpoint: usize) {
+    pub(crate) fn clear_demotion(&self, endpoint: usize) {
         self.slots[endpoint].0.lock().demoted = false;
     }
 
     /// Returns whether the client uses this cluster, or none yet. A node may not tell its cluster.
-    pub(crate) fn is_of_cluster(&self, cluster: Option<&String>) -> bool {
-        let mut known = self.cluster.lock();
+    pub(crate) fn check_or_set_cluster_id(&self, cluster: Option<&String>) -> bool {
+        let mut known = self.cluster_id.lock();
         cluster.is_none_or(|cluster| known.get_or_insert_with(|| cluster.clone()) == cluster)
     }
 
     /// From now on the client uses the cluster that it finds next.
-    pub(crate) fn leave_cluster(&self) {
-        *self.cluster.lock() = None;
+    pub(crate) fn clear_cluster_id(&self) {
+        *self.cluster_id.lock() = None;
     }
 
     pub(crate) fn address(&self, endpoint: usize) -> String {
@@ -336,75 +363,75 @@ impl Endpoints {
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {
-        let unpinned = self.all().filter(|index| !self.is_pinned(*index));
+        let unpinned = self.all_indices().filter(|index| !self.is_pinned(*index));
         unpinned.map(|index| self.address(index)).filter(|address| !address.is_empty()).collect()
     }
 
     /// Returns why this endpoint cannot be used, in words.
-    pub(crate) fn problem(&self, endpoint: usize) -> Option<String> {
-        self.slots[endpoint].0.lock().problem.clone()
+    pub(crate) fn last_error(&self, endpoint: usize) -> Option<String> {
+        self.slots[endpoint].0.lock().last_error.clone()
     }
 
     /// Returns why no endpoint can be used, in words.
-    pub(crate) fn problems(&self) -> String {
-        let tell = |index: usize| {
+    pub(crate) fn describe_errors(&self) -> String {
+        let describe = |index: usize| {
             let slot = self.slots[index].0.lock();
-            match &slot.problem {
+            match &slot.last_error {
                 Some(problem) => Some(format!("{}: {problem}", slot.address)),
-                None => (!self.is_learnt(index)).then(|| format!("{}: not connected yet", slot.address)),
+                None => (!self.is_discovered(index)).then(|| format!("{}: not connected yet", slot.address)),
             }
         };
-        self.all().filter(|index| !self.is_pinned(*index)).filter_map(tell).collect::<Vec<_>>().join("; ")
+        self.all_indices().filter(|index| !self.is_pinned(*index)).filter_map(describe).collect::<Vec<_>>().join("; ")
     }
 
-    pub(crate) fn opened(&self, endpoint: usize, live: Live) {
+    pub(crate) fn record_connected(&self, endpoint: usize, live: LiveStream) {
         let mut slot = self.slots[endpoint].0.lock();
-        (slot.live, slot.problem, slot.strangers, slot.is_leader) = (Some(live), None, 0, None);
+        (slot.live, slot.last_error, slot.permanent_failures, slot.is_leader) = (Some(live), None, 0, None);
         drop(slot);
         self.changes.send_modify(|count| *count += 1);
     }
 
-    pub(crate) fn failed(&self, endpoint: usize, problem: String) {
+    pub(crate) fn record_failure(&self, endpoint: usize, problem: String) {
         let mut slot = self.slots[endpoint].0.lock();
-        slot.strangers = if failure::is_permanent(&problem) { slot.strangers + 1 } else { 0 };
-        (slot.live, slot.problem) = (None, Some(problem));
+        slot.permanent_failures = if error_messages::is_permanent(&problem) { slot.permanent_failures + 1 } else { 0 };
+        (slot.live, slot.last_error) = (None, Some(problem));
         drop(slot);
         self.changes.send_modify(|count| *count += 1);
     }
 
     /// Takes these addresses in place of the learnt ones before. Those with a live stream stay until it ends. Returns
     /// the new ones, with the token that ends their tasks. A task calls [`Endpoints::free`] at its end.
-    pub(crate) fn learn(
+    pub(crate) fn set_discovered(
         &self,
         mut addresses: BTreeSet<String>,
         stop: &CancellationToken,
     ) -> Vec<(usize, CancellationToken)> {
-        let (configured, learnt) = self.slots.split_at(self.configured);
+        let (configured, discovered) = self.slots.split_at(self.discovered_start);
         for slot in configured {
             addresses.remove(&slot.0.lock().address);
         }
-        for slot in learnt {
+        for slot in discovered {
             let slot = slot.0.lock();
             if !addresses.remove(&slot.address) && slot.live.is_none() {
-                slot.forgotten.cancel();
+                slot.stop_task.cancel();
             }
         }
-        let mut begun = Vec::new();
-        let free = (self.configured..).zip(learnt).filter(|(_, slot)| slot.0.lock().address.is_empty());
+        let mut added = Vec::new();
+        let free = (self.discovered_start..).zip(discovered).filter(|(_, slot)| slot.0.lock().address.is_empty());
         for ((index, slot), address) in free.zip(addresses) {
-            let forgotten = stop.child_token();
-            *slot.0.lock() = SlotState { address, forgotten: forgotten.clone(), ..SlotState::default() };
-            self.end.fetch_max(index + 1, Ordering::Relaxed);
-            begun.push((index, forgotten));
+            let stop_task = stop.child_token();
+            *slot.0.lock() = EndpointState { address, stop_task: stop_task.clone(), ..EndpointState::default() };
+            self.slots_end.fetch_max(index + 1, Ordering::Relaxed);
+            added.push((index, stop_task));
         }
-        begun
+        added
     }
 
     /// Makes room for another learnt or pinned endpoint.
-    pub(crate) fn free(&self, endpoint: usize) {
+    pub(crate) fn free_slot(&self, endpoint: usize) {
         let slot = std::mem::take(&mut *self.slots[endpoint].0.lock());
         if let Some(live) = slot.live {
-            live.stream.end();
+            live.stream.close();
         }
         self.changes.send_modify(|count| *count += 1);
     }
@@ -414,92 +441,92 @@ impl Endpoints {
 mod tests {
     use super::*;
 
-    fn open(endpoints: &Endpoints, index: usize) {
-        endpoints.opened(index, Live { stream: Arc::new(Stream::new(index, None).0), channel: None });
+    fn mark_connected(endpoints: &Endpoints, index: usize) {
+        endpoints.record_connected(index, LiveStream { stream: Arc::new(Stream::new(index, None).0), channel: None });
     }
 
-    fn three(start: usize) -> Endpoints {
-        Endpoints::of(&["a:1", "b:1", "c:1"].map(str::to_owned), 0, start)
+    fn three_endpoints(start: usize) -> Endpoints {
+        Endpoints::new(&["a:1", "b:1", "c:1"].map(str::to_owned), 0, start)
     }
 
-    fn used(endpoints: &Endpoints) -> usize {
+    fn picked_index(endpoints: &Endpoints) -> usize {
         endpoints.pick(None).unwrap().endpoint
     }
 
     #[test]
-    fn one_that_is_demoted_gives_way_although_the_first_one_is_gone() {
+    fn demotion_switches_endpoint_even_if_first_is_disconnected() {
         for start in 0..3 {
-            let endpoints = three(start);
-            (1..3).for_each(|index| open(&endpoints, index));
-            let first = used(&endpoints);
+            let endpoints = three_endpoints(start);
+            (1..3).for_each(|index| mark_connected(&endpoints, index));
+            let first = picked_index(&endpoints);
             endpoints.demote(first);
-            let second = used(&endpoints);
+            let second = picked_index(&endpoints);
             assert_ne!(second, first, "{start} is the first");
             // If two calls failed at the same endpoint, the second one says nothing new.
             endpoints.demote(first);
-            assert_eq!(used(&endpoints), second);
+            assert_eq!(picked_index(&endpoints), second);
             endpoints.demote(second);
-            assert_eq!(used(&endpoints), first);
+            assert_eq!(picked_index(&endpoints), first);
         }
     }
 
     #[test]
     fn demoted_leader_is_used_again_only_after_a_probe() {
-        let endpoints = three(0);
-        (0..3).for_each(|index| open(&endpoints, index));
+        let endpoints = three_endpoints(0);
+        (0..3).for_each(|index| mark_connected(&endpoints, index));
         endpoints.record_role(2, true);
-        assert_eq!(used(&endpoints), 2);
+        assert_eq!(picked_index(&endpoints), 2);
         endpoints.demote(2);
         endpoints.record_role(2, true);
-        assert_eq!(used(&endpoints), 0);
+        assert_eq!(picked_index(&endpoints), 0);
         endpoints.probe_roles("default");
         endpoints.record_role(2, true);
-        assert_eq!(used(&endpoints), 2);
+        assert_eq!(picked_index(&endpoints), 2);
     }
 
-    fn learn(endpoints: &Endpoints, addresses: impl IntoIterator<Item = &'static str>) -> Vec<usize> {
+    fn discover(endpoints: &Endpoints, addresses: impl IntoIterator<Item = &'static str>) -> Vec<usize> {
         let addresses = addresses.into_iter().map(str::to_owned).collect();
-        endpoints.learn(addresses, &CancellationToken::new()).into_iter().map(|(index, _)| index).collect()
+        endpoints.set_discovered(addresses, &CancellationToken::new()).into_iter().map(|(index, _)| index).collect()
     }
 
     #[test]
-    fn a_learnt_one_is_used_only_while_no_configured_one_serves() {
-        let endpoints = three(1);
-        assert_eq!(learn(&endpoints, ["b:1", "d:1"]), [3], "b:1 is configured");
-        open(&endpoints, 3);
-        assert_eq!(used(&endpoints), 3);
-        open(&endpoints, 0);
-        open(&endpoints, 2);
-        assert_eq!(used(&endpoints), 2);
+    fn discovered_endpoint_is_used_only_if_no_configured_one_is_available() {
+        let endpoints = three_endpoints(1);
+        assert_eq!(discover(&endpoints, ["b:1", "d:1"]), [3], "b:1 is configured");
+        mark_connected(&endpoints, 3);
+        assert_eq!(picked_index(&endpoints), 3);
+        mark_connected(&endpoints, 0);
+        mark_connected(&endpoints, 2);
+        assert_eq!(picked_index(&endpoints), 2);
         endpoints.demote(2);
-        assert_eq!(used(&endpoints), 0, "configured ones come first");
-        assert!(endpoints.configured_serve());
+        assert_eq!(picked_index(&endpoints), 0, "configured ones come first");
+        assert!(endpoints.has_available_configured());
         endpoints.demote(0);
-        assert_eq!(used(&endpoints), 3);
-        endpoints.restore(0);
-        assert_eq!(used(&endpoints), 0);
+        assert_eq!(picked_index(&endpoints), 3);
+        endpoints.clear_demotion(0);
+        assert_eq!(picked_index(&endpoints), 0);
     }
 
     #[test]
-    fn one_that_was_learnt_and_does_not_answer_takes_no_turn() {
-        let endpoints = three(0);
-        assert_eq!(learn(&endpoints, ["d:1"]), [3]);
-        open(&endpoints, 0);
+    fn unconnected_discovered_endpoint_is_not_picked() {
+        let endpoints = three_endpoints(0);
+        assert_eq!(discover(&endpoints, ["d:1"]), [3]);
+        mark_connected(&endpoints, 0);
         endpoints.demote(0);
-        assert!(endpoints.none_serves(), "others are tried");
-        assert_eq!(used(&endpoints), 0, "it is used until one of them answers");
+        assert!(endpoints.is_none_available(), "others are tried");
+        assert_eq!(picked_index(&endpoints), 0, "it is used until one of them answers");
     }
 
     #[test]
-    fn what_the_cluster_no_longer_names_makes_room_unless_it_is_in_use() {
-        let endpoints = three(0);
+    fn removed_member_frees_its_slot_unless_connected() {
+        let endpoints = three_endpoints(0);
         let stop = CancellationToken::new();
-        let before = endpoints.learn(["d:1", "e:1"].map(str::to_owned).into(), &stop);
-        open(&endpoints, 3);
-        assert_eq!(learn(&endpoints, ["f:1"]), [5]);
+        let before = endpoints.set_discovered(["d:1", "e:1"].map(str::to_owned).into(), &stop);
+        mark_connected(&endpoints, 3);
+        assert_eq!(discover(&endpoints, ["f:1"]), [5]);
         let ended = |index: usize| before[index - 3].1.is_cancelled();
         assert_eq!((ended(3), ended(4)), (false, true));
-        endpoints.free(4);
-        assert_eq!(learn(&endpoints, ["f:1", "g:1"]), [4], "f:1 is known");
+        endpoints.free_slot(4);
+        assert_eq!(discover(&endpoints, ["f:1", "g:1"]), [4], "f:1 is known");
     }
 }

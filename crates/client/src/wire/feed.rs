@@ -15,17 +15,17 @@ use tonic::Code;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::runtime::sleep;
-use crate::wire::attempts::Attempts;
+use crate::wire::attempts::AttemptTracker;
 use crate::wire::backoff::Backoff;
 use crate::wire::connection::Connection;
+use crate::wire::retry_decision::{RetryDecision, RetryableError};
 use crate::wire::subscription::Subscription;
-use crate::wire::verdict::{Retry, Verdict};
 
 /// How long a feed waits for a usable node before it looks again.
-const NODE_WAIT: Duration = Duration::from_secs(60);
+const STREAM_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// If some nodes have forgotten what followed, the feed waits this long for the others to find a leader. It is longer
 /// than an election takes.
-const NO_NEWS_MAX: Duration = Duration::from_secs(15);
+const GAP_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An event on a watched lock or session, or on the watch itself.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,58 +50,58 @@ pub enum WatchItem {
 }
 
 /// Orders revisions as they are in the log.
-fn order(revision: Revision) -> (u64, u32) {
+fn sort_key(revision: Revision) -> (u64, u32) {
     (revision.index, revision.ordinal)
 }
 
 /// A watch that resumes by itself.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub(crate) struct WatchFeed {
     connection: Arc<Connection>,
     namespace: String,
     target: Option<Target>,
     /// Everything up to here is taken in.
-    after: Option<Revision>,
+    resume_after: Option<Revision>,
     /// The revision before a gap whose end is not known yet.
-    lost_after: Option<Revision>,
+    gap_start: Option<Revision>,
     started: bool,
     subscription: Option<Subscription>,
     /// Whether the present subscription has had no answer yet.
-    fresh: bool,
+    awaiting_first_response: bool,
     /// The endpoint that failed last.
-    avoid: Option<usize>,
+    last_failed_endpoint: Option<usize>,
     /// The endpoints that no longer know what followed `after`. A node that was restarted remembers less than the
     /// others.
-    forgotten_by: BTreeSet<usize>,
+    compacted_endpoints: BTreeSet<usize>,
     /// Since when there is such an endpoint.
-    forgotten_since: Moment,
+    compacted_since: Moment,
     backoff: Backoff,
-    not_before: Option<Moment>,
-    ready: VecDeque<WatchItem>,
+    retry_at: Option<Moment>,
+    buffered: VecDeque<WatchItem>,
 }
 
-impl Feed {
+impl WatchFeed {
     pub(crate) fn new(
         connection: Arc<Connection>,
         namespace: String,
         target: Option<Target>,
-        after: Option<Revision>,
+        resume_after: Option<Revision>,
     ) -> Self {
         Self {
-            forgotten_since: connection.clock.now(),
+            compacted_since: connection.clock.now(),
             connection,
             namespace,
             target,
-            after,
-            lost_after: None,
+            resume_after,
+            gap_start: None,
             started: false,
             subscription: None,
-            fresh: true,
-            avoid: None,
-            forgotten_by: BTreeSet::new(),
+            awaiting_first_response: true,
+            last_failed_endpoint: None,
+            compacted_endpoints: BTreeSet::new(),
             backoff: Backoff::new(),
-            not_before: None,
-            ready: VecDeque::new(),
+            retry_at: None,
+            buffered: VecDeque::new(),
         }
     }
 
@@ -109,7 +109,7 @@ impl Feed {
     /// Dropping the future loses nothing.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, Error> {
         loop {
-            if let Some(item) = self.ready.pop_front() {
+            if let Some(item) = self.buffered.pop_front() {
                 return Ok(item);
             }
             let stop = self.connection.stop.clone();
@@ -122,14 +122,14 @@ impl Feed {
     }
 
     /// Takes all items that are there, without waiting.
-    pub(crate) fn take_ready(&mut self) -> impl Iterator<Item = WatchItem> {
-        self.ready.drain(..)
+    pub(crate) fn drain_buffered(&mut self) -> impl Iterator<Item = WatchItem> {
+        self.buffered.drain(..)
     }
 
     /// Returns whether there are more events of this revision. An event that concerns several locks comes once for
     /// each.
-    pub(crate) fn is_within(&self, revision: Revision) -> bool {
-        matches!(self.ready.front(), Some(WatchItem::Event(event)) if event.revision == Some(revision))
+    pub(crate) fn has_more_events_at(&self, revision: Revision) -> bool {
+        matches!(self.buffered.front(), Some(WatchItem::Event(event)) if event.revision == Some(revision))
     }
 
     async fn step(&mut self) -> Result<(), Error> {
@@ -138,132 +138,135 @@ impl Feed {
             return Ok(());
         };
         match subscription.next().await {
-            Some(Answer::Watch(answer)) => self.take_in(answer),
-            Some(Answer::Error(error)) => self.refused(error)?,
-            Some(other) => return Err(Error::unexpected(&other)),
+            Some(Answer::Watch(response)) => self.handle_response(response),
+            Some(Answer::Error(error)) => self.handle_error(error)?,
+            Some(other) => return Err(Error::unexpected_response(&other)),
             None => self.drop_subscription(Duration::ZERO),
         }
         Ok(())
     }
 
     async fn subscribe(&mut self) {
-        if let Some(moment) = self.not_before {
-            sleep(self.connection.left_until(moment)).await;
-            self.not_before = None;
+        if let Some(moment) = self.retry_at {
+            sleep(self.connection.time_until(moment)).await;
+            self.retry_at = None;
         }
         let endpoints = &self.connection.endpoints;
-        let stream = match endpoints.pick_another(&self.forgotten_by, self.avoid) {
+        let stream = match endpoints.pick_excluding(&self.compacted_endpoints, self.last_failed_endpoint) {
             Some(stream) => stream,
-            None => match endpoints.stream(self.avoid, NODE_WAIT).await {
+            None => match endpoints.wait_for_stream(self.last_failed_endpoint, STREAM_WAIT_TIMEOUT).await {
                 Some(stream) => stream,
                 // If all of them are something else than nodes, this comes at once.
-                None => return self.pause(Duration::ZERO),
+                None => return self.schedule_retry(Duration::ZERO),
             },
         };
-        let request =
-            v1::WatchRequest { namespace: self.namespace.clone(), target: self.target.clone(), after: self.after };
+        let request = v1::WatchRequest {
+            namespace: self.namespace.clone(),
+            target: self.target.clone(),
+            after: self.resume_after,
+        };
         match stream.subscribe(request) {
             Ok(subscription) => {
-                self.fresh = true;
+                self.awaiting_first_response = true;
                 self.subscription = Some(subscription);
             }
-            Err(_) => self.pause(Duration::ZERO),
+            Err(_) => self.schedule_retry(Duration::ZERO),
         }
     }
 
-    fn take_in(&mut self, answer: v1::WatchResponse) {
-        let v1::WatchResponse { from, events, progress } = answer;
-        if self.fresh {
-            self.fresh = false;
+    fn handle_response(&mut self, response: v1::WatchResponse) {
+        let v1::WatchResponse { from, events, progress } = response;
+        if self.awaiting_first_response {
+            self.awaiting_first_response = false;
             self.backoff.reset();
-            self.avoid = None;
-            let from = from.or(self.after).unwrap_or_default();
-            if let Some(after) = self.lost_after.take() {
-                self.ready.push_back(WatchItem::Gap { after, from });
+            self.last_failed_endpoint = None;
+            let from = from.or(self.resume_after).unwrap_or_default();
+            if let Some(after) = self.gap_start.take() {
+                self.buffered.push_back(WatchItem::Gap { after, from });
             } else if !self.started {
-                self.ready.push_back(WatchItem::Started { from });
+                self.buffered.push_back(WatchItem::Started { from });
             }
             self.started = true;
-            self.after.get_or_insert(from);
+            self.resume_after.get_or_insert(from);
         }
         for event in events {
             let Some(revision) = event.revision else { continue };
             self.advance(revision);
-            self.ready.push_back(WatchItem::Event(event));
+            self.buffered.push_back(WatchItem::Event(event));
         }
         if let Some(revision) = progress {
             self.advance(revision);
-            self.ready.push_back(WatchItem::Progress(revision));
+            self.buffered.push_back(WatchItem::Progress(revision));
         }
     }
 
     fn advance(&mut self, to: Revision) {
-        if self.after.is_none_or(|after| order(after) < order(to)) {
-            self.after = Some(to);
-            self.forgotten_by.clear();
+        if self.resume_after.is_none_or(|after| sort_key(after) < sort_key(to)) {
+            self.resume_after = Some(to);
+            self.compacted_endpoints.clear();
         }
     }
 
-    fn refused(&mut self, error: v1::Error) -> Result<(), Error> {
+    fn handle_error(&mut self, error: v1::Error) -> Result<(), Error> {
         tracing::debug!(error = error.message, reason = error.reason, "a watch ended");
         let code = Code::from(error.code);
-        if code == Code::OutOfRange && self.after.is_some() {
-            if self.forgotten_by.is_empty() {
-                self.forgotten_since = self.connection.clock.now();
+        if code == Code::OutOfRange && self.resume_after.is_some() {
+            if self.compacted_endpoints.is_empty() {
+                self.compacted_since = self.connection.clock.now();
             }
-            self.give_up_on_it();
+            self.mark_endpoint_compacted();
             self.drop_subscription(Duration::ZERO);
             return Ok(());
         }
         // A watch that has begun was cut off, perhaps because its reader was slow. It can go on, but a new watch is
         // told what is wrong.
-        let goes_on = self.started && code == Code::ResourceExhausted;
-        match Verdict::from(error) {
-            Verdict::Final(rejection) if !goes_on => Err(Attempts::new(false).rejected(rejection)),
-            Verdict::Final(_) => {
+        let can_resume = self.started && code == Code::ResourceExhausted;
+        match RetryDecision::from(error) {
+            RetryDecision::Fail(rejection) if !can_resume => Err(AttemptTracker::new(false).rejection_error(rejection)),
+            RetryDecision::Fail(_) => {
                 self.drop_subscription(Duration::ZERO);
                 Ok(())
             }
-            Verdict::Again(Retry { after, .. }) => {
+            RetryDecision::Retry(RetryableError { retry_after, .. }) => {
                 // The node may have been cut off for hours, while the others went on.
-                let no_news_for = self.connection.clock.now().since(self.forgotten_since);
-                if !self.forgotten_by.is_empty() && no_news_for >= NO_NEWS_MAX {
-                    self.give_up_on_it();
+                let stalled_for = self.connection.clock.now().since(self.compacted_since);
+                if !self.compacted_endpoints.is_empty() && stalled_for >= GAP_REPORT_TIMEOUT {
+                    self.mark_endpoint_compacted();
                 }
                 // Every next request tries another node first. If only this feed avoided the last node, it would go
                 // back and forth between two that are cut off.
                 if let Some(subscription) = &self.subscription {
                     self.connection.endpoints.demote(subscription.endpoint());
                 }
-                self.drop_subscription(after);
+                self.drop_subscription(retry_after);
                 Ok(())
             }
         }
     }
 
     /// Notes that the present endpoint will not tell what followed. If no other one may know, there is a gap.
-    fn give_up_on_it(&mut self) {
-        self.forgotten_by.extend(self.subscription.as_ref().map(Subscription::endpoint));
-        if self.connection.endpoints.pick_another(&self.forgotten_by, None).is_none() {
-            let after = self.after.take();
-            self.lost_after = self.lost_after.or(after);
-            self.forgotten_by.clear();
+    fn mark_endpoint_compacted(&mut self) {
+        self.compacted_endpoints.extend(self.subscription.as_ref().map(Subscription::endpoint));
+        if self.connection.endpoints.pick_excluding(&self.compacted_endpoints, None).is_none() {
+            let after = self.resume_after.take();
+            self.gap_start = self.gap_start.or(after);
+            self.compacted_endpoints.clear();
         }
     }
 
-    fn drop_subscription(&mut self, at_least: Duration) {
+    fn drop_subscription(&mut self, min_delay: Duration) {
         if let Some(subscription) = self.subscription.take() {
-            self.avoid = Some(subscription.endpoint());
+            self.last_failed_endpoint = Some(subscription.endpoint());
         }
         // A watch that has had an answer is resumed at once.
-        if self.fresh || !at_least.is_zero() {
-            self.pause(at_least);
+        if self.awaiting_first_response || !min_delay.is_zero() {
+            self.schedule_retry(min_delay);
         }
     }
 
-    fn pause(&mut self, at_least: Duration) {
-        let pause = self.backoff.step().max(at_least);
-        self.not_before = Some(self.connection.clock.now().after(pause));
+    fn schedule_retry(&mut self, min_delay: Duration) {
+        let pause = self.backoff.next_delay().max(min_delay);
+        self.retry_at = Some(self.connection.clock.now().after(pause));
     }
 }
 
@@ -276,20 +279,21 @@ mod tests {
     use super::*;
     use crate::ClientOptions;
     use crate::wire::endpoints::Endpoints;
-    use crate::wire::failure::WRONG_PORT;
+    use crate::wire::error_messages::WRONG_PORT_MESSAGE;
 
     /// A poll that does not end would hold a thread of the program, and with it whatever ends the program.
     #[test]
-    fn where_no_node_answers_a_watch_pauses() {
+    fn watch_does_not_spin_when_all_endpoints_fail_permanently() {
         let (done, ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
-                let only = ["127.0.0.1:1".to_owned()];
-                let connection =
-                    Connection::over(ClientOptions::new(&only), |_, _, _| Arc::new(Endpoints::of(&only, 0, 0)));
-                (0..9).for_each(|_| connection.endpoints.failed(0, WRONG_PORT.to_owned()));
-                let mut feed = Feed::new(connection, "default".to_owned(), None, None);
+                let addresses = ["127.0.0.1:1".to_owned()];
+                let connection = Connection::with_endpoints(ClientOptions::new(&addresses), |_, _, _| {
+                    Arc::new(Endpoints::new(&addresses, 0, 0))
+                });
+                (0..9).for_each(|_| connection.endpoints.record_failure(0, WRONG_PORT_MESSAGE.to_owned()));
+                let mut feed = WatchFeed::new(connection, "default".to_owned(), None, None);
                 done.send(poll!(pin!(feed.next())).is_pending()).unwrap();
             });
         });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::runtime::{sleep, within};
+use crate::runtime::{sleep, with_timeout};
 use crate::wire::endpoints::Endpoints;
 use crate::wire::pinned::PinnedConnector;
 
@@ -19,22 +19,22 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Searches whenever the node in use reports that it is a follower, until `stop`.
-pub(crate) async fn follow(
+pub(crate) async fn track_leader(
     endpoints: Arc<Endpoints>,
     pinned: PinnedConnector,
     namespace: String,
     stop: CancellationToken,
 ) {
-    let found = || endpoints.until(|endpoints| endpoints.uses_leader() == Some(true));
+    let wait_for_leader = || endpoints.wait_until(|endpoints| endpoints.is_active_endpoint_leader() == Some(true));
     let searching = async {
         let mut interval = INTERVAL_MIN;
         loop {
-            endpoints.until(|endpoints| endpoints.uses_leader() == Some(false)).await;
+            endpoints.wait_until(|endpoints| endpoints.is_active_endpoint_leader() == Some(false)).await;
             endpoints.probe_roles(&namespace);
-            if within(PROBE_TIMEOUT, found()).await.is_none() {
+            if with_timeout(PROBE_TIMEOUT, wait_for_leader()).await.is_none() {
                 pinned.refresh_and_connect().await;
             }
-            if within(interval, found()).await.is_some() {
+            if with_timeout(interval, wait_for_leader()).await.is_some() {
                 interval = INTERVAL_MIN;
                 // A leader that responds to pings but fails operations must not be restored at once.
                 sleep(INTERVAL_MIN).await;

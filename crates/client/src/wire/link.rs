@@ -3,30 +3,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_platform::net::NamedChannel;
+use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::is_denial;
+use crate::error::is_access_denied;
 use crate::options::ClientOptions;
 use crate::runtime::sleep;
 use crate::wire::backoff::Backoff;
-use crate::wire::endpoints::{Endpoints, Live};
-use crate::wire::failure;
+use crate::wire::endpoints::{Endpoints, LiveStream};
+use crate::wire::error_messages;
 use crate::wire::stream::Stream;
-use crate::wire::transport::{self, Inbound};
+use crate::wire::transport::{self, InboundStream};
 
 /// How often to look at a stream with work under way.
-const LIVENESS_TICK: Duration = Duration::from_millis(250);
+const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// After this silence, the node is asked for a sign of life.
-const SILENCE_MAX: Duration = Duration::from_millis(500);
+const PING_AFTER_SILENCE: Duration = Duration::from_millis(500);
 /// If a ping has no answer after this time, the node is gone or stopped.
-const PING_ANSWER_MAX: Duration = Duration::from_millis(1_500);
+const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Keeps the stream of a configured endpoint open until `stop`.
-pub(crate) async fn keep_open(
+pub(crate) async fn maintain_stream(
     endpoints: Arc<Endpoints>,
     index: usize,
     options: ClientOptions,
@@ -42,14 +42,14 @@ pub(crate) async fn keep_open(
         match opened {
             Ok((inbound, channel)) => {
                 backoff.reset();
-                let live = Live { stream: Arc::new(stream), channel: Some(channel) };
-                hold(&endpoints, live, inbound, &options, &stop).await;
+                let live = LiveStream { stream: Arc::new(stream), channel: Some(channel) };
+                run_stream(&endpoints, live, inbound, &options, &stop).await;
             }
-            Err(problem) => endpoints.failed(index, problem),
+            Err(problem) => endpoints.record_failure(index, problem),
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = sleep(backoff.step()) => {}
+            () = sleep(backoff.next_delay()) => {}
         }
     }
 }
@@ -61,49 +61,54 @@ async fn open(
     index: usize,
     options: &ClientOptions,
     operations: mpsc::Receiver<v1::Operation>,
-) -> Result<(Inbound, NamedChannel), String> {
+) -> Result<(InboundStream, AuthChannel), String> {
     let address = endpoints.address(index);
     let opened = transport::open(&options.dialer, &address, options.connect_timeout, operations).await?;
-    if endpoints.is_of_cluster(opened.0.cluster.as_ref()) {
+    if endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) {
         return Ok(opened);
     }
     options.dialer.look_up(&address).await.map_err(|why| format!("the node belongs to another cluster; {why}"))?;
-    endpoints.leave_cluster();
+    endpoints.clear_cluster_id();
     Err("the node belongs to another cluster".to_owned())
 }
 
 /// Offers a stream to callers until it ends, or until `stop`.
-pub(crate) async fn hold(
+pub(crate) async fn run_stream(
     endpoints: &Endpoints,
-    live: Live,
-    inbound: Inbound,
+    live: LiveStream,
+    inbound: InboundStream,
     options: &ClientOptions,
     stop: &CancellationToken,
 ) {
     let stream = live.stream.clone();
     let index = stream.endpoint;
-    endpoints.opened(index, live);
+    endpoints.record_connected(index, live);
     let problem = tokio::select! {
         () = stop.cancelled() => "the client is closed".to_owned(),
-        problem = pump(endpoints, &stream, inbound, options) => problem,
+        problem = receive_loop(endpoints, &stream, inbound, options) => problem,
     };
     tracing::debug!(endpoint = endpoints.address(index), problem, "stream ended");
     endpoints.demote(index);
-    endpoints.failed(index, problem);
-    stream.end();
+    endpoints.record_failure(index, problem);
+    stream.close();
 }
 
 /// Delivers answers until the stream ends or the node gives no sign of life. Returns which of them happened.
-async fn pump(endpoints: &Endpoints, stream: &Stream, inbound: Inbound, options: &ClientOptions) -> String {
-    let Inbound { mut answers, bearer, .. } = inbound;
+async fn receive_loop(
+    endpoints: &Endpoints,
+    stream: &Stream,
+    inbound: InboundStream,
+    options: &ClientOptions,
+) -> String {
+    let InboundStream { mut responses, bearer, .. } = inbound;
     let clock = &options.clock;
-    let mut heard = clock.now();
-    let mut pinged = None;
+    let mut last_response_at = clock.now();
+    let mut ping_sent_at = None;
     loop {
         let busy = stream.is_busy();
         tokio::select! {
             biased;
-            frame = answers.message() => match frame {
+            frame = responses.message() => match frame {
                 Ok(Some(mut frame)) if frame.answers.iter().any(is_denied) && bearer.is_replaced() => {
                     // Nothing was done. Without an answer, the callers ask again, on a stream with the new token.
                     frame.answers.retain(|answer| !is_denied(answer));
@@ -115,28 +120,28 @@ async fn pump(endpoints: &Endpoints, stream: &Stream, inbound: Inbound, options:
                         endpoints.record_role(stream.endpoint, is_leader);
                     }
                     stream.deliver(frame);
-                    heard = clock.now();
-                    pinged = None;
+                    last_response_at = clock.now();
+                    ping_sent_at = None;
                 }
                 Ok(None) => return "the node ended the stream".to_owned(),
-                Err(status) => return failure::status_text(&status),
+                Err(status) => return error_messages::describe_status(&status),
             },
-            () = stream.has_ended() => return "the stream is no longer needed".to_owned(),
-            () = stream.becomes_busy(), if !busy => {
+            () = stream.wait_until_closed() => return "the stream is no longer needed".to_owned(),
+            () = stream.wait_until_busy(), if !busy => {
                 // Before this, nothing was asked. So the silence says nothing about the node.
-                heard = clock.now();
-                pinged = None;
+                last_response_at = clock.now();
+                ping_sent_at = None;
             }
-            () = sleep(LIVENESS_TICK), if busy => {
+            () = sleep(LIVENESS_CHECK_INTERVAL), if busy => {
                 let now = clock.now();
-                match pinged {
-                    Some(sent) if now.since(sent) >= PING_ANSWER_MAX => {
-                        return format!("no response for {:?}", now.since(heard));
+                match ping_sent_at {
+                    Some(sent) if now.since(sent) >= PING_TIMEOUT => {
+                        return format!("no response for {:?}", now.since(last_response_at));
                     }
                     Some(_) => {}
-                    None if now.since(heard) >= SILENCE_MAX => {
+                    None if now.since(last_response_at) >= PING_AFTER_SILENCE => {
                         stream.ping(&options.namespace);
-                        pinged = Some(now);
+                        ping_sent_at = Some(now);
                     }
                     None => {}
                 }
@@ -146,5 +151,5 @@ async fn pump(endpoints: &Endpoints, stream: &Stream, inbound: Inbound, options:
 }
 
 fn is_denied(answer: &v1::Answer) -> bool {
-    matches!(&answer.answer, Some(Answer::Error(error)) if is_denial(error))
+    matches!(&answer.answer, Some(Answer::Error(error)) if is_access_denied(error))
 }

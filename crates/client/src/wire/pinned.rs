@@ -15,9 +15,9 @@ use leasehold_platform::net::{Dialer, host_of};
 use tokio_util::sync::CancellationToken;
 
 use crate::options::ClientOptions;
-use crate::runtime::{Spawner, sleep, within};
+use crate::runtime::{Spawner, sleep, with_timeout};
 use crate::wire::backoff::Backoff;
-use crate::wire::endpoints::{Endpoints, Live};
+use crate::wire::endpoints::{Endpoints, LiveStream};
 use crate::wire::stream::Stream;
 use crate::wire::{link, transport};
 
@@ -54,16 +54,16 @@ impl PinnedConnector {
     /// Connects to all addresses whenever no configured endpoint serves, until the client stops.
     pub(crate) async fn connect_on_failure(self) {
         let connecting = async {
-            within(FIRST_CONNECT_DELAY, self.endpoints.until(Endpoints::all_listed_tried)).await;
+            with_timeout(FIRST_CONNECT_DELAY, self.endpoints.wait_until(Endpoints::all_listed_tried)).await;
             let mut backoff = Backoff::new();
             loop {
-                if self.endpoints.configured_serve() {
+                if self.endpoints.has_available_configured() {
                     backoff.reset();
-                    self.endpoints.until(|endpoints| !endpoints.configured_serve()).await;
+                    self.endpoints.wait_until(|endpoints| !endpoints.has_available_configured()).await;
                 }
                 // The reconnects of the names themselves keep their addresses current.
                 self.connect();
-                sleep(backoff.step()).await;
+                sleep(backoff.next_delay()).await;
             }
         };
         let _stopped = self.stop.run_until_cancelled(connecting).await;
@@ -72,7 +72,7 @@ impl PinnedConnector {
     /// Resolves the names again, and connects to all their addresses.
     pub(crate) async fn refresh_and_connect(&self) {
         let lookups = self.options.endpoints.iter().map(|address| self.options.dialer.look_up(address));
-        within(LOOKUP_TIMEOUT, join_all(lookups)).await;
+        with_timeout(LOOKUP_TIMEOUT, join_all(lookups)).await;
         self.connect();
     }
 
@@ -88,7 +88,7 @@ impl PinnedConnector {
                     let connector = self.clone();
                     self.spawner.spawn(async move {
                         let _stopped = connector.stop.run_until_cancelled(connector.serve(index, dialer)).await;
-                        connector.endpoints.free(index);
+                        connector.endpoints.free_slot(index);
                     });
                 }
             }
@@ -101,26 +101,26 @@ impl PinnedConnector {
         let address = endpoints.address(index);
         let (stream, operations) = Stream::new(index, options.observer.clone());
         let (inbound, channel) = match transport::open(&dialer, &address, options.connect_timeout, operations).await {
-            Ok(opened) if endpoints.is_of_cluster(opened.0.cluster.as_ref()) => opened,
+            Ok(opened) if endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) => opened,
             Ok(_) => return tracing::debug!(address, "an IP address of the name belongs to another cluster"),
             Err(problem) => return tracing::debug!(address, problem, "cannot connect to an IP address of the name"),
         };
         let stream = Arc::new(stream);
         // The response reports whether this node is the leader.
         stream.ping(&options.namespace);
-        let live = Live { stream: stream.clone(), channel: Some(channel) };
+        let live = LiveStream { stream: stream.clone(), channel: Some(channel) };
         tokio::select! {
-            () = link::hold(endpoints, live, inbound, options, stop) => {}
-            () = self.end_when_unused(&stream) => {}
+            () = link::run_stream(endpoints, live, inbound, options, stop) => {}
+            () = self.close_when_idle(&stream) => {}
         }
     }
 
     /// Never returns: ending the stream ends [`link::hold`].
-    async fn end_when_unused(&self, stream: &Stream) {
+    async fn close_when_idle(&self, stream: &Stream) {
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;
-            if self.endpoints.in_use() != Some(stream.endpoint) {
-                stream.end_if_unused();
+            if self.endpoints.active_endpoint() != Some(stream.endpoint) {
+                stream.close_if_idle();
             }
         }
     }

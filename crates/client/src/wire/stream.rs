@@ -15,23 +15,23 @@ use crate::wire::subscription::Subscription;
 use crate::wire::transport::OPERATION_BYTES_MAX;
 
 /// How many operations may be under way on one stream.
-pub(crate) const PENDING_MAX: usize = 65_536;
+pub(crate) const PENDING_CALLS_MAX: usize = 65_536;
 /// How many watches may be under way on one stream.
-const WATCHERS_MAX: usize = 4_096;
+const WATCHES_MAX: usize = 4_096;
 /// How many answers of one watch may be unread.
-const WATCH_ANSWERS_MAX: usize = 1_024;
+const WATCH_RESPONSES_MAX: usize = 1_024;
 /// The operation id of pings. Calls count from 1.
 const PING_ID: u64 = 0;
 /// The id of a watch that is not sent to the node.
-const NOT_SENT_ID: u64 = u64::MAX;
+const UNSENT_WATCH_ID: u64 = u64::MAX;
 
 /// Why a call got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum StreamError {
     /// The operation was not sent.
     NotSent,
     /// The stream ended before the answer. The fate of the operation is unknown.
-    Ended,
+    Closed,
 }
 
 /// The sending side of a stream, which all callers share.
@@ -40,23 +40,23 @@ pub(crate) struct Stream {
     /// The number of its endpoint.
     pub(crate) endpoint: usize,
     outbound: mpsc::Sender<Operation>,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingOperations>,
     /// Notified when a stream without work gets some.
-    busy: Notify,
-    ended: CancellationToken,
+    became_busy: Notify,
+    closed: CancellationToken,
     observer: Option<Arc<dyn Observer>>,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingOperations {
     last_id: u64,
-    callers: BTreeMap<u64, oneshot::Sender<Answer>>,
+    calls: BTreeMap<u64, oneshot::Sender<Answer>>,
     /// Watches have many answers each.
-    watchers: BTreeMap<u64, mpsc::Sender<Answer>>,
-    ended: bool,
+    watches: BTreeMap<u64, mpsc::Sender<Answer>>,
+    closed: bool,
 }
 
-impl Pending {
+impl PendingOperations {
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -67,13 +67,13 @@ impl Stream {
     /// Returns the stream, and the operations that it sends.
     pub(crate) fn new(endpoint: usize, observer: Option<Arc<dyn Observer>>) -> (Self, mpsc::Receiver<Operation>) {
         // There is room for a ping beside all calls.
-        let (outbound, operations) = mpsc::channel(PENDING_MAX + 1);
+        let (outbound, operations) = mpsc::channel(PENDING_CALLS_MAX + 1);
         let stream = Self {
             endpoint,
             outbound,
             pending: Mutex::default(),
-            busy: Notify::new(),
-            ended: CancellationToken::new(),
+            became_busy: Notify::new(),
+            closed: CancellationToken::new(),
             observer,
         };
         (stream, operations)
@@ -81,64 +81,64 @@ impl Stream {
 
     /// Sends one operation, and waits for its answer while the stream lives. If the future is dropped, the answer is
     /// ignored.
-    pub(crate) async fn call(&self, operation: operation::Operation, timeout_ms: u64) -> Result<Answer, Broken> {
-        if let Some(error) = too_long(&operation) {
+    pub(crate) async fn call(&self, operation: operation::Operation, timeout_ms: u64) -> Result<Answer, StreamError> {
+        if let Some(error) = oversize_error(&operation) {
             return Ok(Answer::Error(error));
         }
-        let (id, answer) = self.register().ok_or(Broken::NotSent)?;
-        let _forget = Forget { stream: self, id };
-        let seen = self.observer.as_deref().map(|observer| Seen::sent(observer, &operation));
+        let (id, answer) = self.register().ok_or(StreamError::NotSent)?;
+        let _unregister = UnregisterOnDrop { stream: self, id };
+        let observed = self.observer.as_deref().map(|observer| ObservedCall::start(observer, &operation));
         let operation = Operation { id, timeout_ms, operation: Some(operation) };
-        self.outbound.try_send(operation).map_err(|_| Broken::NotSent)?;
-        let answer = answer.await.map_err(|_| Broken::Ended)?;
-        if let Some(seen) = seen {
-            seen.answered(&answer);
+        self.outbound.try_send(operation).map_err(|_| StreamError::NotSent)?;
+        let answer = answer.await.map_err(|_| StreamError::Closed)?;
+        if let Some(observed) = observed {
+            observed.answered(&answer);
         }
         Ok(answer)
     }
 
     fn register(&self) -> Option<(u64, oneshot::Receiver<Answer>)> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut pending = self.pending.lock();
-        if pending.ended || pending.callers.len() >= PENDING_MAX {
+        if pending.closed || pending.calls.len() >= PENDING_CALLS_MAX {
             return None;
         }
-        if pending.callers.is_empty() {
-            self.busy.notify_one();
+        if pending.calls.is_empty() {
+            self.became_busy.notify_one();
         }
         let id = pending.next_id();
-        pending.callers.insert(id, sender);
-        Some((id, answer))
+        pending.calls.insert(id, sender);
+        Some((id, receiver))
     }
 
     /// Sends a watch. The subscription returns its answers until the stream ends or the reader falls behind.
-    pub(crate) fn subscribe(self: &Arc<Self>, watch: WatchRequest) -> Result<Subscription, Broken> {
-        let (sender, answers) = mpsc::channel(WATCH_ANSWERS_MAX);
+    pub(crate) fn subscribe(self: &Arc<Self>, watch: WatchRequest) -> Result<Subscription, StreamError> {
+        let (sender, receiver) = mpsc::channel(WATCH_RESPONSES_MAX);
         let operation = operation::Operation::Watch(watch);
-        if let Some(error) = too_long(&operation) {
+        if let Some(error) = oversize_error(&operation) {
             let _ = sender.try_send(Answer::Error(error));
-            return Ok(Subscription::new(self.clone(), NOT_SENT_ID, answers, None));
+            return Ok(Subscription::new(self.clone(), UNSENT_WATCH_ID, receiver, None));
         }
         let id = {
             let mut pending = self.pending.lock();
-            if pending.ended || pending.watchers.len() >= WATCHERS_MAX {
-                return Err(Broken::NotSent);
+            if pending.closed || pending.watches.len() >= WATCHES_MAX {
+                return Err(StreamError::NotSent);
             }
             let id = pending.next_id();
-            pending.watchers.insert(id, sender);
+            pending.watches.insert(id, sender);
             id
         };
         let observed = self.observer.as_ref().map(|observer| (observer.clone(), observer.sent(&operation)));
-        let subscription = Subscription::new(self.clone(), id, answers, observed);
+        let subscription = Subscription::new(self.clone(), id, receiver, observed);
         let operation = Operation { id, timeout_ms: 0, operation: Some(operation) };
-        self.outbound.try_send(operation).map_err(|_| Broken::NotSent)?;
+        self.outbound.try_send(operation).map_err(|_| StreamError::NotSent)?;
         Ok(subscription)
     }
 
     /// Ends a watch on the node, if it is still under way here.
     pub(crate) fn unsubscribe(&self, id: u64) {
         let mut pending = self.pending.lock();
-        if pending.watchers.remove(&id).is_none() {
+        if pending.watches.remove(&id).is_none() {
             return;
         }
         let stop = operation::Operation::StopWatch(id);
@@ -150,25 +150,25 @@ impl Stream {
 
     /// Hands the answers of one frame to their callers.
     pub(crate) fn deliver(&self, frame: ConnectResponse) {
-        let mut behind = Vec::new();
+        let mut lagging = Vec::new();
         let mut pending = self.pending.lock();
         for v1::Answer { id, answer } in frame.answers {
             let Some(body) = answer else { continue };
-            if let Some(caller) = pending.callers.remove(&id) {
+            if let Some(caller) = pending.calls.remove(&id) {
                 // The caller may have gone.
                 let _ = caller.send(body);
-            } else if let Some(watcher) = pending.watchers.get(&id) {
+            } else if let Some(watcher) = pending.watches.get(&id) {
                 let is_last = matches!(body, Answer::Error(_));
                 if watcher.try_send(body).is_err() {
-                    behind.push(id);
+                    lagging.push(id);
                 } else if is_last {
-                    pending.watchers.remove(&id);
+                    pending.watches.remove(&id);
                 }
             }
         }
         drop(pending);
         // A reader that fell behind can resume from what it has read. The others do not wait for it.
-        for id in behind {
+        for id in lagging {
             self.unsubscribe(id);
         }
     }
@@ -184,43 +184,43 @@ impl Stream {
 
     /// Returns whether an answer is due. Watches do not count, because they can be silent for long.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.pending.lock().callers.is_empty()
+        !self.pending.lock().calls.is_empty()
     }
 
     /// Waits until an idle stream gets work. It may return once too often.
-    pub(crate) async fn becomes_busy(&self) {
-        self.busy.notified().await;
+    pub(crate) async fn wait_until_busy(&self) {
+        self.became_busy.notified().await;
     }
 
     /// Ends the stream. Every caller hears of it, and no more operations are taken.
-    pub(crate) fn end(&self) {
+    pub(crate) fn close(&self) {
         let waiting = {
             let mut pending = self.pending.lock();
-            pending.ended = true;
-            (std::mem::take(&mut pending.callers), std::mem::take(&mut pending.watchers))
+            pending.closed = true;
+            (std::mem::take(&mut pending.calls), std::mem::take(&mut pending.watches))
         };
-        self.ended.cancel();
+        self.closed.cancel();
         drop(waiting);
     }
 
     /// Ends the stream if nobody waits for anything on it.
-    pub(crate) fn end_if_unused(&self) {
+    pub(crate) fn close_if_idle(&self) {
         let mut pending = self.pending.lock();
-        if pending.callers.is_empty() && pending.watchers.is_empty() {
-            pending.ended = true;
-            self.ended.cancel();
+        if pending.calls.is_empty() && pending.watches.is_empty() {
+            pending.closed = true;
+            self.closed.cancel();
         }
     }
 
     /// Waits for [`Stream::end`].
-    pub(crate) async fn has_ended(&self) {
-        self.ended.cancelled().await;
+    pub(crate) async fn wait_until_closed(&self) {
+        self.closed.cancelled().await;
     }
 }
 
 /// Returns what a node would say of an operation that is too long. Sent, it would end the stream with all that is under
 /// way on it.
-fn too_long(operation: &operation::Operation) -> Option<v1::Error> {
+fn oversize_error(operation: &operation::Operation) -> Option<v1::Error> {
     let bytes = operation.encoded_len();
     if bytes <= OPERATION_BYTES_MAX {
         return None;
@@ -231,14 +231,14 @@ fn too_long(operation: &operation::Operation) -> Option<v1::Error> {
 }
 
 /// A call that an observer has seen. If it ends without an answer, the observer hears of that.
-struct Seen<'a> {
+struct ObservedCall<'a> {
     observer: &'a dyn Observer,
     number: u64,
     answered: bool,
 }
 
-impl<'a> Seen<'a> {
-    fn sent(observer: &'a dyn Observer, operation: &operation::Operation) -> Self {
+impl<'a> ObservedCall<'a> {
+    fn start(observer: &'a dyn Observer, operation: &operation::Operation) -> Self {
         Self { observer, number: observer.sent(operation), answered: false }
     }
 
@@ -248,7 +248,7 @@ impl<'a> Seen<'a> {
     }
 }
 
-impl Drop for Seen<'_> {
+impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
         if !self.answered {
             self.observer.given_up(self.number);
@@ -257,14 +257,14 @@ impl Drop for Seen<'_> {
 }
 
 /// Forgets the caller of an operation when the call ends, for whatever reason.
-struct Forget<'a> {
+struct UnregisterOnDrop<'a> {
     stream: &'a Stream,
     id: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for UnregisterOnDrop<'_> {
     fn drop(&mut self) {
-        self.stream.pending.lock().callers.remove(&self.id);
+        self.stream.pending.lock().calls.remove(&self.id);
     }
 }
 
@@ -272,50 +272,50 @@ impl Drop for Forget<'_> {
 mod tests {
     use super::*;
 
-    fn get() -> operation::Operation {
+    fn get_operation() -> operation::Operation {
         operation::Operation::Get(GetRequest::default())
     }
 
-    fn answer_to(id: u64) -> ConnectResponse {
+    fn response_for(id: u64) -> ConnectResponse {
         let answer = v1::Answer { id, answer: Some(Answer::Get(v1::GetResponse::default())) };
         ConnectResponse { answers: vec![answer], leader: None }
     }
 
     #[tokio::test]
-    async fn answers_find_their_callers_in_any_order() {
+    async fn out_of_order_responses_are_matched_to_calls() {
         let (stream, mut sent) = Stream::new(0, None);
-        let answering = async {
+        let responding = async {
             let first = sent.recv().await.unwrap();
             let second = sent.recv().await.unwrap();
-            stream.deliver(answer_to(second.id));
-            stream.deliver(answer_to(first.id));
-            stream.deliver(answer_to(99));
+            stream.deliver(response_for(second.id));
+            stream.deliver(response_for(first.id));
+            stream.deliver(response_for(99));
         };
-        let (one, two, ()) = tokio::join!(stream.call(get(), 1), stream.call(get(), 1), answering);
+        let (one, two, ()) = tokio::join!(stream.call(get_operation(), 1), stream.call(get_operation(), 1), responding);
         assert!(one.is_ok() && two.is_ok());
         assert!(!stream.is_busy());
     }
 
     #[tokio::test]
-    async fn the_end_reaches_every_caller_and_refuses_new_ones() {
+    async fn close_fails_pending_calls_and_rejects_new_ones() {
         let (stream, mut sent) = Stream::new(0, None);
-        let ending = async {
+        let closing = async {
             sent.recv().await.unwrap();
-            stream.end();
+            stream.close();
         };
-        let (answer, ()) = tokio::join!(stream.call(get(), 1), ending);
-        assert_eq!(answer, Err(Broken::Ended));
-        assert_eq!(stream.call(get(), 1).await, Err(Broken::NotSent));
+        let (answer, ()) = tokio::join!(stream.call(get_operation(), 1), closing);
+        assert_eq!(answer, Err(StreamError::Closed));
+        assert_eq!(stream.call(get_operation(), 1).await, Err(StreamError::NotSent));
     }
 
     #[tokio::test]
-    async fn a_watch_is_answered_many_times_and_stopped_when_dropped() {
+    async fn watch_receives_multiple_responses_and_stops_on_drop() {
         let (stream, mut sent) = Stream::new(0, None);
         let stream = Arc::new(stream);
         let mut subscription = stream.subscribe(WatchRequest::default()).unwrap();
         let id = sent.recv().await.unwrap().id;
         for _ in 0..3 {
-            stream.deliver(answer_to(id));
+            stream.deliver(response_for(id));
             assert!(subscription.next().await.is_some());
         }
         assert!(!stream.is_busy(), "nobody waits for what a watch says next");
@@ -324,16 +324,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_falls_behind_is_cut_off_after_what_it_has() {
+    async fn lagging_subscriber_is_stopped_but_keeps_buffered_responses() {
         let (stream, mut sent) = Stream::new(0, None);
         let stream = Arc::new(stream);
         let mut subscription = stream.subscribe(WatchRequest::default()).unwrap();
         let id = sent.recv().await.unwrap().id;
-        for _ in 0..=WATCH_ANSWERS_MAX {
-            stream.deliver(answer_to(id));
+        for _ in 0..=WATCH_RESPONSES_MAX {
+            stream.deliver(response_for(id));
         }
         assert_eq!(sent.recv().await.unwrap().operation, Some(operation::Operation::StopWatch(id)));
-        for _ in 0..WATCH_ANSWERS_MAX {
+        for _ in 0..WATCH_RESPONSES_MAX {
             assert!(subscription.next().await.is_some());
         }
         assert!(subscription.next().await.is_none());
@@ -341,9 +341,9 @@ mod tests {
 
     /// Counts the calls that were sent, answered and given up.
     #[derive(Debug, Default)]
-    struct Counts(Mutex<[u64; 3]>);
+    struct CountingObserver(Mutex<[u64; 3]>);
 
-    impl Observer for Counts {
+    impl Observer for CountingObserver {
         fn sent(&self, _: &operation::Operation) -> u64 {
             self.0.lock()[0] += 1;
             7
@@ -361,20 +361,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_call_is_forgotten_and_its_observer_hears_of_that() {
-        let counts = Arc::new(Counts::default());
+    async fn dropped_call_is_unregistered_and_reported_to_observer() {
+        let counts = Arc::new(CountingObserver::default());
         let (stream, mut sent) = Stream::new(0, Some(counts.clone()));
         tokio::select! {
-            _ = stream.call(get(), 1) => panic!("nobody answers"),
+            _ = stream.call(get_operation(), 1) => panic!("nobody answers"),
             _ = sent.recv() => {}
         }
         assert!(!stream.is_busy());
         assert_eq!(*counts.0.lock(), [1, 0, 1]);
-        let answering = async {
+        let responding = async {
             let id = sent.recv().await.unwrap().id;
-            stream.deliver(answer_to(id));
+            stream.deliver(response_for(id));
         };
-        let (answer, ()) = tokio::join!(stream.call(get(), 1), answering);
+        let (answer, ()) = tokio::join!(stream.call(get_operation(), 1), responding);
         assert!(answer.is_ok());
         assert_eq!(*counts.0.lock(), [2, 1, 1]);
     }

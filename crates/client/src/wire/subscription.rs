@@ -13,7 +13,7 @@ use crate::wire::stream::Stream;
 pub(crate) struct Subscription {
     stream: Arc<Stream>,
     id: u64,
-    answers: mpsc::Receiver<Answer>,
+    responses: mpsc::Receiver<Answer>,
     observed: Option<(Arc<dyn Observer>, u64)>,
 }
 
@@ -21,16 +21,16 @@ impl Subscription {
     pub(crate) fn new(
         stream: Arc<Stream>,
         id: u64,
-        answers: mpsc::Receiver<Answer>,
+        responses: mpsc::Receiver<Answer>,
         observed: Option<(Arc<dyn Observer>, u64)>,
     ) -> Self {
-        Self { stream, id, answers, observed }
+        Self { stream, id, responses, observed }
     }
 
     /// Returns the next answer, and `None` once the stream has ended or this reader has fallen behind. Dropping the
     /// future loses nothing.
     pub(crate) async fn next(&mut self) -> Option<Answer> {
-        let answer = self.answers.recv().await?;
+        let answer = self.responses.recv().await?;
         if let Some((observer, number)) = &self.observed {
             observer.answered(*number, &answer);
         }

@@ -4,7 +4,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use leasehold_platform::names::ResolveError;
-use leasehold_platform::net::{Bearer, Diagnosis, Dialer, NamedChannel};
+use leasehold_platform::net::{AuthChannel, Bearer, Diagnosis, Dialer};
 use leasehold_proto::CLUSTER_HEADER;
 use leasehold_proto::v1::ConnectResponse;
 use leasehold_proto::v1::Operation;
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::runtime::within;
-use crate::wire::failure::{self, WRONG_PORT, WithHttpStatus, diagnosed_text};
+use crate::runtime::with_timeout;
+use crate::wire::error_messages::{self, WRONG_PORT_MESSAGE, WithHttpStatus, describe_status_with_diagnosis};
 
 /// A peer that is silent for these two together is gone, even if its kernel still answers.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -27,15 +27,15 @@ const DECODE_BYTES_MAX: usize = 64 << 20;
 /// The most operations in one frame.
 const FRAME_OPERATIONS_MAX: usize = 256;
 /// The most bytes in one frame, unless it has a single operation.
-const FRAME_BYTES: usize = 256 << 10;
+const FRAME_BYTES_MAX: usize = 256 << 10;
 /// The longest operation. A node takes frames of 1 MiB, and the rest is for what is around the operation.
 pub(crate) const OPERATION_BYTES_MAX: usize = (1 << 20) - 64;
 
 /// The answers of one node to operations on its stream.
-pub(crate) struct Inbound {
-    pub(crate) answers: tonic::Streaming<ConnectResponse>,
+pub(crate) struct InboundStream {
+    pub(crate) responses: tonic::Streaming<ConnectResponse>,
     /// The cluster that the node belongs to. None: it was not founded yet, or the node is of an older build.
-    pub(crate) cluster: Option<String>,
+    pub(crate) cluster_id: Option<String>,
     /// Who asks. All operations of a stream have the token with which it was opened.
     pub(crate) bearer: Bearer,
 }
@@ -45,143 +45,154 @@ pub(crate) struct Inbound {
 pub(crate) async fn open(
     dialer: &Dialer,
     address: &str,
-    bound: Duration,
+    timeout: Duration,
     operations: mpsc::Receiver<Operation>,
-) -> Result<(Inbound, NamedChannel), String> {
+) -> Result<(InboundStream, AuthChannel), String> {
     let bearer = dialer.bearer(address)?;
-    let (channel, diagnosis) = dial(dialer, address, &bearer, bound).await?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
     let opening = async {
         let mut client =
             LockServiceClient::new(WithHttpStatus(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
-        let answers = client.connect(frames(operations)).await.map_err(|status| diagnosed_text(&status, &diagnosis))?;
+        let response = client
+            .connect(batch_into_frames(operations))
+            .await
+            .map_err(|status| describe_status_with_diagnosis(&status, &diagnosis))?;
         // A web server answers, too.
-        let kind = answers.metadata().get("content-type").map(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        if kind != Some(true) {
-            return Err(failure::not_grpc_text(&answers));
+        let is_grpc =
+            response.metadata().get("content-type").map(|is_grpc| is_grpc.as_bytes().starts_with(b"application/grpc"));
+        if is_grpc != Some(true) {
+            return Err(error_messages::describe_non_grpc_response(&response));
         }
-        let cluster =
-            answers.metadata().get(CLUSTER_HEADER).and_then(|cluster| Some(cluster.to_str().ok()?.to_owned()));
-        Ok((Inbound { answers: answers.into_inner(), cluster, bearer }, channel))
+        let cluster_id =
+            response.metadata().get(CLUSTER_HEADER).and_then(|cluster_id| Some(cluster_id.to_str().ok()?.to_owned()));
+        Ok((InboundStream { responses: response.into_inner(), cluster_id, bearer }, channel))
     };
-    within(bound, opening).await.unwrap_or_else(|| Err(silent_for(bound)))
+    with_timeout(timeout, opening).await.unwrap_or_else(|| Err(no_response_message(timeout)))
 }
 
 /// Asks the node at `address` for the state of its cluster.
-pub(crate) async fn cluster_status(dialer: &Dialer, address: &str, bound: Duration) -> Result<StatusResponse, String> {
-    let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, bound).await?;
-    request_status(channel, StatusRequest::default(), bound, &diagnosis).await
+pub(crate) async fn cluster_status(
+    dialer: &Dialer,
+    address: &str,
+    timeout: Duration,
+) -> Result<StatusResponse, String> {
+    let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, timeout).await?;
+    request_status(channel, StatusRequest::default(), timeout, &diagnosis).await
 }
 
 /// Does the same on a connection that is there.
-pub(crate) async fn status_over(channel: NamedChannel, bound: Duration) -> Result<StatusResponse, String> {
-    changed_status(channel, StatusRequest::default(), bound).await
+pub(crate) async fn status_on_channel(channel: AuthChannel, timeout: Duration) -> Result<StatusResponse, String> {
+    long_poll_status(channel, StatusRequest::default(), timeout).await
 }
 
 /// Does the same, and the node may wait for a change before it answers, as the request says.
-pub(crate) async fn changed_status(
-    channel: NamedChannel,
+pub(crate) async fn long_poll_status(
+    channel: AuthChannel,
     request: StatusRequest,
-    bound: Duration,
+    timeout: Duration,
 ) -> Result<StatusResponse, String> {
-    request_status(channel, request, bound, &Diagnosis::default()).await
+    request_status(channel, request, timeout, &Diagnosis::default()).await
 }
 
 async fn request_status(
-    channel: NamedChannel,
+    channel: AuthChannel,
     request: StatusRequest,
-    bound: Duration,
+    timeout: Duration,
     diagnosis: &Diagnosis,
 ) -> Result<StatusResponse, String> {
-    let bound = bound + Duration::from_millis(request.wait_ms.into());
+    let timeout = timeout + Duration::from_millis(request.wait_ms.into());
     let mut client = ClusterServiceClient::new(channel);
-    let asking = async {
-        let answer = client.status(request).await.map_err(|status| diagnosed_text(&status, diagnosis))?;
-        Ok(answer.into_inner())
+    let call = async {
+        let response =
+            client.status(request).await.map_err(|status| describe_status_with_diagnosis(&status, diagnosis))?;
+        Ok(response.into_inner())
     };
-    within(bound, asking).await.unwrap_or_else(|| Err(silent_for(bound)))
+    with_timeout(timeout, call).await.unwrap_or_else(|| Err(no_response_message(timeout)))
 }
 
 /// Asks the node at `address` something on a connection of its own. `ask` makes the call.
-pub(crate) async fn ask_alone<T, F>(
+pub(crate) async fn call_on_new_connection<T, F>(
     dialer: &Dialer,
     address: &str,
-    (connect_bound, bound): (Duration, Duration),
-    ask: impl Fn(NamedChannel) -> F,
+    (connect_timeout, timeout): (Duration, Duration),
+    call: impl Fn(AuthChannel) -> F,
 ) -> Result<T, tonic::Status>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
-    let dialing = async { dial(dialer, address, &dialer.bearer(address)?, connect_bound).await };
+    let dialing = async { dial(dialer, address, &dialer.bearer(address)?, connect_timeout).await };
     let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
-    match within(bound, ask(channel)).await {
-        Some(Err(status)) if status.code() == Code::Unimplemented && !failure::has_http_status(&status) => {
+    match with_timeout(timeout, call(channel)).await {
+        Some(Err(status)) if status.code() == Code::Unimplemented && !error_messages::has_http_status(&status) => {
             // A node of an older build answers like another gRPC service, but it knows the call for the status.
-            let is_node = cluster_status(dialer, address, connect_bound).await.is_ok();
-            Err(tonic::Status::unavailable(if is_node { OLDER_BUILD } else { WRONG_PORT }))
+            let is_node = cluster_status(dialer, address, connect_timeout).await.is_ok();
+            Err(tonic::Status::unavailable(if is_node { OLDER_VERSION_MESSAGE } else { WRONG_PORT_MESSAGE }))
         }
-        Some(Err(status)) => Err(failure::explain(&status, &diagnosis).unwrap_or(status)),
-        Some(Ok(answer)) => Ok(answer.into_inner()),
-        None => Err(tonic::Status::deadline_exceeded(silent_for(bound))),
+        Some(Err(status)) => Err(error_messages::explain_status(&status, &diagnosis).unwrap_or(status)),
+        Some(Ok(response)) => Ok(response.into_inner()),
+        None => Err(tonic::Status::deadline_exceeded(no_response_message(timeout))),
     }
 }
 
 /// Waits up to `bound` for the first lookup of a host. A call that dials only once needs this, because a lookup can take
 /// longer than the connect timeout: a silent first name server costs 5 s.
-pub(crate) async fn resolve(dialer: &Dialer, address: &str, bound: Duration) -> Result<(), String> {
+pub(crate) async fn resolve(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
     if !dialer.hosts().needs_lookup(address) {
         return Ok(());
     }
-    let resolved = within(bound, dialer.look_up(address)).await;
+    let resolved = with_timeout(timeout, dialer.look_up(address)).await;
     resolved.unwrap_or_else(|| Err(ResolveError::Unanswered.into())).map_err(|error| error.to_string())
 }
 
-fn silent_for(bound: Duration) -> String {
-    format!("connected, but no response within {bound:?}: is the process stopped or overloaded?")
+fn no_response_message(timeout: Duration) -> String {
+    format!("connected, but no response within {timeout:?}: is the process stopped or overloaded?")
 }
 
 async fn dial(
     dialer: &Dialer,
     address: &str,
     bearer: &Bearer,
-    bound: Duration,
-) -> Result<(NamedChannel, Diagnosis), String> {
+    timeout: Duration,
+) -> Result<(AuthChannel, Diagnosis), String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| error.to_string())?
-        .connect_timeout(bound)
+        .connect_timeout(timeout)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let diagnosis = Diagnosis::default();
-    match within(bound, dialer.connect_diagnosed(&endpoint, &diagnosis)).await {
-        Some(Ok(channel)) => Ok((NamedChannel::new(channel, bearer.clone()), diagnosis)),
+    match with_timeout(timeout, dialer.connect_diagnosed(&endpoint, &diagnosis)).await {
+        Some(Ok(channel)) => Ok((AuthChannel::new(channel, bearer.clone()), diagnosis)),
         _ if dialer.hosts().is_resolving(address) => Err(ResolveError::Unanswered.to_string()),
-        Some(Err(error)) if !failure::is_dial_timeout(&error) => Err(failure::dial_text(&error, &diagnosis)),
-        _ => Err(failure::dial_timeout_text(dialer, bound)),
+        Some(Err(error)) if !error_messages::is_dial_timeout(&error) => {
+            Err(error_messages::describe_dial_error(&error, &diagnosis))
+        }
+        _ => Err(error_messages::describe_dial_timeout(dialer, timeout)),
     }
 }
 
-fn frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_util::Stream<Item = ConnectRequest> {
+fn batch_into_frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_util::Stream<Item = ConnectRequest> {
     let mut batch = Vec::new();
     futures_util::stream::poll_fn(move |cx| {
         if batch.is_empty() && ready!(operations.poll_recv_many(cx, &mut batch, FRAME_OPERATIONS_MAX)) == 0 {
             return Poll::Ready(None);
         }
-        let rest = batch.split_off(fitting(&batch));
+        let rest = batch.split_off(count_fitting_in_frame(&batch));
         Poll::Ready(Some(ConnectRequest { operations: std::mem::replace(&mut batch, rest) }))
     })
 }
 
 /// Returns how many of these operations go into one frame.
-fn fitting(operations: &[Operation]) -> usize {
+fn count_fitting_in_frame(operations: &[Operation]) -> usize {
     let mut bytes = 0;
     let fits = |operation: &&Operation| {
         bytes += operation.encoded_len();
-        bytes <= FRAME_BYTES
+        bytes <= FRAME_BYTES_MAX
     };
     operations.iter().take_while(fits).count().max(1)
 }
 
-const OLDER_BUILD: &str =
+const OLDER_VERSION_MESSAGE: &str =
     "the node runs an older version of Leasehold, which does not support this call; nothing was done";
 
 #[cfg(test)]
@@ -191,20 +202,20 @@ mod tests {
 
     use super::*;
 
-    fn get(name_bytes: usize) -> Operation {
-        let get = GetRequest { name: "n".repeat(name_bytes), ..Default::default() };
-        Operation { id: 1, timeout_ms: 0, operation: Some(operation::Operation::Get(get)) }
+    fn get_operation(name_bytes: usize) -> Operation {
+        let get_operation = GetRequest { name: "n".repeat(name_bytes), ..Default::default() };
+        Operation { id: 1, timeout_ms: 0, operation: Some(operation::Operation::Get(get_operation)) }
     }
 
     #[tokio::test]
-    async fn a_frame_is_never_longer_than_a_node_takes() {
+    async fn frames_do_not_exceed_node_size_limit() {
         let (send, receive) = mpsc::channel(1_000);
-        let sizes = [100, FRAME_BYTES, 100, 100, OPERATION_BYTES_MAX - 100, 10];
+        let sizes = [100, FRAME_BYTES_MAX, 100, 100, OPERATION_BYTES_MAX - 100, 10];
         for size in sizes.into_iter().chain([4_000; 300]) {
-            send.try_send(get(size)).unwrap();
+            send.try_send(get_operation(size)).unwrap();
         }
         drop(send);
-        let frames: Vec<_> = frames(receive).collect().await;
+        let frames: Vec<_> = batch_into_frames(receive).collect().await;
         assert!(frames.iter().all(|frame| frame.encoded_len() <= 1 << 20));
         let counts: Vec<_> = frames.iter().map(|frame| frame.operations.len()).collect();
         assert_eq!((counts.iter().sum::<usize>(), &counts[..5]), (306, &[1, 1, 2, 1, 66][..]));

@@ -6,11 +6,11 @@ use leasehold_proto::v1::{self, answer::Answer};
 use crate::support::FakeCluster;
 
 #[tokio::test]
-async fn a_list_of_one_namespace_is_not_accepted_for_all() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
+async fn listing_all_namespaces_fails_on_older_node() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let (listed, ()) = tokio::join!(client.list_awaited_page_in_all_namespaces("", ""), async {
         let page = v1::ListResponse { longest_wait_first: true, ..Default::default() };
-        cluster.next().await.answer(Answer::List(page)).await;
+        cluster.next_call().await.reply(Answer::List(page)).await;
     });
     assert!(matches!(&listed, Err(Error::Server { message }) if message.contains("upgrade")), "{listed:?}");
 }

@@ -11,34 +11,34 @@ use crate::support::FakeCluster;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test]
-async fn shutdown_gives_all_locks_back_at_once_and_tells_their_guards_first() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
-    let a = cluster.guard(&client, "a", 1).await;
+async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let a = cluster.acquire_guard(&client, "a", 1).await;
     let extra = client.session().open().await.unwrap();
     let waiting = tokio::spawn(client.lock("b").acquire());
     let _queued = cluster.next_acquire().await;
-    cluster.by_hand();
-    let of_client = client.clone();
-    let closing = tokio::spawn(async move { of_client.shutdown(20 * SECOND).await });
+    cluster.disable_auto_replies();
+    let client_clone = client.clone();
+    let closing = tokio::spawn(async move { client_clone.shutdown(20 * SECOND).await });
     let mut closed = Vec::new();
     while closed.len() < 2 {
-        let asked = cluster.next_but_renewals().await;
-        assert!(!matches!(asked.operation, Operation::OpenSession(_)), "the wait opens no other session");
-        if matches!(asked.operation, Operation::Cancel(_)) {
-            asked.cancelled().await;
-        } else if let Operation::CloseLease(close) = &asked.operation {
+        let call = cluster.next_non_renewal().await;
+        assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
+        if matches!(call.operation, Operation::Cancel(_)) {
+            call.reply_cancelled().await;
+        } else if let Operation::CloseLease(close) = &call.operation {
             assert!(!a.is_held() || close.lease != a.lease().as_str());
             closed.push(close.lease.clone());
-            asked.closed().await;
+            call.reply_lease_closed().await;
         }
     }
     while !closing.is_finished() {
         // The cancel of the wait may still come.
         tokio::select! {
-            asked = cluster.next_but_renewals() => {
-                assert!(!matches!(asked.operation, Operation::OpenSession(_)), "the wait opens no other session");
-                if matches!(asked.operation, Operation::Cancel(_)) {
-                    asked.cancelled().await;
+            call = cluster.next_non_renewal() => {
+                assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
+                if matches!(call.operation, Operation::Cancel(_)) {
+                    call.reply_cancelled().await;
                 }
             }
             () = tokio::task::yield_now() => {}
@@ -54,23 +54,23 @@ async fn shutdown_gives_all_locks_back_at_once_and_tells_their_guards_first() {
 
 /// Otherwise a service that restarts would wait until the session has run out.
 #[tokio::test]
-async fn a_session_that_is_open_after_the_shutdown_began_is_closed() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
-    cluster.by_hand();
+async fn default_session_opened_during_shutdown_is_closed() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    cluster.disable_auto_replies();
     let acquiring = tokio::spawn(client.lock("a").acquire());
-    let (open, asked) = cluster.next_open().await;
-    let of_client = client.clone();
-    let closing = tokio::spawn(async move { of_client.shutdown(20 * SECOND).await });
+    let (open, call) = cluster.next_open_session().await;
+    let client_clone = client.clone();
+    let closing = tokio::spawn(async move { client_clone.shutdown(20 * SECOND).await });
     while client.default_session().now_or_never().is_none_or(|opened| opened.is_ok()) {
         tokio::task::yield_now().await;
     }
-    asked.opened(30_000).await;
+    call.reply_session_opened(30_000).await;
     loop {
-        let asked = cluster.next_but_renewals().await;
-        match &asked.operation {
+        let call = cluster.next_non_renewal().await;
+        match &call.operation {
             Operation::CloseLease(close) => {
                 assert_eq!(close.lease, open.session);
-                break asked.closed().await;
+                break call.reply_lease_closed().await;
             }
             Operation::Watch(_) | Operation::StopWatch(_) => {}
             other => panic!("{other:?}"),
@@ -82,64 +82,64 @@ async fn a_session_that_is_open_after_the_shutdown_began_is_closed() {
 
 /// The other user of the session may never release the lock.
 #[tokio::test]
-async fn shutdown_gives_back_what_is_held_under_anothers_session() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
-    let guard = cluster.guard_under_anothers(&client).await;
+async fn shutdown_releases_locks_in_attached_session() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let guard = cluster.acquire_guard_in_attached_session(&client).await;
     let closing = tokio::spawn(async move { client.shutdown(20 * SECOND).await });
-    let (release, asked) = cluster.next_release().await;
+    let (release, call) = cluster.next_release().await;
     assert_eq!((release.name.as_str(), release.token, guard.loss()), ("a", 1, Some(Loss::Closed)));
-    asked.released(true, LossReason::Unspecified).await;
+    call.reply_released(true, LossReason::Unspecified).await;
     assert!(closing.await.unwrap());
 }
 
 #[tokio::test]
-async fn shutdown_cancels_what_waits_under_anothers_session() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
-    let guard = cluster.guard_under_anothers(&client).await;
-    let (of_client, id) = (client.clone(), guard.session().unwrap());
-    let session = tokio::spawn(async move { of_client.attach_session(id).await });
-    cluster.next_renew().await.1.renewed(30_000).await;
+async fn shutdown_cancels_waits_in_attached_session() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let guard = cluster.acquire_guard_in_attached_session(&client).await;
+    let (client_clone, id) = (client.clone(), guard.session().unwrap());
+    let session = tokio::spawn(async move { client_clone.attach_session(id).await });
+    cluster.next_renew().await.1.reply_renewed(30_000).await;
     let session = session.await.unwrap().unwrap();
     let waiting = tokio::spawn(session.lock("b").acquire());
     let (request, _queued) = cluster.next_acquire().await;
     drop(guard);
-    cluster.next_release().await.1.released(true, LossReason::Unspecified).await;
+    cluster.next_release().await.1.reply_released(true, LossReason::Unspecified).await;
     let closing = tokio::spawn(async move { client.shutdown(20 * SECOND).await });
-    let (cancel, asked) = cluster.next_cancel().await;
+    let (cancel, call) = cluster.next_cancel().await;
     assert_eq!(cancel.request_id, request.request_id);
-    asked.cancelled().await;
+    call.reply_cancelled().await;
     assert!(closing.await.unwrap());
     assert!(matches!(waiting.await.unwrap(), Err(Error::SessionLost { loss: Loss::Closed })));
 }
 
 /// Otherwise the lock would be granted to a client that has gone, until the lease runs out.
 #[tokio::test]
-async fn shutdown_cancels_what_waits_with_a_lease_of_its_own() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
+async fn shutdown_cancels_waits_with_own_lease() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire());
     let (request, _queued) = cluster.next_acquire().await;
     let closing = tokio::spawn(async move { client.shutdown(20 * SECOND).await });
-    let (cancel, asked) = cluster.next_cancel().await;
+    let (cancel, call) = cluster.next_cancel().await;
     assert_eq!(cancel.request_id, request.request_id);
-    asked.cancelled().await;
+    call.reply_cancelled().await;
     assert!(closing.await.unwrap());
     assert!(matches!(waiting.await.unwrap(), Err(Error::Closed)));
 }
 
 #[tokio::test]
-async fn a_session_that_is_being_opened_when_the_shutdown_begins_is_closed() {
-    let (mut cluster, client) = FakeCluster::connected(1).await;
-    cluster.by_hand();
+async fn shutdown_closes_session_that_is_still_opening() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    cluster.disable_auto_replies();
     let opening = tokio::spawn(client.session().open());
-    let (open, _unanswered) = cluster.next_open().await;
+    let (open, _unanswered) = cluster.next_open_session().await;
     let closing = tokio::spawn(async move { client.shutdown(20 * SECOND).await });
     let close = |operation: &Operation| match operation {
         Operation::CloseLease(close) => Some(close.lease.clone()),
         _ => None,
     };
-    let (closed, asked) = cluster.next_of(close).await;
+    let (closed, call) = cluster.next_matching(close).await;
     assert_eq!(closed, open.session);
-    asked.closed().await;
+    call.reply_lease_closed().await;
     assert!(closing.await.unwrap());
     assert!(matches!(opening.await.unwrap(), Err(Error::Closed)));
 }

@@ -23,30 +23,30 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use parking_lot::RwLockWriteGuard;
 
 use crate::apply::checkpointer::Checkpointer;
-use crate::apply::head_start::HeadStart;
-use crate::apply::pace::Pace;
-use crate::apply::positions::Positions;
 use crate::apply::published::PublishedState;
-use crate::apply::snapshots::{FULL_PAUSE, Snapshots};
+use crate::apply::snapshots::{DISK_FULL_RETRY_DELAY, SnapshotStore};
+use crate::apply::state_ahead::StateAheadOfLog;
+use crate::apply::state_hashes::StateHashes;
+use crate::apply::throttle::ApplyThrottle;
 use crate::storage::descriptors;
-use crate::storage::format_level::AboveLevel;
+use crate::storage::format_level::UnsupportedLevel;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{
     BatchBytes, LogId, Member, Outcomes, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
 /// How long one entry waits for a snapshot that holds the checkpoint for too long.
-const HOLD_WAIT_MAX: Duration = Duration::from_millis(20);
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// The only writer of the tables.
 #[derive(Clone)]
 pub(crate) struct Applier {
     published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
-    snapshots: Arc<Snapshots>,
-    head_start: Arc<HeadStart>,
+    snapshots: Arc<SnapshotStore>,
+    state_ahead: Arc<StateAheadOfLog>,
     node_id: u64,
-    pace: Pace,
+    throttle: ApplyThrottle,
 }
 
 impl Applier {
@@ -54,14 +54,21 @@ impl Applier {
         node_id: u64,
         published: Arc<PublishedState>,
         checkpointer: Arc<Checkpointer>,
-        snapshots: Arc<Snapshots>,
+        snapshots: Arc<SnapshotStore>,
     ) -> Self {
-        Self { published, checkpointer, snapshots, head_start: Arc::default(), node_id, pace: Pace::default() }
+        Self {
+            published,
+            checkpointer,
+            snapshots,
+            state_ahead: Arc::default(),
+            node_id,
+            throttle: ApplyThrottle::default(),
+        }
     }
 
     /// The same, for tables that may have more than the log.
-    pub(crate) fn with_head_start(self, head_start: Arc<HeadStart>) -> Self {
-        Self { head_start, ..self }
+    pub(crate) fn with_state_ahead(self, state_ahead: Arc<StateAheadOfLog>) -> Self {
+        Self { state_ahead, ..self }
     }
 
     /// Starts the clock of a leader when it has applied an entry of its own leader id.
@@ -88,23 +95,25 @@ impl Applier {
             let mut clock = self.published.log_clock.leader.lock();
             // The clock of a former leadership may still run. It counts for nothing.
             if clock.leader() == Some(entry.leader) {
-                clock.hear(now, self.published.clock.monotonic(), pending);
+                clock.record_quorum_contact(now, self.published.clock.monotonic(), pending);
             }
         }
         let mut state = self.published.state.write();
         // This comes before any part of the entry is applied. Half an entry would be a state that no other node has.
-        self.published.level.check_batch(entry.index, &batch, &state).map_err(unsupported)?;
+        self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
         // Each entry counts once in the cluster, and not again when a node replays its log.
-        state.set_counting(entry.leader.node == self.node_id && self.published.log_clock.leads(entry.leader.term));
+        state.set_stats_enabled(
+            entry.leader.node == self.node_id && self.published.log_clock.is_leader_in(entry.leader.term),
+        );
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
         // Followers are notified at once only if they may have to respond to a waiter.
-        let ended_waits = effects.ended_waits();
-        if ended_waits > 0 && ended_waits > self.published.observer.local_waits(&effects.events) {
-            self.published.awaited.raise(entry.index);
+        let ended_waits = effects.ended_wait_count();
+        if ended_waits > 0 && ended_waits > self.published.observer.count_local_waits(&effects.events) {
+            self.published.urgent_commit.raise(entry.index);
         }
         let state = RwLockWriteGuard::downgrade(state);
-        self.published.observer.applied(effects.events, &state);
+        self.published.observer.on_applied(effects.events, &state);
         self.published.publish(&state);
         Ok(Outcomes(effects.outcomes))
     }
@@ -113,11 +122,15 @@ impl Applier {
     async fn yield_to_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
         // Mostly no snapshot holds it. Then there is no need to look at the tables for every entry.
-        if !checkpoint.is_held() || !checkpoint.is_hold_exceeded(self.published.state.read().changed_rows()) {
+        if !checkpoint.is_pinned() || !checkpoint.is_pin_limit_exceeded(self.published.state.read().changed_row_count())
+        {
             return Ok(());
         }
         let checkpoint = checkpoint.clone();
-        spawn_blocking(move || checkpoint.wait_released(HOLD_WAIT_MAX)).await.map(drop).map_err(io::Error::other)
+        spawn_blocking(move || checkpoint.wait_until_unpinned(SNAPSHOT_WAIT_MAX))
+            .await
+            .map(drop)
+            .map_err(io::Error::other)
     }
 
     fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, u64, Member>) -> io::Result<Outcomes> {
@@ -136,26 +149,29 @@ impl Applier {
                 Outcomes::default()
             }
         };
-        if Positions::is_position(entry.index) {
+        if StateHashes::should_record(entry.index) {
             let hash = self.published.state.write().state_hash();
-            self.published.positions.lock().record(entry, hash);
+            self.published.state_hashes.lock().record(entry, hash);
         }
         self.start_clock_if_leading(entry);
         Ok(outcomes)
     }
 }
 
-fn unsupported(error: AboveLevel) -> io::Error {
+fn unsupported_level_error(error: UnsupportedLevel) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, error)
 }
 
 fn snapshot_meta(file: &SnapshotFile) -> io::Result<SnapshotMetaOf<TypeConfig>> {
-    let membership = file.head.membership.as_ref().map(|(entry, encoded)| (*entry, encoded.as_slice()));
-    Ok(SnapshotMeta { last_log_id: file.head.last.map(log_id), last_membership: stored_membership(membership)? })
+    let membership = file.header.membership.as_ref().map(|(entry, encoded)| (*entry, encoded.as_slice()));
+    Ok(SnapshotMeta {
+        last_log_id: file.header.last_entry.map(log_id),
+        last_membership: stored_membership(membership)?,
+    })
 }
 
 /// A snapshot file as openraft needs it.
-pub(crate) fn as_snapshot(file: SnapshotFile) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
+pub(crate) fn to_raft_snapshot(file: SnapshotFile) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
     Ok(Snapshot { meta: snapshot_meta(&file)?, snapshot: file })
 }
 
@@ -164,8 +180,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        if let Some(told) = self.head_start.told() {
-            return Ok(told);
+        if let Some(reported) = self.state_ahead.reported_applied() {
+            return Ok(reported);
         }
         let state = self.published.state.read();
         Ok((state.applied().map(log_id), stored_membership(state.membership())?))
@@ -177,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            if self.head_start.covers(entry_id(entry.log_id))? {
+            if self.state_ahead.check_already_applied(entry_id(entry.log_id))? {
                 continue;
             }
             self.yield_to_snapshot().await?;
@@ -189,8 +205,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 responder.send(outcomes);
                 failpoint!("apply::answer::after", pass);
             }
-            let changed = self.published.state.read().changed_rows();
-            if let Some(wait) = self.pace.applied(changed, &self.checkpointer.rate) {
+            let changed = self.published.state.read().changed_row_count();
+            if let Some(wait) = self.throttle.record_applied(changed, &self.checkpointer.rate) {
                 tokio::time::sleep(wait).await;
             }
             self.checkpointer.checkpoint_during_replay(changed).await?;
@@ -199,7 +215,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self::SnapshotBuilder> {
-        (force || !self.head_start.is_on()).then(|| self.clone())
+        (force || !self.state_ahead.is_active()).then(|| self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
@@ -212,33 +228,38 @@ impl RaftStateMachine<TypeConfig> for Applier {
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
         failpoint!("install::snapshot::before")?;
-        let name = move || descriptors::wait_for_one(|| snapshot.clone().name().map_err(descriptors::of_snapshot));
-        let snapshot = spawn_blocking(name).await.map_err(io::Error::other)??;
+        let assign_name =
+            move || descriptors::retry_while_exhausted(|| snapshot.clone().persist().map_err(descriptors::to_io_error));
+        let snapshot = spawn_blocking(assign_name).await.map_err(io::Error::other)??;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         let published = Arc::clone(&self.published);
         let file = snapshot.clone();
-        let look = move || descriptors::wait_for_one(|| file.state_head().map_err(descriptors::of_snapshot));
-        let head = spawn_blocking(look).await.map_err(io::Error::other)??;
-        self.published.level.check_tables("snapshot", &snapshot.path, head.level).map_err(unsupported)?;
+        let read_head =
+            move || descriptors::retry_while_exhausted(|| file.state_header().map_err(descriptors::to_io_error));
+        let head = spawn_blocking(read_head).await.map_err(io::Error::other)??;
+        self.published
+            .level_guard
+            .check_state("snapshot", &snapshot.path, head.level)
+            .map_err(unsupported_level_error)?;
         // The file is durable now. A crash from here on finds it, whatever happens to the checkpoint. The checkpoint
         // may need the room that older snapshots take.
-        self.snapshots.keep(snapshot.clone()).await;
+        self.snapshots.set_newest(snapshot.clone()).await;
         if let Some(last) = meta.last_log_id
-            && self.head_start.covers(entry_id(last))?
+            && self.state_ahead.check_already_applied(entry_id(last))?
         {
             return Ok(());
         }
         let swap = move |state| {
             failpoint!("install::tables::before", pass);
-            let mut tables = published.state.write();
-            let before = std::mem::replace(&mut *tables, state);
-            published.positions.lock().clear();
-            let tables = RwLockWriteGuard::downgrade(tables);
-            published.observer.reset(&tables);
-            published.publish(&tables);
-            drop(tables);
+            let mut current = published.state.write();
+            let previous = std::mem::replace(&mut *current, state);
+            published.state_hashes.lock().clear();
+            let current = RwLockWriteGuard::downgrade(current);
+            published.observer.reset(&current);
+            published.publish(&current);
+            drop(current);
             // To free the tables of a million locks takes a while. Nothing should wait for that.
-            drop(spawn_blocking(move || drop(before)));
+            drop(spawn_blocking(move || drop(previous)));
             failpoint!("install::tables::after", pass);
         };
         self.checkpointer.install(snapshot, swap).await?;
@@ -249,7 +270,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
-        self.snapshots.newest.lock().clone().map(as_snapshot).transpose()
+        self.snapshots.newest.lock().clone().map(to_raft_snapshot).transpose()
     }
 }
 
@@ -269,9 +290,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
             }
         };
         let file = loop {
-            self.snapshots.wait_for_room().await;
+            self.snapshots.wait_for_disk_space().await;
             let mut written = spawn_blocking(write.clone()).await.map_err(io::Error::other)?;
-            if let Err(error @ SnapshotError::Damaged { .. }) = &written {
+            if let Err(error @ SnapshotError::Corrupt { .. }) = &written {
                 tracing::error!(%error, "the previous snapshot is corrupt: pausing this node to write one from memory");
                 written = self.checkpointer.snapshot_from_memory(self.snapshots.dir.clone()).await?;
             }
@@ -280,22 +301,22 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                     if source.kind() == io::ErrorKind::StorageFull =>
                 {
                     tracing::warn!(%error, "failed to write a snapshot: the disk is full; will retry");
-                    tokio::time::sleep(FULL_PAUSE).await;
+                    tokio::time::sleep(DISK_FULL_RETRY_DELAY).await;
                 }
                 // The disk is not at fault, and nothing waits for a snapshot. On an error openraft would end the node.
-                Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::are_gone(source) => {
+                Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::is_exhausted(source) => {
                     tracing::warn!(%error, "snapshot delayed: this node is waiting for a free file descriptor");
-                    tokio::time::sleep(descriptors::PAUSE).await;
+                    tokio::time::sleep(descriptors::RETRY_DELAY).await;
                 }
                 written => break written.map_err(io::Error::other)?,
             }
         };
-        self.snapshots.keep(file.clone()).await;
-        let index = file.head.last.map_or(0, |id| id.index);
+        self.snapshots.set_newest(file.clone()).await;
+        let index = file.header.last_entry.map_or(0, |id| id.index);
         tracing::info!(log_index = index, bytes = file.bytes, "wrote a snapshot");
-        self.snapshots.transfers.make_way(index).await;
+        self.snapshots.transfers.wait_until_purgeable(index).await;
         failpoint!("snapshot::build::after")?;
-        as_snapshot(file)
+        to_raft_snapshot(file)
     }
 }
 

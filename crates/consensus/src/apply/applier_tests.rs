@@ -9,7 +9,7 @@ use super::*;
 use crate::apply::recovery::recover;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
-use crate::testing::Deaf;
+use crate::testing::NoopObserver;
 use crate::types::clock::{Clock, TimeSource};
 use crate::types::leader_id;
 
@@ -17,9 +17,9 @@ const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
 
 /// Real time as the test says.
-struct Hands(AtomicU64);
+struct ManualMillis(AtomicU64);
 
-impl TimeSource for Hands {
+impl TimeSource for ManualMillis {
     fn monotonic(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
@@ -30,30 +30,31 @@ impl TimeSource for Hands {
 }
 
 /// The applier of a node that has just become the leader, at log time 0.
-struct Leading {
+struct LeaderFixture {
     applier: Applier,
-    hands: Arc<Hands>,
-    next: u64,
-    _folder: TempDir,
+    time: Arc<ManualMillis>,
+    next_index: u64,
+    _temp_dir: TempDir,
 }
 
-impl Leading {
-    async fn begin() -> Self {
-        let folder = TempDir::new().unwrap();
-        let dir = DataDir::lock(folder.path()).unwrap();
-        let found = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-        let hands = Arc::new(Hands(AtomicU64::new(START_MS)));
-        let published = PublishedState::new(Clock::new(hands.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
-        let snapshots = Snapshots::new(dir.snapshots(), found.snapshot, &published);
-        let checkpointer = Checkpointer::new(Arc::clone(&published), found.checkpoint, Arc::clone(&snapshots));
+impl LeaderFixture {
+    async fn start() -> Self {
+        let temp_dir = TempDir::new().unwrap();
+        let dir = DataDir::lock(temp_dir.path()).unwrap();
+        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+        let time = Arc::new(ManualMillis(AtomicU64::new(START_MS)));
+        let published =
+            PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
+        let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
+        let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
         let applier = Applier::new(LEADER.node, published, checkpointer, snapshots);
-        let mut leading = Self { applier, hands, next: 1, _folder: folder };
-        leading.apply(&EntryPayload::Blank);
-        leading
+        let mut fixture = Self { applier, time, next_index: 1, _temp_dir: temp_dir };
+        fixture.apply(&EntryPayload::Blank);
+        fixture
     }
 
-    fn passes(&self, ms: u64) {
-        self.hands.0.fetch_add(ms, Ordering::Relaxed);
+    fn advance_ms(&self, ms: u64) {
+        self.time.0.fetch_add(ms, Ordering::Relaxed);
     }
 
     /// What the leader would write into an entry now.
@@ -63,13 +64,13 @@ impl Leading {
     }
 
     fn apply(&mut self, payload: &EntryPayload<BatchBytes, u64, Member>) {
-        self.apply_of(LEADER, payload);
+        self.apply_from(LEADER, payload);
     }
 
-    fn apply_of(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, u64, Member>) {
+    fn apply_from(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, u64, Member>) {
         let leader_id = leader_id(leader);
-        self.applier.apply_entry(LogId { leader_id, index: self.next }, payload).unwrap();
-        self.next += 1;
+        self.applier.apply_entry(LogId { leader_id, index: self.next_index }, payload).unwrap();
+        self.next_index += 1;
     }
 
     fn apply_stamped(&mut self, at: LogTime) {
@@ -78,49 +79,49 @@ impl Leading {
 }
 
 #[tokio::test]
-async fn the_time_of_an_entry_is_its_stamp_and_no_nodes_clock() {
-    let mut leading = Leading::begin().await;
-    leading.passes(100);
-    let at = leading.stamp();
+async fn applied_log_time_is_entry_stamp_not_local_clock() {
+    let mut fixture = LeaderFixture::start().await;
+    fixture.advance_ms(100);
+    let at = fixture.stamp();
     assert_eq!(at, LogTime(100));
     // The entry takes a while to reach a quorum. Meanwhile the leader's clock runs on, and the followers do not know of
     // that.
-    leading.passes(700);
-    leading.apply_stamped(at);
-    assert_eq!(leading.applier.published.now(), at);
+    fixture.advance_ms(700);
+    fixture.apply_stamped(at);
+    assert_eq!(fixture.applier.published.now(), at);
 }
 
 /// Both followers go away for 30 s under a leader that stays leader, with entries on their way to them.
 #[tokio::test]
-async fn what_an_entry_waited_for_is_not_counted() {
-    let mut leading = Leading::begin().await;
+async fn commit_delay_during_outage_does_not_advance_log_time() {
+    let mut fixture = LeaderFixture::start().await;
     let mut stamps = Vec::new();
     for _ in 0..8 {
-        leading.passes(100);
-        stamps.push(leading.stamp());
+        fixture.advance_ms(100);
+        stamps.push(fixture.stamp());
     }
     assert_eq!(stamps.last(), Some(&LogTime(500)), "without a quorum it stands");
-    leading.passes(30_000);
+    fixture.advance_ms(30_000);
     for at in stamps {
-        leading.apply_stamped(at);
+        fixture.apply_stamped(at);
     }
-    leading.passes(1);
-    assert!(leading.stamp() <= LogTime(501), "{}", leading.stamp());
+    fixture.advance_ms(1);
+    assert!(fixture.stamp() <= LogTime(501), "{}", fixture.stamp());
 }
 
 /// A leader writes the time seldom, and its followers hear from it often.
 #[tokio::test]
-async fn a_new_leader_goes_on_from_when_it_last_heard_of_one() {
-    let mut node = Leading::begin().await;
+async fn new_leader_resumes_log_time_from_last_leader_contact() {
+    let mut node = LeaderFixture::start().await;
     let other = LeaderStamp { term: 2, node: 2 };
     let entry = codec::encode_batch(LogTime(5_000), other, &[]);
-    node.apply_of(other, &EntryPayload::Normal(BatchBytes(entry)));
+    node.apply_from(other, &EntryPayload::Normal(BatchBytes(entry)));
     for _ in 0..7 {
-        node.passes(100);
-        node.applier.published.log_clock.unwritten.hear(node.applier.published.clock.monotonic());
+        node.advance_ms(100);
+        node.applier.published.log_clock.unwritten.record_leader_contact(node.applier.published.clock.monotonic());
     }
     // Then there is no leader for a while.
-    node.passes(3_000);
-    node.apply_of(LeaderStamp { term: 3, node: LEADER.node }, &EntryPayload::Blank);
+    node.advance_ms(3_000);
+    node.apply_from(LeaderStamp { term: 3, node: LEADER.node }, &EntryPayload::Blank);
     assert_eq!(node.stamp(), LogTime(5_700));
 }

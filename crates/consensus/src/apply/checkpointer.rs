@@ -23,27 +23,27 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::deferral::{self, Deferral};
-use crate::apply::pace::{CheckpointRate, UNPACED_ROWS};
+use crate::apply::deferral::{self, DeferralPolicy};
 use crate::apply::published::PublishedState;
-use crate::apply::snapshots::Snapshots;
-use crate::storage::descriptors::{of_snapshot, wait_for_one};
+use crate::apply::snapshots::SnapshotStore;
+use crate::apply::throttle::{CheckpointRate, UNTHROTTLED_ROWS_MAX};
+use crate::storage::descriptors::{retry_while_exhausted, to_io_error};
 use crate::types::runtime::{spawn, spawn_blocking};
 
 /// The pause after a checkpoint, as a multiple of the time that it took. This gives checkpoints 5 % of a core.
-const PAUSE_TIMES: u32 = 19;
+const PAUSE_FACTOR: u32 = 19;
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// This many changed rows end the pause.
 const PAUSE_ROWS_MAX: usize = 20_000;
 
-fn pause_after(spent: Duration) -> Duration {
-    (PAUSE_TIMES * spent).min(PAUSE_MAX)
+fn pause_after(elapsed: Duration) -> Duration {
+    (PAUSE_FACTOR * elapsed).min(PAUSE_MAX)
 }
 
-fn lock_whole_state(published: &PublishedState) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
+fn lock_consistent_state(published: &PublishedState) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
     let state = published.state.write();
-    if !state.is_whole() {
+    if !state.is_consistent() {
         return Err(io::Error::other("an entry was only partly applied, so the state must not be saved"));
     }
     Ok(state)
@@ -53,23 +53,27 @@ fn lock_whole_state(published: &PublishedState) -> io::Result<RwLockWriteGuard<'
 pub(crate) struct Checkpointer {
     published: Arc<PublishedState>,
     checkpoint: Checkpoint,
-    snapshots: Arc<Snapshots>,
+    snapshots: Arc<SnapshotStore>,
     /// Held while rows are taken and written, and while a snapshot replaces the tables.
     ///
     /// True once rows that were taken could not be written. After that, nothing may be built on this checkpoint.
-    broken: Mutex<bool>,
+    poisoned: Mutex<bool>,
     /// How fast rows are written, for the applier, which must not run away from the checkpoint.
     pub(crate) rate: CheckpointRate,
-    deferral: Arc<Deferral>,
+    deferral: Arc<DeferralPolicy>,
     /// Whether [`Self::run`] was called.
     is_running: AtomicBool,
 }
 
 impl Checkpointer {
-    pub(crate) fn new(published: Arc<PublishedState>, checkpoint: Checkpoint, snapshots: Arc<Snapshots>) -> Arc<Self> {
-        let deferral = Arc::new(Deferral::new(published.clock.monotonic()));
-        let (broken, rate, is_running) = Default::default();
-        Arc::new(Self { published, checkpoint, snapshots, broken, rate, deferral, is_running })
+    pub(crate) fn new(
+        published: Arc<PublishedState>,
+        checkpoint: Checkpoint,
+        snapshots: Arc<SnapshotStore>,
+    ) -> Arc<Self> {
+        let deferral = Arc::new(DeferralPolicy::new(published.clock.monotonic()));
+        let (poisoned, rate, is_running) = Default::default();
+        Arc::new(Self { published, checkpoint, snapshots, poisoned, rate, deferral, is_running })
     }
 
     /// Writes a checkpoint every `interval`, or less often as described above, until stopped. If one cannot be written,
@@ -78,66 +82,66 @@ impl Checkpointer {
         self: &Arc<Self>,
         interval: Duration,
         stop: CancellationToken,
-        fatal: impl FnOnce(String) + Send + 'static,
+        on_fatal: impl FnOnce(String) + Send + 'static,
     ) -> JoinHandle<()> {
         self.is_running.store(true, Ordering::Relaxed);
         let this = Arc::clone(self);
         spawn(async move {
-            let (mut written, mut rested) = (None, Duration::ZERO);
+            let (mut written, mut pause_until) = (None, Duration::ZERO);
             while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
                 match this.catch_up_if_due().await {
                     Ok(true) => written = None,
                     Ok(false) => {}
-                    Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
+                    Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
                 }
                 let applied = *this.published.applied.borrow();
-                let begin = this.published.clock.monotonic();
-                let many = || this.published.state.read().changed_rows() >= PAUSE_ROWS_MAX;
-                if written == Some(applied) || begin < rested && !many() {
+                let started_at = this.published.clock.monotonic();
+                let has_many_changes = || this.published.state.read().changed_row_count() >= PAUSE_ROWS_MAX;
+                if written == Some(applied) || started_at < pause_until && !has_many_changes() {
                     continue;
                 }
                 match this.checkpoint_now().await {
                     Ok(()) => written = Some(applied),
-                    Err(error) => return fatal(format!("failed to write the checkpoint: {error}")),
+                    Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
                 }
                 if this.checkpoint.is_backlog_full() {
-                    this.snapshots.wanted.notify_one();
+                    this.snapshots.requested.notify_one();
                 }
                 let end = this.published.clock.monotonic();
-                rested = end + pause_after(end.saturating_sub(begin));
+                pause_until = end + pause_after(end.saturating_sub(started_at));
             }
         })
     }
 
     /// Bounds the changed rows in memory while openraft replays the log at startup, which precedes [`Self::run`].
     pub(crate) async fn checkpoint_during_replay(&self, changed_rows: usize) -> io::Result<()> {
-        if changed_rows >= UNPACED_ROWS && !self.is_running.load(Ordering::Relaxed) {
+        if changed_rows >= UNTHROTTLED_ROWS_MAX && !self.is_running.load(Ordering::Relaxed) {
             self.checkpoint_now().await?;
         }
         Ok(())
     }
 
-    async fn lock_unbroken(&self) -> io::Result<MutexGuard<'_, bool>> {
-        let broken = self.broken.lock().await;
-        if *broken { Err(io::Error::other("an earlier checkpoint failed")) } else { Ok(broken) }
+    async fn lock_unless_poisoned(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let poisoned = self.poisoned.lock().await;
+        if *poisoned { Err(io::Error::other("an earlier checkpoint failed")) } else { Ok(poisoned) }
     }
 
     /// Writes what changed since the last checkpoint, or appends it to the backlog.
     pub(crate) async fn checkpoint_now(&self) -> io::Result<()> {
-        let mut broken = self.lock_unbroken().await?;
+        let mut poisoned = self.lock_unless_poisoned().await?;
         // Until the rows are written, they are only here. A failure, or a caller that goes away, breaks the chain.
-        *broken = true;
-        let begin = self.published.clock.monotonic();
+        *poisoned = true;
+        let started_at = self.published.clock.monotonic();
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let deferral = Arc::clone(&self.deferral);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
             // In two steps, because the tables are locked only during the first one.
-            let taken = lock_whole_state(&published)?.take();
+            let taken = lock_consistent_state(&published)?.take_unsorted_changes();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
             let rows = changes.rows.len();
-            if deferral.should_defer(changes.scattered_requests(), begin) {
+            if deferral.should_defer(changes.scattered_request_count(), started_at) {
                 checkpoint.defer(changes);
             } else {
                 checkpoint.write(changes).map_err(io::Error::other)?;
@@ -145,69 +149,69 @@ impl Checkpointer {
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
-        self.rate.note(rows, self.published.clock.monotonic().saturating_sub(begin));
-        *broken = false;
+        self.rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
+        *poisoned = false;
         Ok(())
     }
 
     /// Writes the backlog to the checkpoint once the load has ended. Returns whether it did.
     async fn catch_up_if_due(&self) -> io::Result<bool> {
         let now = self.published.clock.monotonic();
-        if !self.deferral.is_over(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_held() {
+        if !self.deferral.is_catch_up_due(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_pinned() {
             return Ok(false);
         }
-        let mut broken = self.lock_unbroken().await?;
-        *broken = true;
+        let mut poisoned = self.lock_unless_poisoned().await?;
+        *poisoned = true;
         let checkpoint = self.checkpoint.clone();
-        let caught_up = match spawn_blocking(move || checkpoint.catch_up()).await.map_err(io::Error::other)? {
+        let caught_up = match spawn_blocking(move || checkpoint.flush_backlog()).await.map_err(io::Error::other)? {
             Ok(()) => true,
-            Err(error @ SnapshotError::Damaged { .. }) => {
+            Err(error @ SnapshotError::Corrupt { .. }) => {
                 tracing::error!(%error, "cannot update the checkpoint from a corrupt snapshot: writing a new snapshot");
-                self.deferral.extend(now);
-                self.snapshots.wanted.notify_one();
+                self.deferral.postpone_catch_up(now);
+                self.snapshots.requested.notify_one();
                 false
             }
             Err(error) => return Err(io::Error::other(error)),
         };
-        *broken = false;
+        *poisoned = false;
         Ok(caught_up)
     }
 
     /// Writes a snapshot of the state in memory, and restarts the backlog from it. This blocks all access to the state,
     /// so it is only for a backlog whose base is corrupt. After the inner error, the call can be repeated.
     pub(crate) async fn snapshot_from_memory(&self, dir: PathBuf) -> io::Result<Result<SnapshotFile, SnapshotError>> {
-        let mut broken = self.lock_unbroken().await?;
-        *broken = true;
+        let mut poisoned = self.lock_unless_poisoned().await?;
+        *poisoned = true;
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let write = move || -> io::Result<Result<SnapshotFile, SnapshotError>> {
-            let mut state = lock_whole_state(&published)?;
+            let mut state = lock_consistent_state(&published)?;
             let written = SnapshotFile::write_state(&dir, &mut state);
             let rebased = written.and_then(|file| checkpoint.defer_install(&file).map(|()| file));
             // The snapshot contains the changes since the last checkpoint.
-            Ok(rebased.inspect(|_| drop(state.take())))
+            Ok(rebased.inspect(|_| drop(state.take_unsorted_changes())))
         };
         let written = spawn_blocking(write).await.map_err(io::Error::other)??;
-        *broken = false;
+        *poisoned = false;
         Ok(written)
     }
 
     /// Reads a snapshot and replaces the checkpoint by it. Then it calls `swap` with the state of the snapshot, before
     /// any other checkpoint.
     pub(crate) async fn install(&self, file: SnapshotFile, swap: impl FnOnce(StateMachine)) -> io::Result<()> {
-        let mut broken = self.broken.lock().await;
-        *broken = true;
+        let mut poisoned = self.poisoned.lock().await;
+        *poisoned = true;
         let checkpoint = self.checkpoint.clone();
         let work = move || -> io::Result<StateMachine> {
             failpoint!("install::load::before")?;
-            let state = wait_for_one(|| file.load().map_err(of_snapshot))?;
+            let state = retry_while_exhausted(|| file.load().map_err(to_io_error))?;
             failpoint!("install::load::after")?;
-            wait_for_one(|| deferral::install(&checkpoint, &file).map_err(of_snapshot))?;
+            retry_while_exhausted(|| deferral::install(&checkpoint, &file).map_err(to_io_error))?;
             failpoint!("install::checkpoint::after")?;
             Ok(state)
         };
         swap(spawn_blocking(work).await.map_err(io::Error::other)??);
-        self.deferral.extend(self.published.clock.monotonic());
-        *broken = false;
+        self.deferral.postpone_catch_up(self.published.clock.monotonic());
+        *poisoned = false;
         Ok(())
     }
 
@@ -228,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoints_take_a_twentieth_of_the_time_until_the_pause_is_at_its_bound() {
+    fn pause_is_proportional_to_checkpoint_duration_up_to_max() {
         let ms = Duration::from_millis;
         assert_eq!(pause_after(ms(0)), ms(0));
         assert_eq!(pause_after(ms(10)), ms(190));

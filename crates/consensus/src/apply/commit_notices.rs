@@ -15,18 +15,18 @@ use tokio::sync::watch;
 use crate::types::TypeConfig;
 
 /// A notice waits this part of a heartbeat for an entry.
-const WAITS_PER_HEARTBEAT: u32 = 100;
+const NOTICE_DELAY_DIVISOR: u32 = 100;
 
 /// The log index up to which followers must hear at once that it is committed. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Awaited(Arc<watch::Sender<u64>>);
+pub(crate) struct UrgentCommit(Arc<watch::Sender<u64>>);
 
-impl Awaited {
+impl UrgentCommit {
     /// Notes that a call on a follower may be waiting for this entry.
     pub(crate) fn raise(&self, index: u64) {
-        self.0.send_if_modified(|known| {
-            let is_higher = index > *known;
-            *known = index.max(*known);
+        self.0.send_if_modified(|current| {
+            let is_higher = index > *current;
+            *current = index.max(*current);
             is_higher
         });
     }
@@ -36,7 +36,7 @@ impl Awaited {
     }
 
     /// The requests to one follower, without the notices that an entry made needless.
-    pub(crate) fn gather<S>(
+    pub(crate) fn coalesce<S>(
         &self,
         input: S,
         heartbeat: Duration,
@@ -44,47 +44,47 @@ impl Awaited {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
     {
-        let requests = Requests {
+        let requests = NoticeCoalescer {
             input: input.fuse(),
-            wait: heartbeat / WAITS_PER_HEARTBEAT,
-            awaited: self.subscribe(),
-            told: None,
+            delay: heartbeat / NOTICE_DELAY_DIVISOR,
+            urgent_commit: self.subscribe(),
+            last_sent_commit: None,
             _sender: self.clone(),
         };
         stream::unfold(requests, |mut requests| async move { Some((requests.next().await?, requests)) })
     }
 }
 
-struct Requests<S> {
+struct NoticeCoalescer<S> {
     input: stream::Fuse<S>,
     /// How long a notice waits for an entry.
-    wait: Duration,
-    awaited: watch::Receiver<u64>,
+    delay: Duration,
+    urgent_commit: watch::Receiver<u64>,
     /// What the last request said is committed. None before the first request: that one probes the follower's log, and
     /// openraft sends nothing before its answer.
-    told: Option<u64>,
+    last_sent_commit: Option<u64>,
     /// So that `awaited` never closes.
-    _sender: Awaited,
+    _sender: UrgentCommit,
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer<S> {
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         let mut request = self.input.next().await?;
-        if let Some(told) = self.told {
-            let mut moment = pin!(tokio::time::sleep(self.wait));
-            while request.entries.is_empty() && *self.awaited.borrow_and_update() <= told {
+        if let Some(last_sent_commit) = self.last_sent_commit {
+            let mut timer = pin!(tokio::time::sleep(self.delay));
+            while request.entries.is_empty() && *self.urgent_commit.borrow_and_update() <= last_sent_commit {
                 tokio::select! {
                     biased;
                     next = self.input.next() => match next {
                         Some(next) => request = next,
                         None => break,
                     },
-                    _ = self.awaited.changed() => {}
-                    () = &mut moment => break,
+                    _ = self.urgent_commit.changed() => {}
+                    () = &mut timer => break,
                 }
             }
         }
-        self.told = Some(request.leader_commit.map_or(0, |committed| committed.index));
+        self.last_sent_commit = Some(request.leader_commit.map_or(0, |committed| committed.index));
         Some(request)
     }
 }
@@ -111,54 +111,56 @@ mod tests {
         AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: entries.into_iter().collect() }
     }
 
-    type Sent = (u64, usize, Duration);
+    type SentRequest = (u64, usize, Duration);
 
     /// What comes next, and after how long.
     #[expect(
         clippy::disallowed_methods,
         reason = "the time of the test, which stands still while there is something to do"
     )]
-    async fn next(requests: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin)) -> Option<Sent> {
-        let begun = Instant::now();
+    async fn next(
+        requests: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),
+    ) -> Option<SentRequest> {
+        let started_at = Instant::now();
         let request = requests.next().await?;
-        Some((request.leader_commit.unwrap().index, request.entries.len(), begun.elapsed()))
+        Some((request.leader_commit.unwrap().index, request.entries.len(), started_at.elapsed()))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_waits_a_moment_for_an_entry_unless_somebody_waits_for_it() {
-        let (awaited, wait) = (Awaited::default(), Duration::from_millis(1));
+    async fn commit_notice_is_coalesced_with_next_entry_unless_urgent() {
+        let (urgent_commit, wait) = (UrgentCommit::default(), Duration::from_millis(1));
         let (send, input) = mpsc::unbounded_channel();
-        let mut requests = Box::pin(awaited.gather(UnboundedReceiverStream::new(input), 100 * wait));
-        let at_once = |committed, entries| Some((committed, entries, Duration::ZERO));
+        let mut requests = Box::pin(urgent_commit.coalesce(UnboundedReceiverStream::new(input), 100 * wait));
+        let immediate = |committed, entries| Some((committed, entries, Duration::ZERO));
         // The first one probes: it waits for nothing.
         send.send(request(3, false)).unwrap();
-        assert_eq!(next(&mut requests).await, at_once(3, 0));
+        assert_eq!(next(&mut requests).await, immediate(3, 0));
         // Entries take the place of the notices before them.
         for sent in [request(4, false), request(5, false), request(5, true)] {
             send.send(sent).unwrap();
         }
-        assert_eq!(next(&mut requests).await, at_once(5, 1));
+        assert_eq!(next(&mut requests).await, immediate(5, 1));
         // Nothing comes: it goes alone.
         send.send(request(6, false)).unwrap();
         let (committed, entries, after) = next(&mut requests).await.unwrap();
         assert_eq!((committed, entries), (6, 0));
         assert!(after >= wait && after <= 2 * wait, "{after:?}");
         // A call waits for entry 7, since before it was committed or since after.
-        awaited.raise(7);
+        urgent_commit.raise(7);
         send.send(request(7, false)).unwrap();
-        assert_eq!(next(&mut requests).await, at_once(7, 0));
+        assert_eq!(next(&mut requests).await, immediate(7, 0));
         send.send(request(8, false)).unwrap();
-        let raise = async { awaited.raise(8) };
+        let raise = async { urgent_commit.raise(8) };
         let (sent, ()) = tokio::join!(next(&mut requests), raise);
-        assert_eq!(sent, at_once(8, 0));
+        assert_eq!(sent, immediate(8, 0));
         // 8 was told.
-        awaited.raise(8);
+        urgent_commit.raise(8);
         send.send(request(9, false)).unwrap();
         assert!(next(&mut requests).await.unwrap().2 >= wait);
         // The last one is not lost with the end.
         send.send(request(10, false)).unwrap();
         drop(send);
-        assert_eq!(next(&mut requests).await, at_once(10, 0));
+        assert_eq!(next(&mut requests).await, immediate(10, 0));
         assert_eq!(next(&mut requests).await, None);
     }
 }

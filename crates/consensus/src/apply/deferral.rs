@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use leasehold_state_machine::REMEMBER_MS;
+use leasehold_state_machine::REQUEST_RETENTION_MS;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
@@ -17,14 +17,14 @@ const SCATTERED_PER_SECOND_MIN: u32 = 1_000;
 const WINDOW_MIN: Duration = Duration::from_millis(300);
 const WINDOW_MAX: Duration = Duration::from_secs(2);
 /// How long after the last deferred changes the checkpoint catches up. Their ended requests are forgotten by then.
-const CATCH_UP_DELAY: Duration = Duration::from_millis(REMEMBER_MS + 10_000);
+const CATCH_UP_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
 /// The most rows of a snapshot that are written to the checkpoint at once, which takes about a second.
-const INSTALLED_ROWS_MAX: u64 = 100_000;
+const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;
 
 /// Makes the checkpoint continue from a snapshot. A large one becomes the base of a backlog, because a node that wrote
 /// it to the checkpoint first would fall further behind than the snapshot has advanced it.
 pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
-    if snapshot.head.rows > INSTALLED_ROWS_MAX {
+    if snapshot.header.row_count > DIRECT_INSTALL_ROWS_MAX {
         checkpoint.defer_install(snapshot)
     } else {
         checkpoint.install(snapshot)
@@ -33,12 +33,12 @@ pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Resul
 
 /// All times are monotonic.
 #[derive(Debug)]
-pub(super) struct Deferral {
+pub(super) struct DeferralPolicy {
     last_checkpoint: Mutex<Duration>,
     catch_up_at: Mutex<Duration>,
 }
 
-impl Deferral {
+impl DeferralPolicy {
     pub(super) fn new(now: Duration) -> Self {
         Self { last_checkpoint: Mutex::new(now), catch_up_at: Mutex::new(now + CATCH_UP_DELAY) }
     }
@@ -49,18 +49,18 @@ impl Deferral {
         let window = now.saturating_sub(previous).clamp(WINDOW_MIN, WINDOW_MAX);
         let is_busy = scattered_requests as u64 >= (window * SCATTERED_PER_SECOND_MIN).as_secs();
         if is_busy {
-            self.extend(now);
+            self.postpone_catch_up(now);
         }
         is_busy
     }
 
     /// Postpones catching up.
-    pub(super) fn extend(&self, now: Duration) {
+    pub(super) fn postpone_catch_up(&self, now: Duration) {
         *self.catch_up_at.lock() = now + CATCH_UP_DELAY;
     }
 
     /// Whether it is time to catch up.
-    pub(super) fn is_over(&self, now: Duration) -> bool {
+    pub(super) fn is_catch_up_due(&self, now: Duration) -> bool {
         now >= *self.catch_up_at.lock()
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_state_machine::{
-    Batch, ClusterId, Command, EndHold, EntryId, Found, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation, RequestId,
+    Batch, BootstrapCluster, ClusterId, Command, EndHold, EntryId, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation,
+    RequestId,
 };
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
@@ -14,21 +15,21 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::apply::applier::Applier;
 use crate::apply::checkpointer::Checkpointer;
-use crate::apply::pace::UNPACED_ROWS;
 use crate::apply::published::PublishedState;
 use crate::apply::recovery::recover;
-use crate::apply::snapshots::Snapshots;
+use crate::apply::snapshots::SnapshotStore;
+use crate::apply::throttle::UNTHROTTLED_ROWS_MAX;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
-use crate::testing::{Deaf, SOON};
+use crate::testing::{NoopObserver, TEST_TIMEOUT};
 use crate::types::clock::{Clock, TimeSource};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 
 #[derive(Default)]
-struct ManualTime(AtomicU64);
+struct ManualSeconds(AtomicU64);
 
-impl TimeSource for ManualTime {
+impl TimeSource for ManualSeconds {
     fn monotonic(&self) -> Duration {
         Duration::from_secs(self.0.load(Ordering::Relaxed))
     }
@@ -39,29 +40,31 @@ impl TimeSource for ManualTime {
 }
 
 /// The state and storage of a node, without Raft.
-struct Fixture {
+struct DeferralFixture {
     published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
     applier: Applier,
-    time: Arc<ManualTime>,
+    time: Arc<ManualSeconds>,
 }
 
-impl Fixture {
+impl DeferralFixture {
     async fn open(path: &Path) -> Self {
         let dir = DataDir::lock(path).unwrap();
-        let found = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-        let time = Arc::new(ManualTime::default());
-        let published = PublishedState::new(Clock::new(time.clone()), found.state, 0, LEVEL_MAX, Arc::new(Deaf));
-        let snapshots = Snapshots::new(dir.snapshots(), found.snapshot, &published);
-        let checkpointer = Checkpointer::new(Arc::clone(&published), found.checkpoint, Arc::clone(&snapshots));
+        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+        let time = Arc::new(ManualSeconds::default());
+        let published =
+            PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
+        let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
+        let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
         let applier = Applier::new(LEADER.node, Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
         Self { published, checkpointer, applier, time }
     }
 
     async fn bootstrap(path: &Path) -> Self {
         let node = Self::open(path).await;
-        let found = Found { cluster: ClusterId(7), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
-        node.apply([Operation::Found(found)]);
+        let bootstrap =
+            BootstrapCluster { cluster: ClusterId(7), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
+        node.apply([Operation::Found(bootstrap)]);
         node.checkpointer.checkpoint_now().await.unwrap();
         node
     }
@@ -87,7 +90,7 @@ impl Fixture {
     }
 
     fn hash_on_disk(&self) -> u128 {
-        self.checkpointer.checkpoint().head().unwrap().unwrap().state_hash
+        self.checkpointer.checkpoint().header().unwrap().unwrap().state_hash
     }
 
     async fn snapshot(&mut self) -> SnapshotFile {
@@ -98,22 +101,22 @@ impl Fixture {
 }
 
 #[test]
-fn changes_are_deferred_by_their_rate_until_ended_requests_are_forgotten() {
+fn high_request_rate_defers_changes_until_retention_ends() {
     let seconds = Duration::from_secs;
-    let deferral = Deferral::new(seconds(0));
+    let deferral = DeferralPolicy::new(seconds(0));
     assert!(!deferral.should_defer(299, seconds(0)));
     assert!(!deferral.should_defer(999, seconds(1)));
     assert!(deferral.should_defer(1_000, seconds(2)));
     assert!(deferral.should_defer(2_000, seconds(1_000)));
     assert!(!deferral.should_defer(10, seconds(1_001)));
-    assert!(!deferral.is_over(seconds(1_000) + Duration::from_millis(REMEMBER_MS)));
-    assert!(deferral.is_over(seconds(1_000) + CATCH_UP_DELAY));
+    assert!(!deferral.is_catch_up_due(seconds(1_000) + Duration::from_millis(REQUEST_RETENTION_MS)));
+    assert!(deferral.is_catch_up_due(seconds(1_000) + CATCH_UP_DELAY));
 }
 
 #[tokio::test]
-async fn scattered_requests_reach_the_checkpoint_only_after_the_load_has_ended() {
+async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     let dir = TempDir::new().unwrap();
-    let mut node = Fixture::bootstrap(dir.path()).await;
+    let mut node = DeferralFixture::bootstrap(dir.path()).await;
     node.end_holds(1, 1_000, 1);
     node.checkpointer.checkpoint_now().await.unwrap();
     let before = node.hash();
@@ -133,33 +136,33 @@ async fn scattered_requests_reach_the_checkpoint_only_after_the_load_has_ended()
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(SOON, caught_up).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, caught_up).await.unwrap();
     stop.cancel();
     task.await.unwrap();
     assert_eq!(node.checkpointer.checkpoint().load().unwrap().unwrap().state_hash(), node.hash());
 }
 
 #[tokio::test]
-async fn a_restart_continues_from_a_large_snapshot_without_writing_it_to_the_checkpoint() {
+async fn restart_from_large_snapshot_does_not_rewrite_checkpoint() {
     let dir = TempDir::new().unwrap();
-    let mut node = Fixture::bootstrap(dir.path()).await;
+    let mut node = DeferralFixture::bootstrap(dir.path()).await;
     let before = node.hash();
-    node.end_holds(1, INSTALLED_ROWS_MAX, 1 << 20);
+    node.end_holds(1, DIRECT_INSTALL_ROWS_MAX, 1 << 20);
     node.applier.build_snapshot().await.unwrap();
     let expected = node.hash();
     drop(node);
 
-    let mut node = Fixture::open(dir.path()).await;
+    let mut node = DeferralFixture::open(dir.path()).await;
     assert_eq!((node.hash(), node.hash_on_disk()), (expected, before));
     node.end_holds(2, 1, 1);
     let file = node.applier.build_snapshot().await.unwrap().snapshot;
-    assert_eq!(file.state_head().unwrap().state_hash, node.hash());
+    assert_eq!(file.state_header().unwrap().state_hash, node.hash());
 }
 
 #[tokio::test]
-async fn a_corrupt_base_snapshot_is_replaced_from_memory() {
+async fn corrupt_base_snapshot_is_replaced_from_memory() {
     let dir = TempDir::new().unwrap();
-    let mut node = Fixture::bootstrap(dir.path()).await;
+    let mut node = DeferralFixture::bootstrap(dir.path()).await;
     node.end_holds(1, 1_000, 1 << 20);
     let base = node.snapshot().await;
     let mut bytes = std::fs::read(&base.path).unwrap();
@@ -174,9 +177,9 @@ async fn a_corrupt_base_snapshot_is_replaced_from_memory() {
 #[tokio::test]
 async fn replay_at_startup_does_not_accumulate_changed_rows() {
     let dir = TempDir::new().unwrap();
-    let node = Fixture::bootstrap(dir.path()).await;
-    node.end_holds(1, UNPACED_ROWS as u64, 1 << 20);
-    let changed = || node.published.state.read().changed_rows();
+    let node = DeferralFixture::bootstrap(dir.path()).await;
+    node.end_holds(1, UNTHROTTLED_ROWS_MAX as u64, 1 << 20);
+    let changed = || node.published.state.read().changed_row_count();
     node.checkpointer.checkpoint_during_replay(changed()).await.unwrap();
     assert_eq!(changed(), 0);
 }

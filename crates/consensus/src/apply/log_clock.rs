@@ -15,21 +15,21 @@ pub(crate) struct LogClock {
     /// Wakes the proposer when the clock has started, a deadline has moved closer, or a pause has ended.
     pub(crate) proposer_wake: Notify,
     /// The term in which this node is the leader, or 0.
-    led_term: AtomicU64,
+    leader_term: AtomicU64,
 }
 
 impl LogClock {
     pub(super) fn new(drift_max_ppm: u32) -> Self {
-        let (unwritten, proposer_wake, led_term) = Default::default();
-        Self { leader: Mutex::new(LeaderClock::new(drift_max_ppm)), unwritten, proposer_wake, led_term }
+        let (unwritten, proposer_wake, leader_term) = Default::default();
+        Self { leader: Mutex::new(LeaderClock::new(drift_max_ppm)), unwritten, proposer_wake, leader_term }
     }
 
     /// Whether this node leads the term now.
-    pub(crate) fn leads(&self, term: u64) -> bool {
-        self.led_term.load(Ordering::Relaxed) == term
+    pub(crate) fn is_leader_in(&self, term: u64) -> bool {
+        self.leader_term.load(Ordering::Relaxed) == term
     }
 
-    pub(crate) fn note_led_term(&self, term: Option<u64>) {
-        self.led_term.store(term.unwrap_or(0), Ordering::Relaxed);
+    pub(crate) fn set_leader_term(&self, term: Option<u64>) {
+        self.leader_term.store(term.unwrap_or(0), Ordering::Relaxed);
     }
 }

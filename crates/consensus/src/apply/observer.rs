@@ -6,9 +6,9 @@ use leasehold_state_machine::{Event, StateMachine};
 /// block.
 pub trait ApplyObserver: Send + Sync + 'static {
     /// An entry was applied. `state` is the state right after it.
-    fn applied(&self, events: Vec<Event>, state: &StateMachine);
+    fn on_applied(&self, events: Vec<Event>, state: &StateMachine);
     /// How many of the waits that these events end have a call on this node. Called before [`Self::applied`].
-    fn local_waits(&self, _events: &[Event]) -> usize {
+    fn count_local_waits(&self, _events: &[Event]) -> usize {
         0
     }
     /// Gives the state that the next events follow. This happens once at the start, with the recovered state, and after

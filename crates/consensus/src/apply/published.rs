@@ -7,10 +7,10 @@ use leasehold_state_machine::{LogTime, StateMachine};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::apply::commit_notices::Awaited;
+use crate::apply::commit_notices::UrgentCommit;
 use crate::apply::log_clock::LogClock;
 use crate::apply::observer::ApplyObserver;
-use crate::apply::positions::{Positions, StateHash};
+use crate::apply::state_hashes::{StateHash, StateHashes};
 use crate::storage::format_level::LevelGuard;
 use crate::types::clock::Clock;
 
@@ -24,17 +24,17 @@ pub(crate) struct PublishedState {
     pub(crate) applied: watch::Sender<u64>,
     pub(super) observer: Arc<dyn ApplyObserver>,
     /// State hashes that nodes compare. The applier records them.
-    pub(crate) positions: Mutex<Positions>,
+    pub(crate) state_hashes: Mutex<StateHashes>,
     /// The highest format level that this node may apply.
-    pub(crate) level: LevelGuard,
+    pub(crate) level_guard: LevelGuard,
     /// What followers must hear of at once, while this node leads.
-    pub(crate) awaited: Awaited,
+    pub(crate) urgent_commit: UrgentCommit,
     /// The earliest pending deadline after the last applied entry. `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
     /// Applied log time, for readers that need nothing else of the tables.
     now: AtomicU64,
     /// The format level after the last applied entry.
-    level_in_force: AtomicU32,
+    current_level: AtomicU32,
 }
 
 impl PublishedState {
@@ -51,12 +51,12 @@ impl PublishedState {
             log_clock: LogClock::new(drift_max_ppm),
             applied,
             observer,
-            positions: Mutex::default(),
-            level: LevelGuard::new(level_max),
-            awaited: Awaited::default(),
+            state_hashes: Mutex::default(),
+            level_guard: LevelGuard::new(level_max),
+            urgent_commit: UrgentCommit::default(),
             earliest_deadline: AtomicU64::new(u64::MAX),
             now: AtomicU64::new(0),
-            level_in_force: AtomicU32::new(0),
+            current_level: AtomicU32::new(0),
             state: RwLock::new(state),
         };
         {
@@ -69,10 +69,10 @@ impl PublishedState {
 
     /// Publishes what the proposer and callers need to know of tables that have just changed.
     pub(crate) fn publish(&self, state: &StateMachine) {
-        self.log_clock.unwritten.begin(self.clock.monotonic());
+        self.log_clock.unwritten.reset(self.clock.monotonic());
         let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
         self.now.store(state.now().0, Ordering::Release);
-        self.level_in_force.store(state.level(), Ordering::Release);
+        self.current_level.store(state.level(), Ordering::Release);
         if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
             self.log_clock.proposer_wake.notify_one();
         }
@@ -87,8 +87,8 @@ impl PublishedState {
 
     /// The format level after the last entry that this node has applied. Before the cluster is founded it is the lowest
     /// one.
-    pub(crate) fn level_in_force(&self) -> u32 {
-        self.level_in_force.load(Ordering::Acquire)
+    pub(crate) fn current_level(&self) -> u32 {
+        self.current_level.load(Ordering::Acquire)
     }
 
     /// Applied log time.

@@ -7,36 +7,36 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::leader_clock::SILENCE_MAX;
+use super::leader_clock::QUORUM_SILENCE_MAX;
 
 /// The time that a leader counted since the entry that this node applied last. It is never more than has passed since
 /// then, so no lease ends early by it. An outage adds [`SILENCE_MAX`] at most, as it does to the clock of a leader.
 #[derive(Debug, Default)]
-pub(crate) struct UnwrittenTime(Mutex<Unwritten>);
+pub(crate) struct UnwrittenTime(Mutex<UnwrittenTimeState>);
 
 #[derive(Debug, Default)]
-struct Unwritten {
-    counted: Duration,
+struct UnwrittenTimeState {
+    elapsed: Duration,
     /// Up to this real time.
-    until: Duration,
+    counted_until: Duration,
 }
 
 impl UnwrittenTime {
     /// Notes that an entry has just been applied. What it granted lasts from its own time on.
-    pub(crate) fn begin(&self, real: Duration) {
-        *self.0.lock() = Unwritten { counted: Duration::ZERO, until: real };
+    pub(crate) fn reset(&self, real_time: Duration) {
+        *self.0.lock() = UnwrittenTimeState { elapsed: Duration::ZERO, counted_until: real_time };
     }
 
     /// Notes that there was a leader with a quorum at this real time.
-    pub(crate) fn hear(&self, real: Duration) {
+    pub(crate) fn record_leader_contact(&self, real_time: Duration) {
         let mut unwritten = self.0.lock();
-        let silence = real.saturating_sub(unwritten.until);
-        unwritten.counted += silence.min(SILENCE_MAX);
-        unwritten.until = unwritten.until.max(real);
+        let silence = real_time.saturating_sub(unwritten.counted_until);
+        unwritten.elapsed += silence.min(QUORUM_SILENCE_MAX);
+        unwritten.counted_until = unwritten.counted_until.max(real_time);
     }
 
     pub(crate) fn get(&self) -> Duration {
-        self.0.lock().counted
+        self.0.lock().elapsed
     }
 }
 
@@ -49,26 +49,26 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_while_a_leader_is_heard_and_begins_anew_with_each_entry() {
+    fn advances_on_leader_contact_and_resets_on_each_entry() {
         let time = UnwrittenTime::default();
-        time.begin(ms(10_000));
+        time.reset(ms(10_000));
         assert_eq!(time.get(), Duration::ZERO);
         for at in [10_100, 10_200, 10_190, 10_300] {
-            time.hear(ms(at));
+            time.record_leader_contact(ms(at));
         }
         assert_eq!(time.get(), ms(300));
-        time.begin(ms(10_350));
-        time.hear(ms(10_400));
+        time.reset(ms(10_350));
+        time.record_leader_contact(ms(10_400));
         assert_eq!(time.get(), ms(50));
     }
 
     #[test]
-    fn an_outage_counts_for_half_a_second() {
+    fn outage_adds_at_most_500_ms() {
         let time = UnwrittenTime::default();
-        time.begin(ms(10_000));
-        time.hear(ms(10_100));
-        time.hear(ms(40_000));
-        time.hear(ms(40_100));
+        time.reset(ms(10_000));
+        time.record_leader_contact(ms(10_100));
+        time.record_leader_contact(ms(40_000));
+        time.record_leader_contact(ms(40_100));
         assert_eq!(time.get(), ms(700));
     }
 }

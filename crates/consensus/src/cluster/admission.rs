@@ -16,29 +16,29 @@ use leasehold_proto::peer as pb;
 use openraft::ChangeMembers;
 
 use crate::apply::published::PublishedState;
-use crate::cluster::changes::{Changes, SILENCE_MAX, exchange, is_joint};
+use crate::cluster::changes::{DEAD_MEMBER_TIMEOUT, MembershipChanger, is_joint, promotion_change};
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{Member, Membership, NodeId, is_id_of, slot_of};
+use crate::types::{Member, Membership, RaftId, matches_incarnation, node_number};
 
 /// A learner that lacks no more entries than this becomes a voter.
-const LAG_MAX: u64 = 100;
+const PROMOTION_LAG_ENTRIES_MAX: u64 = 100;
 /// A folder that was heard of within this time may only have moved. It finds its leader sooner than that.
-const MOVE_MAX: Duration = Duration::from_secs(2);
+const ADDRESS_CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two steps. The node hears of its progress as often.
-const STEP_PAUSE: Duration = Duration::from_millis(100);
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node that wants to join.
 #[derive(Debug, Clone)]
-pub(crate) struct Candidate {
-    pub(crate) id: NodeId,
+pub(crate) struct JoinCandidate {
+    pub(crate) id: RaftId,
     pub(crate) member: Member,
     pub(crate) cluster: String,
     /// The cluster may not know its node yet.
     pub(crate) is_new_node: bool,
 }
 
-impl From<pb::JoinRequest> for Candidate {
+impl From<pb::JoinRequest> for JoinCandidate {
     fn from(request: pb::JoinRequest) -> Self {
         let member = Member {
             peer_address: request.peer_address,
@@ -53,7 +53,7 @@ impl From<pb::JoinRequest> for Candidate {
 /// Takes nodes in while this node leads.
 #[derive(Clone)]
 pub(crate) struct Admission {
-    pub(crate) changes: Arc<Changes>,
+    pub(crate) changes: Arc<MembershipChanger>,
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) transport: Arc<Transport>,
@@ -61,36 +61,36 @@ pub(crate) struct Admission {
 
 /// What became of the old folder of a node, as far as the leader can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Old {
+enum OldMemberState {
     /// It still answers.
-    Answers,
+    Reachable,
     /// The new folder answers where the old one did last, and the old one has said nothing for this long.
-    Succeeded(Duration),
+    AddressReused(Duration),
     /// It has said nothing for this long.
-    Silent(Duration),
+    Unreachable(Duration),
 }
 
-impl Old {
+impl OldMemberState {
     /// Refuses to replace a folder that may come back by itself. The text says what to do.
-    fn check_gone(self, slot: u64, address: &str) -> Result<(), String> {
+    fn check_replaceable(self, node_number: u64, address: &str) -> Result<(), String> {
         match self {
-            Self::Succeeded(silent) if silent >= MOVE_MAX => Ok(()),
-            Self::Silent(silent) if silent >= SILENCE_MAX => Ok(()),
-            Self::Succeeded(_) => Err(format!(
-                "node {slot} was recently running with a different data directory: waiting {} s before this node \
+            Self::AddressReused(unreachable_for) if unreachable_for >= ADDRESS_CHANGE_TIMEOUT => Ok(()),
+            Self::Unreachable(unreachable_for) if unreachable_for >= DEAD_MEMBER_TIMEOUT => Ok(()),
+            Self::AddressReused(_) => Err(format!(
+                "node {node_number} was recently running with a different data directory: waiting {} s before this node \
                  replaces the old member",
-                MOVE_MAX.as_secs()
+                ADDRESS_CHANGE_TIMEOUT.as_secs()
             )),
-            Self::Answers => Err(format!(
-                "node {slot} is already running at {address} with a different data directory: two nodes have the ID \
-                 {slot}. Stop one of them, or give the new one a unique ID"
+            Self::Reachable => Err(format!(
+                "node {node_number} is already running at {address} with a different data directory: two nodes have the ID \
+                 {node_number}. Stop one of them, or give the new one a unique ID"
             )),
-            Self::Silent(silent) => Err(format!(
-                "node {slot} was last seen at {address} {} s ago, and this node has a different address. This node \
+            Self::Unreachable(unreachable_for) => Err(format!(
+                "node {node_number} was last seen at {address} {} s ago, and this node has a different address. This node \
                  will replace the old member once that member has been unreachable for {} minutes. To skip the wait, \
-                 start this node at {address}, or run `leasehold cluster remove {slot}` and start it with --join",
-                silent.as_secs(),
-                SILENCE_MAX.as_secs() / 60
+                 start this node at {address}, or run `leasehold cluster remove {node_number}` and start it with --join",
+                unreachable_for.as_secs(),
+                DEAD_MEMBER_TIMEOUT.as_secs() / 60
             )),
         }
     }
@@ -98,7 +98,7 @@ impl Old {
 
 impl Admission {
     /// Takes a node in, and tells it how far that is. Ends with its place among the voters, or with what hinders it.
-    pub(crate) fn admit(self, candidate: Candidate) -> impl Stream<Item = pb::JoinProgress> + Send {
+    pub(crate) fn admit(self, candidate: JoinCandidate) -> impl Stream<Item = pb::JoinProgress> + Send {
         async_stream::stream! {
             loop {
                 let progress = Box::pin(self.step(&candidate)).await;
@@ -107,24 +107,27 @@ impl Admission {
                 if !goes_on {
                     return;
                 }
-                tokio::time::sleep(STEP_PAUSE).await;
+                tokio::time::sleep(STEP_INTERVAL).await;
             }
         }
     }
 
-    async fn step(&self, candidate: &Candidate) -> pb::JoinProgress {
+    async fn step(&self, candidate: &JoinCandidate) -> pb::JoinProgress {
         use pb::join_progress::State;
-        let told = |state: State, why: String| pb::JoinProgress { state: state.into(), why, ..Default::default() };
-        let own = self.identity.get().cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
-        if own != candidate.cluster {
-            let why = format!("the leader belongs to cluster {own}, not {}", candidate.cluster);
-            return told(State::Refused, why);
+        let progress =
+            |state: State, reason: String| pb::JoinProgress { state: state.into(), why: reason, ..Default::default() };
+        let own_cluster = self.identity.get().cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+        if own_cluster != candidate.cluster {
+            let reason = format!("the leader belongs to cluster {own_cluster}, not {}", candidate.cluster);
+            return progress(State::Refused, reason);
         }
-        if !is_id_of(candidate.id, candidate.member.incarnation) {
-            return told(State::Refused, format!("invalid member ID {} for a joining node", candidate.id));
+        if !matches_incarnation(candidate.id, candidate.member.incarnation) {
+            return progress(State::Refused, format!("invalid member ID {} for a joining node", candidate.id));
         }
-        let Some(now) = self.changes.settled() else { return told(State::NotLeading, String::new()) };
-        let (membership, id) = (now.membership(), candidate.id);
+        let Some(committed) = self.changes.committed_membership() else {
+            return progress(State::NotLeading, String::new());
+        };
+        let (membership, id) = (committed.membership(), candidate.id);
         let catching_up = || {
             let (matched, last) = self.changes.progress(id);
             pb::JoinProgress { state: State::CatchingUp.into(), why: String::new(), matched, last }
@@ -134,20 +137,20 @@ impl Admission {
             return catching_up();
         }
         if membership.voter_ids().any(|voter| voter == id) {
-            return told(State::Voter, String::new());
+            return progress(State::Voter, String::new());
         }
-        let level = self.published.level_in_force();
+        let level = self.published.current_level();
         if candidate.member.level_max < level {
-            let why = format!(
+            let reason = format!(
                 "the cluster is at format level {level}, but this node cannot join because it supports only levels up \
                  to {}. Install the same build as on the other nodes",
                 candidate.member.level_max
             );
-            return told(State::TooOld, why);
+            return progress(State::TooOld, reason);
         }
         match membership.get_node(&id) {
-            Some(known) if known.incarnation != candidate.member.incarnation => {
-                return told(
+            Some(existing) if existing.incarnation != candidate.member.incarnation => {
+                return progress(
                     State::Refused,
                     "another data directory has the same member ID: move this node's data directory aside and restart \
                      the node"
@@ -160,19 +163,23 @@ impl Admission {
                     return catching_up();
                 }
                 // The old folder may have come back meanwhile.
-                if let Err(why) = self.check_place(candidate, membership).await {
-                    return told(State::Refused, why);
+                if let Err(reason) = self.check_candidate(candidate, membership).await {
+                    return progress(State::Refused, reason);
                 }
-                tracing::info!(node = slot_of(id), member = id, "a joining node has caught up: promoting it to voter");
-                self.changes.make(&now, exchange(membership, id)).await;
+                tracing::info!(
+                    node = node_number(id),
+                    member = id,
+                    "a joining node has caught up: promoting it to voter"
+                );
+                self.changes.change_membership(&committed, promotion_change(membership, id)).await;
             }
             None => {
-                if let Err(why) = self.check_place(candidate, membership).await {
-                    return told(State::Refused, why);
+                if let Err(reason) = self.check_candidate(candidate, membership).await {
+                    return progress(State::Refused, reason);
                 }
-                tracing::info!(node = slot_of(id), member = id, "a node is joining with a new data directory");
+                tracing::info!(node = node_number(id), member = id, "a node is joining with a new data directory");
                 let learner = BTreeMap::from([(id, candidate.member.clone())]);
-                self.changes.make(&now, ChangeMembers::AddNodes(learner)).await;
+                self.changes.change_membership(&committed, ChangeMembers::AddNodes(learner)).await;
                 failpoint!("membership::learner::after", pass);
             }
         }
@@ -180,34 +187,34 @@ impl Admission {
     }
 
     /// Refuses a candidate that cannot be reached, or whose node may still run on another folder.
-    async fn check_place(&self, candidate: &Candidate, membership: &Membership) -> Result<(), String> {
-        let (slot, address) = (slot_of(candidate.id), &candidate.member.peer_address);
-        if !self.transport.is_at(address, candidate.id, &candidate.member).await {
+    async fn check_candidate(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
+        let (slot, address) = (node_number(candidate.id), &candidate.member.peer_address);
+        if !self.transport.is_member_at(address, candidate.id, &candidate.member).await {
             return Err(format!(
                 "the leader cannot reach node {slot} at {address}, its address in --peers: correct the address, or \
                  open the port"
             ));
         }
-        let is_old = |voter: &NodeId| slot_of(*voter) == slot;
-        let old: Vec<(NodeId, &Member)> =
+        let is_old = |voter: &RaftId| node_number(*voter) == slot;
+        let old: Vec<(RaftId, &Member)> =
             membership.voter_ids().filter(is_old).filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
         if old.is_empty() {
-            let is_awaited =
-                self.transport.book.listed().contains(&slot) && self.published.state.read().quiet_left_ms().is_some();
-            if !candidate.is_new_node && !is_awaited {
+            let is_expected = self.transport.address_book.configured().contains(&slot)
+                && self.published.state.read().grace_period_left_ms().is_some();
+            if !candidate.is_new_node && !is_expected {
                 return Err(format!("the cluster has no node {slot}: start this node with --join to add it"));
             }
-            return self.check_growth(slot, address, membership).await;
+            return self.check_can_add_node(slot, address, membership).await;
         }
         for (id, member) in old {
-            let found = self.transport.book.find(id, member, &self.transport).await;
-            let last = self.transport.book.address(id, member);
+            let found = self.transport.address_book.find(id, member, &self.transport).await;
+            let last_address = self.transport.address_book.address(id, member);
             let state = match found {
-                Some(_) => Old::Answers,
-                None if last == *address => Old::Succeeded(self.changes.silence(id)),
-                None => Old::Silent(self.changes.silence(id)),
+                Some(_) => OldMemberState::Reachable,
+                None if last_address == *address => OldMemberState::AddressReused(self.changes.time_since_contact(id)),
+                None => OldMemberState::Unreachable(self.changes.time_since_contact(id)),
             };
-            state.check_gone(slot, &last)?;
+            state.check_replaceable(slot, &last_address)?;
         }
         Ok(())
     }
@@ -216,22 +223,22 @@ impl Admission {
 impl Admission {
     /// Refuses a new node while a voter lists only itself in its settings. If that voter lost its folder, it would
     /// found a second cluster.
-    async fn check_growth(&self, slot: u64, address: &str, membership: &Membership) -> Result<(), String> {
-        let nodes: BTreeSet<u64> = membership.voter_ids().map(slot_of).chain([slot]).collect();
+    async fn check_can_add_node(&self, slot: u64, address: &str, membership: &Membership) -> Result<(), String> {
+        let nodes: BTreeSet<u64> = membership.voter_ids().map(node_number).chain([slot]).collect();
         for (id, member) in membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))) {
-            let voter = slot_of(id);
-            let listed = if id == self.changes.own() {
-                self.transport.book.listed()
+            let voter = node_number(id);
+            let listed = if id == self.changes.own_id() {
+                self.transport.address_book.configured()
             } else {
-                let answer = self.transport.identify(&self.transport.book.address(id, member)).await;
-                let answer =
-                    answer.map_err(|_| format!("node {voter} is unreachable: start it before you add a node"))?;
-                if answer.membership_at.is_none() {
+                let response = self.transport.identify(&self.transport.address_book.address(id, member)).await;
+                let response =
+                    response.map_err(|_| format!("node {voter} is unreachable: start it before you add a node"))?;
+                if response.membership_at.is_none() {
                     return Err(format!("node {voter} runs an older build: upgrade it before you add a node"));
                 }
-                answer.listed
+                response.listed
             };
-            check_listed(voter, &listed, &nodes, &format!("{slot}={address}"))?;
+            check_lists_other_node(voter, &listed, &nodes, &format!("{slot}={address}"))?;
         }
         Ok(())
     }
@@ -239,17 +246,17 @@ impl Admission {
 
 /// Whether a learner has enough of the log to become a voter. Until then a majority would have to do without it.
 fn has_caught_up(matched: u64, last: u64) -> bool {
-    matched > 0 && matched + LAG_MAX >= last
+    matched > 0 && matched + PROMOTION_LAG_ENTRIES_MAX >= last
 }
 
 /// Refuses if a voter lists no other node of the cluster.
-fn check_listed(voter: u64, listed: &[u64], nodes: &BTreeSet<u64>, new: &str) -> Result<(), String> {
+fn check_lists_other_node(voter: u64, listed: &[u64], nodes: &BTreeSet<u64>, new_peer: &str) -> Result<(), String> {
     if listed.iter().any(|node| *node != voter && nodes.contains(node)) {
         return Ok(());
     }
     Err(format!(
         "node {voter} lists no other node in --peers, and would bootstrap a second cluster if it lost its data: add \
-         {new} to its --peers and restart it"
+         {new_peer} to its --peers and restart it"
     ))
 }
 
@@ -258,28 +265,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_may_come_back_is_not_replaced() {
-        let told = |old: Old| old.check_gone(3, "10.0.0.3:7401").err().unwrap_or_default();
-        assert!(told(Old::Answers).contains("node 3 is already running at 10.0.0.3:7401"));
-        assert!(told(Old::Silent(Duration::from_secs(40))).contains("40 s ago"));
-        assert!(told(Old::Silent(SILENCE_MAX - Duration::from_secs(1))).contains("10 minutes"));
+    fn recently_active_member_is_not_replaced() {
+        let error_for = |old: OldMemberState| old.check_replaceable(3, "10.0.0.3:7401").err().unwrap_or_default();
+        assert!(error_for(OldMemberState::Reachable).contains("node 3 is already running at 10.0.0.3:7401"));
+        assert!(error_for(OldMemberState::Unreachable(Duration::from_secs(40))).contains("40 s ago"));
+        assert!(
+            error_for(OldMemberState::Unreachable(DEAD_MEMBER_TIMEOUT - Duration::from_secs(1))).contains("10 minutes")
+        );
         // A new leader may not have heard yet that it has moved.
-        assert!(told(Old::Succeeded(MOVE_MAX - Duration::from_millis(1))).contains("was recently running"));
-        assert_eq!((told(Old::Silent(SILENCE_MAX)), told(Old::Succeeded(MOVE_MAX))), (String::new(), String::new()));
+        assert!(
+            error_for(OldMemberState::AddressReused(ADDRESS_CHANGE_TIMEOUT - Duration::from_millis(1)))
+                .contains("was recently running")
+        );
+        assert_eq!(
+            (
+                error_for(OldMemberState::Unreachable(DEAD_MEMBER_TIMEOUT)),
+                error_for(OldMemberState::AddressReused(ADDRESS_CHANGE_TIMEOUT))
+            ),
+            (String::new(), String::new())
+        );
     }
 
     #[test]
-    fn a_node_becomes_a_voter_once_it_has_the_log() {
-        let after = [(0, 50), (1, 50), (900, 1_001), (901, 1_001), (1_001, 1_001)];
-        assert_eq!(after.map(|(matched, last)| has_caught_up(matched, last)), [false, true, false, true, true]);
+    fn learner_is_caught_up_within_lag_limit() {
+        let cases = [(0, 50), (1, 50), (900, 1_001), (901, 1_001), (1_001, 1_001)];
+        assert_eq!(cases.map(|(matched, last)| has_caught_up(matched, last)), [false, true, false, true, true]);
     }
 
     #[test]
-    fn a_voter_that_knows_only_itself_keeps_the_cluster_from_growing() {
+    fn adding_node_is_rejected_if_voter_lists_no_other_member() {
         let nodes = BTreeSet::from([1, 2]);
-        let told = |listed: &[u64]| check_listed(1, listed, &nodes, "2=10.0.0.2:7401");
-        assert!(told(&[1]).unwrap_err().contains("add 2=10.0.0.2:7401 to its --peers"));
-        assert!(told(&[1, 7]).is_err(), "node 7 is not of this cluster");
-        assert_eq!(told(&[1, 2]), Ok(()));
+        let check = |listed: &[u64]| check_lists_other_node(1, listed, &nodes, "2=10.0.0.2:7401");
+        assert!(check(&[1]).unwrap_err().contains("add 2=10.0.0.2:7401 to its --peers"));
+        assert!(check(&[1, 7]).is_err(), "node 7 is not of this cluster");
+        assert_eq!(check(&[1, 2]), Ok(()));
     }
 }

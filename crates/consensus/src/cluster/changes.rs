@@ -15,65 +15,71 @@ use openraft::{ChangeMembers, Instant as _, ServerState};
 use parking_lot::Mutex;
 
 use crate::leader::leadership::Leadership;
-use crate::leader::transfer::{Initiator, hand_over_to};
+use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::raft::Raft;
 use crate::types::clock::Clock;
-use crate::types::{Member, Membership, NodeId, StoredMembership, Vote, slot_of};
+use crate::types::{Member, Membership, RaftId, StoredMembership, Vote, node_number};
 
 /// A member that has said nothing for this long is taken for gone.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(600);
+pub(crate) const DEAD_MEMBER_TIMEOUT: Duration = Duration::from_secs(600);
 /// A change that takes longer has lost its majority. It may still be committed later.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a joint configuration is looked at again.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the leader looks for silent learners.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const LEARNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(crate) type Change = ChangeMembers<NodeId, Member>;
+pub(crate) type MembershipChange = ChangeMembers<RaftId, Member>;
 
-pub(crate) struct Changes {
+pub(crate) struct MembershipChanger {
     raft: Raft,
     clock: Clock,
     leadership: Arc<Leadership>,
     /// Held while a change is made.
-    turn: tokio::sync::Mutex<()>,
+    change_lock: tokio::sync::Mutex<()>,
     /// The vote that this node leads by, and since when, in monotonic time.
-    leading: Mutex<Option<(Vote, Duration)>>,
+    leader_since: Mutex<Option<(Vote, Duration)>>,
 }
 
-impl Changes {
+impl MembershipChanger {
     pub(crate) fn new(raft: Raft, clock: Clock, leadership: Arc<Leadership>) -> Arc<Self> {
-        Arc::new(Self { raft, clock, leadership, turn: tokio::sync::Mutex::new(()), leading: Mutex::new(None) })
+        Arc::new(Self {
+            raft,
+            clock,
+            leadership,
+            change_lock: tokio::sync::Mutex::new(()),
+            leader_since: Mutex::new(None),
+        })
     }
 
     /// The membership, if this node leads and the membership is committed. It may be joint.
-    pub(crate) fn settled(&self) -> Option<Arc<StoredMembership>> {
+    pub(crate) fn committed_membership(&self) -> Option<Arc<StoredMembership>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let is_settled = metrics.membership_config == metrics.committed_membership_config;
-        (metrics.state == ServerState::Leader && is_settled).then(|| Arc::clone(&metrics.membership_config))
+        let is_committed = metrics.membership_config == metrics.committed_membership_config;
+        (metrics.state == ServerState::Leader && is_committed).then(|| Arc::clone(&metrics.membership_config))
     }
 
     /// The Raft id of this node.
-    pub(crate) fn own(&self) -> NodeId {
+    pub(crate) fn own_id(&self) -> RaftId {
         *self.raft.node_id()
     }
 
     /// Lets another node lead, if this one does.
-    pub(crate) async fn hand_over(&self) {
-        hand_over_to(&self.leadership, None, Initiator::Node).await;
+    pub(crate) async fn transfer_leadership(&self) {
+        transfer_leadership(&self.leadership, None, TransferInitiator::Node).await;
     }
 
     /// Makes a change, unless the membership is no longer `basis`. Look at the membership for what came of it.
-    pub(crate) async fn make(&self, basis: &StoredMembership, change: Change) {
-        let _turn = self.turn.lock().await;
-        self.propose(basis, change).await;
+    pub(crate) async fn change_membership(&self, expected_membership: &StoredMembership, change: MembershipChange) {
+        let _guard = self.change_lock.lock().await;
+        self.propose(expected_membership, change).await;
     }
 
-    async fn propose(&self, basis: &StoredMembership, change: Change) {
-        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *basis.log_id() };
+    async fn propose(&self, expected_membership: &StoredMembership, change: MembershipChange) {
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *expected_membership.log_id() };
         let changing = Box::pin(self.raft.change_membership_if(change, false, [unchanged]));
-        match tokio::time::timeout(CHANGE_MAX, changing).await {
+        match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "failed to change the membership"),
             Err(_) => tracing::warn!("timed out committing a membership change"),
@@ -81,17 +87,17 @@ impl Changes {
     }
 
     /// How long a member has said nothing to this leader. It counts from the beginning of the leadership at most.
-    pub(crate) fn silence(&self, member: NodeId) -> Duration {
+    pub(crate) fn time_since_contact(&self, member: RaftId) -> Duration {
         let now = self.clock.monotonic();
-        let leading = self.leading.lock().map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since));
+        let time_as_leader = self.leader_since.lock().map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since));
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&member)?.as_ref());
-        heard.map_or(leading, |at| at.elapsed().min(leading))
+        let last_ack = metrics.heartbeat.as_ref().and_then(|last_ack| last_ack.get(&member)?.as_ref());
+        last_ack.map_or(time_as_leader, |at| at.elapsed().min(time_as_leader))
     }
 
     /// The last entry that a member is known to have, and the last one of this leader.
-    pub(crate) fn progress(&self, member: NodeId) -> (u64, u64) {
+    pub(crate) fn progress(&self, member: RaftId) -> (u64, u64) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&member)?.as_ref().map(|id| id.index));
@@ -100,20 +106,20 @@ impl Changes {
 
     /// Finishes joint configurations and drops silent learners, whenever this node leads. Returns once openraft has
     /// stopped.
-    pub(crate) async fn tend(&self) {
+    pub(crate) async fn run(&self) {
         let mut changes = self.raft.server_metrics();
         loop {
-            self.note_leadership();
-            let pause = match self.settled() {
-                Some(now) if is_joint(now.membership()) => {
-                    self.finish().await;
-                    RETRY
+            self.update_leader_since();
+            let pause = match self.committed_membership() {
+                Some(committed) if is_joint(committed.membership()) => {
+                    self.finish_joint_config().await;
+                    RETRY_INTERVAL
                 }
-                Some(now) => {
-                    self.drop_silent_learners(&now).await;
-                    LOOK_EVERY
+                Some(committed) => {
+                    self.remove_dead_learners(&committed).await;
+                    LEARNER_CHECK_INTERVAL
                 }
-                None => LOOK_EVERY,
+                None => LEARNER_CHECK_INTERVAL,
             };
             if matches!(tokio::time::timeout(pause, changes.changed()).await, Ok(Err(_))) {
                 return;
@@ -121,14 +127,14 @@ impl Changes {
         }
     }
 
-    fn note_leadership(&self) {
-        let (leads, vote) = {
+    fn update_leader_since(&self) {
+        let (is_leader, vote) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             (metrics.state == ServerState::Leader, metrics.vote)
         };
-        let mut leading = self.leading.lock();
-        if !leads {
+        let mut leading = self.leader_since.lock();
+        if !is_leader {
             *leading = None;
         } else if leading.is_none_or(|(known, _)| known != vote) {
             *leading = Some((vote, self.clock.monotonic()));
@@ -136,10 +142,10 @@ impl Changes {
     }
 
     /// Takes the second step of an exchange whose caller is gone.
-    async fn finish(&self) {
+    async fn finish_joint_config(&self) {
         // The caller may only be slow.
-        let _turn = self.turn.lock().await;
-        if let Some(joint) = self.settled().filter(|now| is_joint(now.membership())) {
+        let _guard = self.change_lock.lock().await;
+        if let Some(joint) = self.committed_membership().filter(|committed| is_joint(committed.membership())) {
             tracing::info!(membership = %joint.membership(), "completing a membership change");
             // It adds nobody, and openraft goes on to the new voters.
             self.propose(&joint, ChangeMembers::AddVoterIds(BTreeSet::new())).await;
@@ -147,13 +153,14 @@ impl Changes {
     }
 
     /// A node that never became a voter would otherwise stay for ever. One that comes back joins again.
-    async fn drop_silent_learners(&self, now: &StoredMembership) {
-        let silent: BTreeSet<NodeId> =
-            learners(now.membership()).filter(|learner| self.silence(*learner) >= SILENCE_MAX).collect();
-        if !silent.is_empty() {
-            let nodes: Vec<u64> = silent.iter().map(|id| slot_of(*id)).collect();
+    async fn remove_dead_learners(&self, committed: &StoredMembership) {
+        let dead: BTreeSet<RaftId> = learners(committed.membership())
+            .filter(|learner| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT)
+            .collect();
+        if !dead.is_empty() {
+            let nodes: Vec<u64> = dead.iter().map(|id| node_number(*id)).collect();
             tracing::info!(?nodes, "removing nodes that became unreachable while joining");
-            self.make(now, ChangeMembers::RemoveNodes(silent)).await;
+            self.change_membership(committed, ChangeMembers::RemoveNodes(dead)).await;
         }
     }
 }
@@ -162,14 +169,14 @@ pub(crate) fn is_joint(membership: &Membership) -> bool {
     membership.get_joint_config().len() > 1
 }
 
-fn learners(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
-    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+fn learners(membership: &Membership) -> impl Iterator<Item = RaftId> + '_ {
+    let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
     membership.nodes().map(|(id, _)| *id).filter(move |id| !voters.contains(id))
 }
 
 /// Makes a voter of a learner, in the place of all other folders of its node.
-pub(crate) fn exchange(membership: &Membership, learner: NodeId) -> Change {
-    let is_other = |id: &NodeId| *id != learner && slot_of(*id) == slot_of(learner);
+pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> MembershipChange {
+    let is_other = |id: &RaftId| *id != learner && node_number(*id) == node_number(learner);
     ChangeMembers::Batch(vec![
         ChangeMembers::AddVoterIds(BTreeSet::from([learner])),
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(is_other).collect()),
@@ -178,11 +185,11 @@ pub(crate) fn exchange(membership: &Membership, learner: NodeId) -> Change {
 }
 
 /// Removes every folder of a node.
-pub(crate) fn departure(membership: &Membership, slot: u64) -> Change {
-    let is_its = |id: &NodeId| slot_of(*id) == slot;
+pub(crate) fn removal_change(membership: &Membership, slot: u64) -> MembershipChange {
+    let belongs_to_node = |id: &RaftId| node_number(*id) == slot;
     ChangeMembers::Batch(vec![
-        ChangeMembers::RemoveVoters(membership.voter_ids().filter(is_its).collect()),
-        ChangeMembers::RemoveNodes(learners(membership).filter(is_its).collect()),
+        ChangeMembers::RemoveVoters(membership.voter_ids().filter(belongs_to_node).collect()),
+        ChangeMembers::RemoveNodes(learners(membership).filter(belongs_to_node).collect()),
     ])
 }
 
@@ -194,46 +201,46 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::testing::{self, SOON};
+    use crate::testing::{self, TEST_TIMEOUT};
     use crate::types::joined_id;
 
     /// Whoever began it is gone.
     #[tokio::test]
-    async fn a_leader_finishes_a_joint_configuration_that_it_finds() {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
+    async fn leader_completes_abandoned_joint_config() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
         let raft = node.raft();
         let before = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
-        let nodes: BTreeMap<NodeId, Member> =
+        let nodes: BTreeMap<RaftId, Member> =
             before.membership().nodes().map(|(id, node)| (*id, node.clone())).collect();
         // Both halves are the same, so that one node can commit it.
-        let halves = vec![BTreeSet::from([1]), BTreeSet::from([1])];
-        let joint = Membership::new(halves, nodes).unwrap();
-        let begun = raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap().log_id;
+        let configs = vec![BTreeSet::from([1]), BTreeSet::from([1])];
+        let joint = Membership::new(configs, nodes).unwrap();
+        let joint_log_id = raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap().log_id;
         let mut changes = raft.server_metrics();
         let finished = async {
             loop {
                 let now = Arc::clone(&changes.borrow_watched().committed_membership_config);
-                if now.log_id().is_some_and(|id| id > begun) && !is_joint(now.membership()) {
+                if now.log_id().is_some_and(|id| id > joint_log_id) && !is_joint(now.membership()) {
                     break;
                 }
                 changes.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(SOON, finished).await.expect("it is finished");
+        tokio::time::timeout(TEST_TIMEOUT, finished).await.expect("it is finished");
         node.shutdown().await;
     }
 
     #[test]
-    fn a_folder_takes_the_place_of_all_others_of_its_node() {
+    fn promotion_removes_other_members_with_same_node_number() {
         let (earlier, new) = (joined_id(3, 1 << 30), joined_id(3, 2 << 30));
-        let nodes: BTreeMap<NodeId, Member> = [1, 2, 3, earlier, new].map(|id| (id, Member::default())).into();
+        let nodes: BTreeMap<RaftId, Member> = [1, 2, 3, earlier, new].map(|id| (id, Member::default())).into();
         let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
         let expected = ChangeMembers::Batch(vec![
             ChangeMembers::AddVoterIds(BTreeSet::from([new])),
             ChangeMembers::RemoveVoters(BTreeSet::from([3])),
             ChangeMembers::RemoveNodes(BTreeSet::from([earlier])),
         ]);
-        assert_eq!(exchange(&membership, new), expected);
+        assert_eq!(promotion_change(&membership, new), expected);
     }
 }

@@ -8,10 +8,10 @@
 pub(crate) mod admission;
 pub(crate) mod bootstrap;
 pub(crate) mod changes;
+pub(crate) mod grace_period;
 pub(crate) mod join;
-pub(crate) mod opening;
-mod place;
 pub(crate) mod removal_watch;
 pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod restore_check;
+mod voter_status;

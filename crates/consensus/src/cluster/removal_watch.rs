@@ -12,21 +12,21 @@ use leasehold_proto::peer as pb;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::place::Place;
-use crate::integrity::retirement::given_up;
+use crate::cluster::voter_status::VoterStatus;
+use crate::integrity::retirement::find_replaced_reason;
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::storage::identity::IdentityFile;
 use crate::storage::join_date::date_of;
 use crate::transport::Transport;
 use crate::types::clock::Clock;
-use crate::types::{NodeId, slot_of};
+use crate::types::{RaftId, node_number};
 
 /// How often a node without a leader asks. An election is shorter.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks the members while no leader is known.
-pub(crate) struct Removal {
+pub(crate) struct RemovalWatcher {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) identity: Arc<IdentityFile>,
@@ -36,39 +36,42 @@ pub(crate) struct Removal {
 
 /// What one node says of the last membership that it knows to be committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Word {
-    by: NodeId,
+struct MembershipReport {
+    reporter: RaftId,
     /// Log index of the membership.
-    at: u64,
+    log_index: u64,
     /// Its voters, and the node that asks, if that is a member without a vote.
-    voters: BTreeSet<NodeId>,
+    voters: BTreeSet<RaftId>,
 }
 
 /// The voters that have taken the place of `own`. None unless a majority of them says so. `known` is the log index of
 /// the last membership that this node has.
-fn successors(own: NodeId, known: u64, words: &[Word]) -> Option<&BTreeSet<NodeId>> {
-    let newest = words.iter().max_by_key(|word| word.at).filter(|word| word.at > known)?;
-    let lacks_it = |word: &&Word| word.at > known && !word.voters.contains(&own) && newest.voters.contains(&word.by);
-    let agreeing: BTreeSet<NodeId> = words.iter().filter(lacks_it).map(|word| word.by).collect();
+fn replacement_voters(own: RaftId, known_index: u64, reports: &[MembershipReport]) -> Option<&BTreeSet<RaftId>> {
+    let newest =
+        reports.iter().max_by_key(|report| report.log_index).filter(|report| report.log_index > known_index)?;
+    let excludes_own = |report: &&MembershipReport| {
+        report.log_index > known_index && !report.voters.contains(&own) && newest.voters.contains(&report.reporter)
+    };
+    let agreeing: BTreeSet<RaftId> = reports.iter().filter(excludes_own).map(|report| report.reporter).collect();
     (!newest.voters.contains(&own) && 2 * agreeing.len() > newest.voters.len()).then_some(&newest.voters)
 }
 
-impl Removal {
+impl RemovalWatcher {
     /// Returns the reason, once this node must not take part any more. Returns None when the node stops.
     pub(crate) async fn run(self, stop: CancellationToken) -> Option<String> {
         loop {
-            stop.run_until_cancelled(tokio::time::sleep(ASK_EVERY)).await?;
-            if self.leadership.known().borrow().is_none()
-                && let Some(why) = stop.run_until_cancelled(Box::pin(self.ask())).await?
+            stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await?;
+            if self.leadership.known_leader().borrow().is_none()
+                && let Some(reason) = stop.run_until_cancelled(Box::pin(self.check_removed())).await?
             {
-                return Some(why);
+                return Some(reason);
             }
         }
     }
 
-    async fn ask(&self) -> Option<String> {
+    async fn check_removed(&self) -> Option<String> {
         let own = self.identity.get();
-        let (known, mut addresses) = {
+        let (known_index, mut addresses) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             // After a start, openraft does not know yet how much of the log is committed. The last membership in the
@@ -76,58 +79,62 @@ impl Removal {
             let last = &metrics.membership_config;
             let at = last.log_id().as_ref()?.index;
             let committed = metrics.committed_membership_config.membership();
-            if Place::of(own, self.identity.has_voted(), committed, last.membership()) == Place::Outside {
+            if VoterStatus::from_memberships(own, self.identity.has_voted(), committed, last.membership())
+                == VoterStatus::NeverVoted
+            {
                 // It is still joining, and asks again by itself.
                 return None;
             }
             let is_voter = last.membership().voter_ids().any(|voter| voter == own.node_id);
             let members = last.membership().nodes().filter(|(id, _)| **id != own.node_id);
-            let book = &self.transport.book;
+            let book = &self.transport.address_book;
             let addresses: BTreeSet<String> = members.map(|(id, member)| book.address(*id, member)).collect();
             // The leader may have sent the very membership that lacks this folder. Then this one counts, too.
             (if is_voter { at } else { at.saturating_sub(1) }, addresses)
         };
-        let mut answers: BTreeMap<NodeId, pb::IdentifyResponse> = BTreeMap::new();
-        let mut asked = BTreeSet::new();
+        let mut responses: BTreeMap<RaftId, pb::IdentifyResponse> = BTreeMap::new();
+        let mut queried = BTreeSet::new();
         // Those members may name others that this node has never heard of.
         while !addresses.is_empty() {
-            let heard = join_all(addresses.iter().map(|address| self.transport.identify(address))).await;
-            let heard: Vec<pb::IdentifyResponse> = heard.into_iter().flatten().collect();
+            let received = join_all(addresses.iter().map(|address| self.transport.identify(address))).await;
+            let received: Vec<pb::IdentifyResponse> = received.into_iter().flatten().collect();
             let cluster = own.cluster.map(|cluster| cluster.to_string());
-            if let Some(why) = cluster.as_ref().and_then(|cluster| given_up(cluster, &heard)) {
-                return Some(why);
+            if let Some(reason) = cluster.as_ref().and_then(|cluster| find_replaced_reason(cluster, &received)) {
+                return Some(reason);
             }
-            answers.extend(heard.into_iter().filter(|one| one.cluster_id == cluster).map(|one| (one.node_id, one)));
-            asked.append(&mut addresses);
-            let named = answers.values().flat_map(|answer| &answer.members).map(|member| &member.peer_address);
-            addresses = named.filter(|address| !asked.contains(*address)).cloned().collect();
+            responses
+                .extend(received.into_iter().filter(|one| one.cluster_id == cluster).map(|one| (one.node_id, one)));
+            queried.append(&mut addresses);
+            let member_addresses =
+                responses.values().flat_map(|response| &response.members).map(|member| &member.peer_address);
+            addresses = member_addresses.filter(|address| !queried.contains(*address)).cloned().collect();
         }
-        let word = |answer: &pb::IdentifyResponse| {
+        let report = |response: &pb::IdentifyResponse| {
             // A change that was to give it a vote may have come to nothing. Then it joins once more.
-            let own = answer.members.iter().map(|member| member.node_id).filter(|member| *member == own.node_id);
-            let voters = answer.voters.iter().copied().chain(own).collect();
-            Some(Word { by: answer.node_id, at: answer.membership_at?, voters })
+            let own = response.members.iter().map(|member| member.node_id).filter(|member| *member == own.node_id);
+            let voters = response.voters.iter().copied().chain(own).collect();
+            Some(MembershipReport { reporter: response.node_id, log_index: response.membership_at?, voters })
         };
-        let words: Vec<Word> = answers.values().filter_map(word).collect();
-        let voters = successors(own.node_id, known, &words)?;
-        let successor = voters.iter().find(|voter| slot_of(**voter) == slot_of(own.node_id));
-        let mut members = answers.values().flat_map(|answer| &answer.members);
+        let reports: Vec<MembershipReport> = responses.values().filter_map(report).collect();
+        let voters = replacement_voters(own.node_id, known_index, &reports)?;
+        let successor = voters.iter().find(|voter| node_number(**voter) == node_number(own.node_id));
+        let mut members = responses.values().flat_map(|response| &response.members);
         let incarnation = members.find(|member| Some(&member.node_id) == successor).map(|member| member.incarnation);
         let date = incarnation.and_then(|incarnation| date_of(incarnation, self.clock.unix()));
-        Some(farewell(slot_of(own.node_id), successor.is_some(), date))
+        Some(removal_message(node_number(own.node_id), successor.is_some(), date))
     }
 }
 
 /// Why a node stops for good. `date` is the day on which its successor joined.
-fn farewell(slot: u64, has_successor: bool, date: Option<String>) -> String {
+fn removal_message(node_number: u64, has_successor: bool, date: Option<String>) -> String {
     if has_successor {
-        let on = date.map(|date| format!(" on {date}")).unwrap_or_default();
+        let date_suffix = date.map(|date| format!(" on {date}")).unwrap_or_default();
         format!(
-            "this data directory was replaced{on}: node {slot} has joined the cluster with a different directory. Keep \
-             this node stopped. To run node {slot} here again, stop its replacement and move this directory aside"
+            "this data directory was replaced{date_suffix}: node {node_number} has joined the cluster with a different directory. Keep \
+             this node stopped. To run node {node_number} here again, stop its replacement and move this directory aside"
         )
     } else {
-        format!("node {slot} was removed from the cluster, so this data directory can no longer be used")
+        format!("node {node_number} was removed from the cluster, so this data directory can no longer be used")
     }
 }
 
@@ -135,45 +142,46 @@ fn farewell(slot: u64, has_successor: bool, date: Option<String>) -> String {
 mod tests {
     use super::*;
 
-    fn word(by: NodeId, at: u64, voters: &[NodeId]) -> Word {
-        Word { by, at, voters: voters.iter().copied().collect() }
+    fn report(reporter: RaftId, log_index: u64, voters: &[RaftId]) -> MembershipReport {
+        MembershipReport { reporter, log_index, voters: voters.iter().copied().collect() }
     }
 
     #[test]
-    fn a_majority_of_the_present_voters_decides() {
+    fn removal_requires_majority_of_current_voters() {
         let new = [1, 2, 30];
-        let told = |words: &[Word]| successors(3, 10, words).is_some();
-        assert!(told(&[word(1, 20, &new), word(2, 20, &new)]));
-        assert!(told(&[word(1, 20, &new), word(30, 25, &new)]));
-        assert!(!told(&[word(1, 20, &new)]), "one node may be wrong");
-        assert!(!told(&[word(1, 20, &new), word(4, 20, &new)]), "node 4 has no say");
-        assert!(!told(&[]));
+        let is_removed = |reports: &[MembershipReport]| replacement_voters(3, 10, reports).is_some();
+        assert!(is_removed(&[report(1, 20, &new), report(2, 20, &new)]));
+        assert!(is_removed(&[report(1, 20, &new), report(30, 25, &new)]));
+        assert!(!is_removed(&[report(1, 20, &new)]), "one node may be wrong");
+        assert!(!is_removed(&[report(1, 20, &new), report(4, 20, &new)]), "node 4 has no say");
+        assert!(!is_removed(&[]));
     }
 
     #[test]
-    fn memberships_of_the_past_say_nothing() {
+    fn outdated_memberships_are_ignored() {
         let before = [1, 2];
-        assert_eq!(successors(3, 10, &[word(1, 10, &before), word(2, 9, &before)]), None);
-        let back = [word(1, 20, &before), word(2, 20, &before), word(4, 30, &[1, 2, 3, 4])];
-        assert_eq!(successors(3, 10, &back), None, "the newest one names it");
+        assert_eq!(replacement_voters(3, 10, &[report(1, 10, &before), report(2, 9, &before)]), None);
+        let readded = [report(1, 20, &before), report(2, 20, &before), report(4, 30, &[1, 2, 3, 4])];
+        assert_eq!(replacement_voters(3, 10, &readded), None, "the newest one names it");
     }
 
     #[test]
-    fn a_node_of_a_lost_cluster_hears_of_the_one_that_took_its_place() {
-        let says = |cluster: &str, replaced: &[&str]| pb::IdentifyResponse {
+    fn replaced_cluster_is_detected_from_peer_responses() {
+        let response = |cluster: &str, replaced: &[&str]| pb::IdentifyResponse {
             cluster_id: Some(cluster.to_owned()),
             replaced: replaced.iter().map(|lost| (*lost).to_owned()).collect(),
             ..Default::default()
         };
-        let told = given_up("lost", &[says("other", &[]), says("new", &["older", "lost"])]).unwrap();
-        assert!(told.contains("cluster lost") && told.contains("replaced by cluster new"), "{told}");
-        assert_eq!(given_up("lost", &[says("lost", &["older"])]), None);
+        let reason =
+            find_replaced_reason("lost", &[response("other", &[]), response("new", &["older", "lost"])]).unwrap();
+        assert!(reason.contains("cluster lost") && reason.contains("replaced by cluster new"), "{reason}");
+        assert_eq!(find_replaced_reason("lost", &[response("lost", &["older"])]), None);
     }
 
     #[test]
-    fn it_is_told_whether_there_is_a_successor() {
-        assert!(farewell(3, true, Some("2027-01-15".to_owned())).contains("was replaced on 2027-01-15: node 3"));
-        assert!(farewell(3, true, None).contains("was replaced: node 3"));
-        assert!(farewell(3, false, None).contains("was removed"));
+    fn removal_message_distinguishes_replaced_from_removed() {
+        assert!(removal_message(3, true, Some("2027-01-15".to_owned())).contains("was replaced on 2027-01-15: node 3"));
+        assert!(removal_message(3, true, None).contains("was replaced: node 3"));
+        assert!(removal_message(3, false, None).contains("was removed"));
     }
 }

@@ -5,82 +5,94 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use crate::cluster::changes::{Changes, departure, is_joint};
+use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::transport::Transport;
-use crate::types::{NodeId, list, slot_of};
+use crate::types::{RaftId, format_numbers, node_number};
 
 /// Removes nodes while this node leads.
 #[derive(Clone)]
-pub(crate) struct Departure {
-    pub(crate) changes: Arc<Changes>,
+pub(crate) struct NodeRemover {
+    pub(crate) changes: Arc<MembershipChanger>,
     pub(crate) transport: Arc<Transport>,
 }
 
 /// What came of a removal. The texts are for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum RemoveOutcome {
     Removed,
     /// This node does not lead, or cannot change the membership yet. Ask again.
-    NotLeading,
+    NotLeader,
     /// The cluster has no such node.
-    Unknown(String),
-    Refused(String),
+    UnknownNode(String),
+    Rejected(String),
 }
 
-impl Departure {
+impl NodeRemover {
     /// Removes a node, and all that is left of its earlier folders.
-    pub(crate) async fn remove(&self, slot: u64) -> Outcome {
-        let Some(now) = self.changes.settled().filter(|now| !is_joint(now.membership())) else {
-            return Outcome::NotLeading;
+    pub(crate) async fn remove(&self, slot: u64) -> RemoveOutcome {
+        let Some(committed) = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()))
+        else {
+            return RemoveOutcome::NotLeader;
         };
-        let membership = now.membership();
-        let is_its = |id: &NodeId| slot_of(*id) == slot;
-        if !membership.nodes().any(|(id, _)| is_its(id)) {
-            let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| slot_of(*id)).collect();
-            return Outcome::Unknown(format!("the cluster has no node {slot}; its nodes are {}", list(&nodes)));
+        let membership = committed.membership();
+        let belongs_to_node = |id: &RaftId| node_number(*id) == slot;
+        if !membership.nodes().any(|(id, _)| belongs_to_node(id)) {
+            let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| node_number(*id)).collect();
+            return RemoveOutcome::UnknownNode(format!(
+                "the cluster has no node {slot}; its nodes are {}",
+                format_numbers(&nodes)
+            ));
         }
-        let looked = join_all(membership.nodes().map(|(id, member)| async move {
-            let is_up = *id == self.changes.own()
-                || self.transport.is_at(&self.transport.book.address(*id, member), *id, member).await;
+        let probes = join_all(membership.nodes().map(|(id, member)| async move {
+            let is_up = *id == self.changes.own_id()
+                || self.transport.is_member_at(&self.transport.address_book.address(*id, member), *id, member).await;
             (*id, is_up)
         }));
-        let (voters, learners): (Vec<(NodeId, bool)>, Vec<_>) = {
-            let all: BTreeSet<NodeId> = membership.voter_ids().collect();
-            looked.await.into_iter().partition(|(id, _)| all.contains(id))
+        let (voters, learners): (Vec<(RaftId, bool)>, Vec<_>) = {
+            let all: BTreeSet<RaftId> = membership.voter_ids().collect();
+            probes.await.into_iter().partition(|(id, _)| all.contains(id))
         };
-        if let Err(why) = check_majorities(slot, &voters) {
-            return Outcome::Refused(why);
+        if let Err(reason) = check_quorum_after_removal(slot, &voters) {
+            return RemoveOutcome::Rejected(reason);
         }
-        if !voters.iter().any(|(id, _)| is_its(id)) && learners.iter().any(|(id, is_up)| is_its(id) && *is_up) {
-            return Outcome::Refused(format!("node {slot} is joining and would rejoin if removed: stop it first"));
+        if !voters.iter().any(|(id, _)| belongs_to_node(id))
+            && learners.iter().any(|(id, is_up)| belongs_to_node(id) && *is_up)
+        {
+            return RemoveOutcome::Rejected(format!(
+                "node {slot} is joining and would rejoin if removed: stop it first"
+            ));
         }
-        if is_its(&self.changes.own()) {
+        if belongs_to_node(&self.changes.own_id()) {
             // Another leader removes this node.
-            self.changes.hand_over().await;
-            return Outcome::NotLeading;
+            self.changes.transfer_leadership().await;
+            return RemoveOutcome::NotLeader;
         }
         tracing::info!(node = slot, "removing a node from the cluster");
-        self.changes.make(&now, departure(membership, slot)).await;
-        let gone = self.changes.settled().is_some_and(|now| !now.membership().nodes().any(|(id, _)| is_its(id)));
-        if gone { Outcome::Removed } else { Outcome::NotLeading }
+        self.changes.change_membership(&committed, removal_change(membership, slot)).await;
+        let is_removed = self
+            .changes
+            .committed_membership()
+            .is_some_and(|committed| !committed.membership().nodes().any(|(id, _)| belongs_to_node(id)));
+        if is_removed { RemoveOutcome::Removed } else { RemoveOutcome::NotLeader }
     }
 }
 
 /// Refuses if the voters that are up would not be a majority of those that are left. They must be one of the present
 /// voters, too: the removal is their decision.
-fn check_majorities(slot: u64, voters: &[(NodeId, bool)]) -> Result<(), String> {
-    let rest: Vec<(NodeId, bool)> = voters.iter().copied().filter(|(id, _)| slot_of(*id) != slot).collect();
-    let has_majority = |voters: &[(NodeId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
-    if rest.is_empty() {
+fn check_quorum_after_removal(slot: u64, voters: &[(RaftId, bool)]) -> Result<(), String> {
+    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| node_number(*id) != slot).collect();
+    let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
+    if remaining.is_empty() {
         return Err(format!("node {slot} is the only node in the cluster"));
     }
-    let when = match (has_majority(voters), has_majority(&rest)) {
+    let problem = match (has_majority(voters), has_majority(&remaining)) {
         (true, true) => return Ok(()),
         (false, _) => "the cluster has no majority".to_owned(),
         (true, false) => format!("without node {slot} the cluster would have no majority"),
     };
-    let silent: BTreeSet<u64> = voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| slot_of(*id)).collect();
-    Err(format!("{when}, because these nodes are unreachable: {}. Start them first", list(&silent)))
+    let unreachable: BTreeSet<u64> =
+        voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| node_number(*id)).collect();
+    Err(format!("{problem}, because these nodes are unreachable: {}. Start them first", format_numbers(&unreachable)))
 }
 
 #[cfg(test)]
@@ -88,20 +100,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nodes_that_are_up_must_stay_a_majority() {
-        let told = |slot, up: &[bool]| {
-            let voters: Vec<(NodeId, bool)> = (1..).zip(up.iter().copied()).collect();
-            check_majorities(slot, &voters).err().unwrap_or_default()
+    fn removal_requires_quorum_of_remaining_voters() {
+        let error_for = |node_number, up: &[bool]| {
+            let voters: Vec<(RaftId, bool)> = (1..).zip(up.iter().copied()).collect();
+            check_quorum_after_removal(node_number, &voters).err().unwrap_or_default()
         };
-        assert_eq!((told(3, &[true, true, false]), told(2, &[true, true])), (String::new(), String::new()));
-        assert!(told(3, &[true, false, true]).contains("without node 3 the cluster would have no majority"));
-        assert!(told(1, &[true]).contains("the only node"));
+        assert_eq!((error_for(3, &[true, true, false]), error_for(2, &[true, true])), (String::new(), String::new()));
+        assert!(error_for(3, &[true, false, true]).contains("without node 3 the cluster would have no majority"));
+        assert!(error_for(1, &[true]).contains("the only node"));
     }
 
     /// The change would be begun, and hang until the lost node comes back and is removed.
     #[test]
-    fn a_node_whose_loss_has_stopped_the_cluster_is_not_removed() {
-        let refused = check_majorities(2, &[(1, true), (2, false)]).unwrap_err();
-        assert!(refused.starts_with("the cluster has no majority") && refused.contains("unreachable: 2"), "{refused}");
+    fn removal_without_current_quorum_is_rejected() {
+        let error = check_quorum_after_removal(2, &[(1, true), (2, false)]).unwrap_err();
+        assert!(error.starts_with("the cluster has no majority") && error.contains("unreachable: 2"), "{error}");
     }
 }

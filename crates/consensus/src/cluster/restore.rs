@@ -10,16 +10,16 @@ use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, StateMachine};
 
-use crate::cluster::bootstrap::{Answers, Formation, Step};
-use crate::options::Anew;
+use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, PeerResponses};
+use crate::options::RestoreOptions;
 use crate::storage::backup::Backup;
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{StartError, slot_of};
+use crate::types::{StartError, node_number};
 
 /// A running node that a restore waits for an operator to stop.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Obstacle {
+pub(super) enum RestoreBlocker {
     #[error(
         "node {node} at {address} is still running as a member of the cluster that was backed up. If that cluster has \
          a quorum, there is nothing to restore. Otherwise stop that node, move its data directory aside, and restart \
@@ -36,14 +36,15 @@ pub(super) enum Obstacle {
 
 /// Refuses to restore into the data of another cluster. The folder that was restored into is no such one: a service
 /// starts its node with the same command line each time.
-pub(crate) fn check_folder(
-    anew: &Anew,
+pub(crate) fn check_data_dir(
+    restore: &RestoreOptions,
     data_dir: &Path,
     identity: &IdentityFile,
     state: &StateMachine,
 ) -> Result<(), StartError> {
-    let (Some(backup), Some(own)) = (&anew.backup, identity.get().cluster) else { return Ok(()) };
-    let replaced = state.cluster().map(|_| state.replaced().iter().map(|lost| lost.cluster.to_string()).collect());
+    let (Some(backup), Some(own)) = (&restore.backup, identity.get().cluster) else { return Ok(()) };
+    let replaced =
+        state.cluster().map(|_| state.replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect());
     check_lineage(backup, data_dir, own, replaced)
 }
 
@@ -66,76 +67,82 @@ pub(super) fn check_lineage(
 }
 
 /// Takes out those that belong to a lost cluster whose place another one took. They are told so, and stop.
-fn forget_lost(answers: &mut Answers) {
-    let lost: BTreeSet<String> = answers.values().flat_map(|answer| answer.replaced.iter().cloned()).collect();
-    answers.retain(|_, answer| answer.cluster_id.as_ref().is_none_or(|cluster| !lost.contains(cluster)));
+fn remove_replaced_cluster_nodes(responses: &mut PeerResponses) {
+    let lost: BTreeSet<String> = responses.values().flat_map(|response| response.replaced.iter().cloned()).collect();
+    responses.retain(|_, response| response.cluster_id.as_ref().is_none_or(|cluster| !lost.contains(cluster)));
 }
 
 /// Leaves the peers that are new or belong to a current cluster. Returns those that are about to restore one.
-pub(super) fn take_founders(answers: &mut Answers) -> BTreeSet<u64> {
-    forget_lost(answers);
-    let founds_anew = |answer: &pb::IdentifyResponse| answer.founds_anew && answer.members.is_empty();
-    let founders: BTreeSet<u64> = answers.iter().filter(|(_, answer)| founds_anew(answer)).map(|(id, _)| *id).collect();
-    answers.retain(|id, _| !founders.contains(id));
-    founders
+pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<u64> {
+    remove_replaced_cluster_nodes(responses);
+    let is_restoring = |response: &pb::IdentifyResponse| response.founds_anew && response.members.is_empty();
+    let restoring_nodes: BTreeSet<u64> =
+        responses.iter().filter(|(_, response)| is_restoring(response)).map(|(id, _)| *id).collect();
+    responses.retain(|id, _| !restoring_nodes.contains(id));
+    restoring_nodes
 }
 
 /// The cluster that the peers have already restored, if any.
-pub(super) fn find_restored<'a>(
+pub(super) fn find_restored_cluster<'a>(
     backup: Option<&Backup>,
     peers: &BTreeMap<u64, String>,
-    answers: &'a Answers,
-) -> Result<Option<&'a str>, Obstacle> {
+    responses: &'a PeerResponses,
+) -> Result<Option<&'a str>, RestoreBlocker> {
     let lost = backup.map(|backup| backup.cluster.to_string());
-    if let Some((node, _)) = answers.iter().find(|(_, answer)| lost.is_some() && answer.cluster_id == lost) {
-        return Err(Obstacle::StillRunning { node: *node, address: peers[node].clone() });
+    if let Some((node, _)) = responses.iter().find(|(_, response)| lost.is_some() && response.cluster_id == lost) {
+        return Err(RestoreBlocker::StillRunning { node: *node, address: peers[node].clone() });
     }
-    let member = answers.iter().find_map(|(node, answer)| Some((*node, answer.cluster_id.as_deref()?)));
+    let member = responses.iter().find_map(|(node, response)| Some((*node, response.cluster_id.as_deref()?)));
     let Some((node, cluster)) = member else { return Ok(None) };
-    if lost.is_none_or(|lost| answers.values().any(|answer| answer.replaced.contains(&lost))) {
+    if lost.is_none_or(|lost| responses.values().any(|response| response.replaced.contains(&lost))) {
         return Ok(Some(cluster));
     }
-    Err(Obstacle::OtherCluster { node, cluster: cluster.to_owned() })
+    Err(RestoreBlocker::OtherCluster { node, cluster: cluster.to_owned() })
 }
 
 /// Looks for a running member of the backed-up cluster at those of its addresses that are not in `peers`.
-pub(super) async fn find_lost(
+pub(super) async fn find_running_old_member(
     backup: &Backup,
     peers: &BTreeMap<u64, String>,
     transport: &Transport,
-) -> Option<Obstacle> {
+) -> Option<RestoreBlocker> {
     let lost = backup.cluster.to_string();
-    let elsewhere = backup.addresses().filter(|address| !peers.values().any(|peer| peer == *address));
-    let asked = elsewhere.map(|address| async move { (address, transport.identify(address).await) });
-    join_all(asked).await.into_iter().find_map(|(address, answer)| {
-        let answer = answer.ok().filter(|answer| answer.cluster_id.as_ref() == Some(&lost))?;
-        Some(Obstacle::StillRunning { node: slot_of(answer.node_id), address: address.clone() })
+    let other_addresses = backup.addresses().filter(|address| !peers.values().any(|peer| peer == *address));
+    let requests = other_addresses.map(|address| async move { (address, transport.identify(address).await) });
+    join_all(requests).await.into_iter().find_map(|(address, response)| {
+        let response = response.ok().filter(|response| response.cluster_id.as_ref() == Some(&lost))?;
+        Some(RestoreBlocker::StillRunning { node: node_number(response.node_id), address: address.clone() })
     })
 }
 
-impl Formation {
+impl Bootstrap {
     /// Founds the cluster alone, unless somebody else has done it. None: this node joins like any other.
-    pub(super) async fn found_anew(&self, anew: &Anew, answers: &Answers, founders: &BTreeSet<u64>) -> Option<Step> {
-        match find_restored(anew.backup.as_ref(), &self.options.peers, answers) {
+    pub(super) async fn try_restore(
+        &self,
+        restore: &RestoreOptions,
+        responses: &PeerResponses,
+        restoring_nodes: &BTreeSet<u64>,
+    ) -> Option<BootstrapStep> {
+        match find_restored_cluster(restore.backup.as_ref(), &self.options.peers, responses) {
             Ok(None) => {}
             Ok(Some(cluster)) => {
                 tracing::info!(cluster, "the cluster has already been restored; this node will join it");
-                self.identity.intend_nothing();
+                self.identity.end_bootstrap();
                 return None;
             }
-            Err(obstacle) => return Some(Step::Hindered(obstacle.to_string())),
+            Err(blocker) => return Some(BootstrapStep::Blocked(blocker.to_string())),
         }
-        if let Some(first) = founders.first().filter(|first| **first < self.options.node_id) {
-            return Some(Step::Wait(format!("node {first} is restoring the cluster; this node will join it")));
+        if let Some(first) = restoring_nodes.first().filter(|first| **first < self.options.node_id) {
+            return Some(BootstrapStep::Wait(format!("node {first} is restoring the cluster; this node will join it")));
         }
-        if let Some(backup) = &anew.backup
-            && let Some(obstacle) = find_lost(backup, &self.options.peers, &self.transport).await
+        if let Some(backup) = &restore.backup
+            && let Some(blocker) = find_running_old_member(backup, &self.options.peers, &self.transport).await
         {
-            return Some(Step::Hindered(obstacle.to_string()));
+            return Some(BootstrapStep::Blocked(blocker.to_string()));
         }
         Some(match self.check_clocks().await {
-            Ok(()) => self.initialize(Answers::new()).await,
-            Err(behind) => Step::Hindered(behind.to_string()),
+            Ok(()) => self.initialize(PeerResponses::new()).await,
+            Err(error) => BootstrapStep::Blocked(error.to_string()),
         })
     }
 }

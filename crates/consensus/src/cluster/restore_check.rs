@@ -5,25 +5,29 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use leasehold_state_machine::ClusterId;
 
-use super::restore::{Obstacle, check_lineage, find_lost, find_restored, take_founders};
-use crate::cluster::bootstrap::Answers;
-use crate::leader::bootstrap_command::Founding;
+use super::restore::{
+    RestoreBlocker, check_lineage, find_restored_cluster, find_running_old_member, take_restoring_nodes,
+};
+use crate::cluster::bootstrap::PeerResponses;
+use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::options::NodeOptions;
 use crate::storage::backup::Backup;
 use crate::storage::data_dir::DataDir;
-use crate::storage::debug::{DumpError, backup_of};
+use crate::storage::debug::{DumpError, backup_from_data_dir};
 use crate::storage::identity::IdentityFile;
-use crate::storage::marker;
-use crate::storage::marker::Mark;
+use crate::storage::stop_marker;
+use crate::storage::stop_marker::StopMarker;
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::timing::Timing;
-use crate::types::{StartError, slot_of};
+use crate::types::{StartError, node_number};
 
 /// Returns the error with which a start would reject the backup in `options`, or else warnings about why it would
 /// wait. Queries the peers and the members in the backup, and creates no data directory.
 pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartError> {
-    let Some(backup) = options.anew.as_ref().and_then(|anew| anew.backup.as_ref()) else { return Ok(Vec::new()) };
+    let Some(backup) = options.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else {
+        return Ok(Vec::new());
+    };
     let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), Vec::new());
     let timing = Timing::unmeasured();
     let transport = Transport::new(
@@ -34,11 +38,12 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
         options.clock.clone(),
     );
     // With this mark, a start begins by setting the data aside.
-    if options.data_dir.is_dir() && marker::read(&options.data_dir, Mark::Outrun)?.is_none() {
-        marker::check(&options.data_dir)?;
+    if options.data_dir.is_dir() && stop_marker::read(&options.data_dir, StopMarker::LogConflict)?.is_none() {
+        stop_marker::check(&options.data_dir)?;
         if let Some(own) = IdentityFile::read(&options.data_dir, options.node_id)?.and_then(|own| own.cluster) {
             // The lost cluster's own directory is rejected whatever it contains, so it is not opened.
-            let replaced = if own == backup.cluster { None } else { replaced_by(own, options, &transport).await? };
+            let replaced =
+                if own == backup.cluster { None } else { clusters_replaced_by(own, options, &transport).await? };
             let is_restored = replaced.is_some();
             check_lineage(backup, &options.data_dir, own, replaced)?;
             if is_restored {
@@ -52,7 +57,7 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
 
 /// The clusters that the data directory's cluster has replaced. None if the directory has no state yet. If its
 /// node is running, that node reports them.
-async fn replaced_by(
+async fn clusters_replaced_by(
     own: ClusterId,
     options: &NodeOptions,
     transport: &Transport,
@@ -62,9 +67,9 @@ async fn replaced_by(
         let running = running.filter(|running| running.cluster_id == Some(own.to_string())).ok_or(locked)?;
         return Ok((!running.members.is_empty()).then_some(running.replaced));
     }
-    match backup_of(&options.data_dir) {
+    match backup_from_data_dir(&options.data_dir) {
         Ok(stored) => Ok(Some(stored.replaced.iter().map(|lost| lost.cluster.to_string()).collect())),
-        Err(DumpError::Folder(_)) => Ok(None),
+        Err(DumpError::Directory(_)) => Ok(None),
         Err(error) => Err(StartError::Data(error.to_string())),
     }
 }
@@ -72,30 +77,31 @@ async fn replaced_by(
 async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Transport) -> Vec<String> {
     let peers = options.peers.iter().filter(|(node, _)| **node != options.node_id);
     let requests = peers.map(|(node, address)| async move {
-        let response = transport.identify(address).await.ok().filter(|response| slot_of(response.node_id) == *node)?;
+        let response =
+            transport.identify(address).await.ok().filter(|response| node_number(response.node_id) == *node)?;
         Some((*node, response))
     });
-    let mut answers: Answers = join_all(requests).await.into_iter().flatten().collect();
+    let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
     let clocks = &transport.clocks;
     // A first reading that is ahead invalidates the others.
-    for (node, response) in answers.iter().chain(&answers) {
+    for (node, response) in responses.iter().chain(&responses) {
         clocks.record(*node, response.unix_ms);
     }
-    take_founders(&mut answers);
-    let obstacle = match find_restored(Some(backup), &options.peers, &answers) {
+    take_restoring_nodes(&mut responses);
+    let blocker = match find_restored_cluster(Some(backup), &options.peers, &responses) {
         Ok(Some(_)) => return Vec::new(),
-        Ok(None) => find_lost(backup, &options.peers, transport).await,
-        Err(obstacle) => Some(obstacle),
+        Ok(None) => find_running_old_member(backup, &options.peers, transport).await,
+        Err(blocker) => Some(blocker),
     };
-    let obstacle = obstacle.map(|obstacle| match obstacle {
+    let blocker = blocker.map(|blocker| match blocker {
         // Operators verify the daily backup of a healthy cluster this way, and must not be told to stop a node.
-        Obstacle::StillRunning { node, address } => format!(
+        RestoreBlocker::StillRunning { node, address } => format!(
             "the cluster that was backed up is still running (node {node} at {address}). This is expected if you are \
              only verifying the backup"
         ),
-        other @ Obstacle::OtherCluster { .. } => other.to_string(),
+        other @ RestoreBlocker::OtherCluster { .. } => other.to_string(),
     });
-    let founding = Founding::new(options.anew.clone(), options.tuning.drift_max_ppm);
-    let behind = founding.counter_start(clocks.median_or_own()).err();
-    obstacle.into_iter().chain(behind.map(|behind| behind.to_string())).collect()
+    let bootstrap_command = BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm);
+    let clock_error = bootstrap_command.counter_start(clocks.median_or_own()).err();
+    blocker.into_iter().chain(clock_error.map(|clock_error| clock_error.to_string())).collect()
 }

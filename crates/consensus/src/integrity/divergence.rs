@@ -10,8 +10,8 @@
 //! already differed. The hash is kept up row by row. So a row that changed in memory by itself is seen only once that
 //! row is written again, or read from a checkpoint.
 
-mod judgement;
-mod suspicion;
+mod mismatch;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,210 +23,217 @@ use leasehold_state_machine::LeaderStamp;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use self::judgement::{Comparison, compare};
-use self::suspicion::{Decision, Hashes, Suspicion};
-use crate::apply::positions::{self, StateHash};
+use self::mismatch::{Hashes, Mismatch, MismatchAction};
+use self::verdict::{HashComparison, compare};
 use crate::apply::published::PublishedState;
+use crate::apply::state_hashes::{self, StateHash};
 use crate::raft::{Raft, membership};
-use crate::transport::{Purpose, Transport};
-use crate::types::{Member, slot_of};
+use crate::transport::{ConnectionPurpose, Transport};
+use crate::types::{Member, node_number};
 
 /// The states of this node, by log index.
-type States = BTreeMap<u64, StateHash>;
+type StateHashesByIndex = BTreeMap<u64, StateHash>;
 /// Hashes that a peer told, by log index, with the leader that wrote the entry.
-pub(crate) type Told = BTreeMap<u64, (Option<LeaderStamp>, u128)>;
+pub(crate) type PeerHashes = BTreeMap<u64, (Option<LeaderStamp>, u128)>;
 
 /// The pause between two comparisons.
-const ROUND: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A member that does not answer within this is asked again in the next round.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How the comparisons with one member went.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Agreement {
+pub struct PeerAgreement {
     /// The highest log index after which both had the same state hash.
-    pub agreed: Option<u64>,
+    pub agreed_index: Option<u64>,
     /// The log index after which they differed, when they did last.
-    pub differs: Option<u64>,
+    pub mismatch_index: Option<u64>,
 }
 
 /// What this node has compared since it started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Comparisons {
+pub struct DivergenceStats {
     /// State hashes of members that were compared with this node's.
-    pub compared: u64,
+    pub comparison_count: u64,
     /// How many of them differed.
-    pub differing: u64,
+    pub mismatch_count: u64,
     /// By member.
-    pub members: BTreeMap<u64, Agreement>,
+    pub members: BTreeMap<u64, PeerAgreement>,
 }
 
-impl Comparisons {
-    fn note(&mut self, member: u64, comparison: Comparison) {
-        self.compared += comparison.compared;
-        self.differing += u64::from(comparison.differs.is_some());
+impl DivergenceStats {
+    fn record(&mut self, member: u64, comparison: HashComparison) {
+        self.comparison_count += comparison.comparison_count;
+        self.mismatch_count += u64::from(comparison.mismatch_index.is_some());
         let agreement = self.members.entry(member).or_default();
-        agreement.agreed = agreement.agreed.max(comparison.agreed);
-        if comparison.compared > 0 {
-            agreement.differs = comparison.differs;
+        agreement.agreed_index = agreement.agreed_index.max(comparison.agreed_index);
+        if comparison.comparison_count > 0 {
+            agreement.mismatch_index = comparison.mismatch_index;
         }
     }
 }
 
 /// Compares this node with the members of its cluster.
-pub(crate) struct Detector {
-    own: u64,
+pub(crate) struct DivergenceDetector {
+    own_id: u64,
     raft: Raft,
     published: Arc<PublishedState>,
     transport: Arc<Transport>,
-    comparisons: Arc<Mutex<Comparisons>>,
-    suspicion: Option<Suspicion>,
+    stats: Arc<Mutex<DivergenceStats>>,
+    mismatch: Option<Mismatch>,
 }
 
-impl Detector {
+impl DivergenceDetector {
     pub(crate) fn new(
         raft: Raft,
         published: Arc<PublishedState>,
         transport: Arc<Transport>,
-        comparisons: Arc<Mutex<Comparisons>>,
+        stats: Arc<Mutex<DivergenceStats>>,
     ) -> Self {
-        Self { own: *raft.node_id(), raft, published, transport, comparisons, suspicion: None }
+        Self { own_id: *raft.node_id(), raft, published, transport, stats, mismatch: None }
     }
 
     /// Compares until stopped, and then returns None. Returns the reason if this node must not serve any more.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Option<String> {
         loop {
-            stop.run_until_cancelled(tokio::time::sleep(ROUND)).await?;
-            if let Some(why) = stop.run_until_cancelled(self.round()).await? {
-                return Some(why);
+            stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await?;
+            if let Some(reason) = stop.run_until_cancelled(self.run_round()).await? {
+                return Some(reason);
             }
         }
     }
 
-    async fn round(&mut self) -> Option<String> {
+    async fn run_round(&mut self) -> Option<String> {
         let (members, voters) = self.members();
-        self.comparisons.lock().members.retain(|member, _| members.contains_key(member));
-        let answers = self.ask_all(&members).await;
-        let states = self.own_states();
-        let answers = answers.into_iter().map(|(member, told)| (member, of_same_log(&states, told))).collect();
+        self.stats.lock().members.retain(|member, _| members.contains_key(member));
+        let responses = self.fetch_uncompared_hashes(&members).await;
+        let states = self.own_hashes();
+        let responses = responses
+            .into_iter()
+            .map(|(member, peer_hashes)| (member, filter_matching_entries(&states, peer_hashes)))
+            .collect();
         let own: Hashes = states.iter().map(|(index, state)| (*index, state.hash)).collect();
-        self.compare_all(&own, &answers);
-        let index = self.suspicion.as_ref()?.index();
-        let said = self.ask_about(index, &members).await;
-        let mut said: BTreeMap<u64, Hashes> =
-            said.into_iter().map(|(member, told)| (member, of_same_log(&states, told))).collect();
-        said.insert(self.own, own.into_iter().filter(|(known, _)| *known >= index).collect());
-        match self.suspicion.as_mut()?.decide(self.own, &voters, &said) {
-            Decision::Wait => None,
-            Decision::GoOn => {
+        self.compare_all(&own, &responses);
+        let index = self.mismatch.as_ref()?.index();
+        let reported = self.fetch_hashes_from(index, &members).await;
+        let mut reported: BTreeMap<u64, Hashes> = reported
+            .into_iter()
+            .map(|(member, peer_hashes)| (member, filter_matching_entries(&states, peer_hashes)))
+            .collect();
+        reported.insert(self.own_id, own.into_iter().filter(|(known, _)| *known >= index).collect());
+        match self.mismatch.as_mut()?.decide(self.own_id, &voters, &reported) {
+            MismatchAction::Wait => None,
+            MismatchAction::Continue => {
                 // The nodes that differ come to the same result, and stop.
-                self.suspicion = None;
+                self.mismatch = None;
                 None
             }
-            Decision::Stop(why) => Some(why),
+            MismatchAction::Stop(reason) => Some(reason),
         }
     }
 
     /// The other members, and the ids of all voters.
     fn members(&self) -> (BTreeMap<u64, Member>, BTreeSet<u64>) {
         let membership = membership::latest(&self.raft);
-        let others = membership.nodes().filter(|(id, _)| **id != self.own);
+        let others = membership.nodes().filter(|(id, _)| **id != self.own_id);
         (others.map(|(id, member)| (*id, member.clone())).collect(), membership.voter_ids().collect())
     }
 
     /// The states of this node at all its positions, and after its last applied entry.
-    fn own_states(&self) -> States {
+    fn own_hashes(&self) -> StateHashesByIndex {
         // In this order, because positions are recorded while the tables are locked.
         let current = self.published.current_hash();
-        let mut states = self.published.positions.lock().all();
+        let mut states = self.published.state_hashes.lock().all();
         states.extend(current);
         states
     }
 
     /// What every member says about the positions at which it was not compared yet.
-    async fn ask_all(&self, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, Told> {
+    async fn fetch_uncompared_hashes(&self, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, PeerHashes> {
         // Positions that this node does not know itself would only fill the answer.
-        let first = self.published.positions.lock().first().unwrap_or(0).saturating_sub(1);
+        let first = self.published.state_hashes.lock().first_index().unwrap_or(0).saturating_sub(1);
         let agreed: BTreeMap<u64, Option<u64>> = {
-            let comparisons = self.comparisons.lock();
-            comparisons.members.iter().map(|(member, agreement)| (*member, agreement.agreed)).collect()
+            let stats = self.stats.lock();
+            stats.members.iter().map(|(member, agreement)| (*member, agreement.agreed_index)).collect()
         };
         let after = |member: &u64| agreed.get(member).copied().flatten().unwrap_or(0).max(first);
-        let asked = members.iter().map(|(id, member)| async { (*id, self.ask(*id, member, after(id)).await) });
-        join_all(asked).await.into_iter().filter_map(|(id, hashes)| Some((id, hashes?))).collect()
+        let requests =
+            members.iter().map(|(id, member)| async { (*id, self.fetch_hashes(*id, member, after(id)).await) });
+        join_all(requests).await.into_iter().filter_map(|(id, hashes)| Some((id, hashes?))).collect()
     }
 
     /// The hashes of every member from one entry on.
-    async fn ask_about(&self, index: u64, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, Told> {
-        let asked = members.iter().map(|(id, member)| async {
-            let hashes = self.ask(*id, member, index.saturating_sub(1)).await?;
+    async fn fetch_hashes_from(&self, index: u64, members: &BTreeMap<u64, Member>) -> BTreeMap<u64, PeerHashes> {
+        let requests = members.iter().map(|(id, member)| async {
+            let hashes = self.fetch_hashes(*id, member, index.saturating_sub(1)).await?;
             Some((*id, hashes))
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
-    async fn ask(&self, id: u64, member: &Member, after: u64) -> Option<Told> {
-        let mut client = self.transport.client_of(id, member, Purpose::Control).ok()?;
+    async fn fetch_hashes(&self, id: u64, member: &Member, after: u64) -> Option<PeerHashes> {
+        let mut client = self.transport.member_client(id, member, ConnectionPurpose::Control).ok()?;
         let request = self.transport.request(id, member, pb::StateHashesRequest { after });
         // A member that is silent, of an older build, or of another cluster is not compared.
-        let timeout = self.transport.timing.call_timeout(ASK_TIMEOUT);
-        let answer = tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?;
-        Some(from_pb(answer.into_inner()))
+        let timeout = self.transport.timing.call_timeout(REQUEST_TIMEOUT);
+        let response = tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?;
+        Some(from_pb(response.into_inner()))
     }
 
-    fn compare_all(&mut self, own: &Hashes, answers: &BTreeMap<u64, Hashes>) {
-        let mut comparisons = self.comparisons.lock();
+    fn compare_all(&mut self, own: &Hashes, responses: &BTreeMap<u64, Hashes>) {
+        let mut stats = self.stats.lock();
         let mut lowest: Option<u64> = None;
-        for (member, theirs) in answers {
-            let before = comparisons.members.get(member).and_then(|agreement| agreement.differs);
-            let comparison = compare(own, theirs);
-            comparisons.note(*member, comparison);
-            if let Some(index) = comparison.differs {
+        for (member, peer_hashes) in responses {
+            let before = stats.members.get(member).and_then(|agreement| agreement.mismatch_index);
+            let comparison = compare(own, peer_hashes);
+            stats.record(*member, comparison);
+            if let Some(index) = comparison.mismatch_index {
                 if before != Some(index) {
-                    let (node_id, member) = (slot_of(self.own), slot_of(*member));
+                    let (node_id, member) = (node_number(self.own_id), node_number(*member));
                     tracing::error!(node_id, member, log_index = index, "this node's state has diverged from a peer's");
                 }
                 lowest = Some(lowest.map_or(index, |lowest| lowest.min(index)));
             }
         }
         if let Some(index) = lowest
-            && self.suspicion.is_none()
+            && self.mismatch.is_none()
         {
-            let said = answers.iter().filter_map(|(member, hashes)| Some((*member, *hashes.get(&index)?)));
-            let own = own.get(&index).map(|hash| (self.own, *hash));
-            self.suspicion = Some(Suspicion::new(index, said.chain(own).collect()));
+            let reported = responses.iter().filter_map(|(member, hashes)| Some((*member, *hashes.get(&index)?)));
+            let own = own.get(&index).map(|hash| (self.own_id, *hash));
+            self.mismatch = Some(Mismatch::new(index, reported.chain(own).collect()));
         }
     }
 }
 
 /// The hashes that a peer told, at most as many as an answer may hold, and who wrote the entries before them. An older
 /// build does not tell that.
-pub(crate) fn from_pb(answer: pb::StateHashesResponse) -> Told {
-    let hashes = answer.hashes.into_iter().take(positions::PER_ANSWER_MAX + 1);
-    let told = |hash: pb::StateHash| {
+pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
+    let hashes = response.hashes.into_iter().take(state_hashes::HASHES_PER_RESPONSE_MAX + 1);
+    let convert = |hash: pb::StateHash| {
         let leader = hash.leader.map(|leader| LeaderStamp { term: leader.term, node: leader.node });
         (hash.index, (leader, u128::from(hash.high) << 64 | u128::from(hash.low)))
     };
-    hashes.map(told).collect()
+    hashes.map(convert).collect()
 }
 
 /// What a peer told of the entries that this node has, too. Logs can differ after an older copy of a data folder was put
 /// back. Then the tables differ rightly, and what counts is what a majority has (`peers::contradiction`).
-fn of_same_log(own: &States, told: Told) -> Hashes {
+fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: PeerHashes) -> Hashes {
     let is_same = |index: &u64, leader: Option<LeaderStamp>| {
         own.get(index).zip(leader).is_none_or(|(own, leader)| own.leader == leader)
     };
-    told.into_iter()
+    peer_hashes
+        .into_iter()
         .filter(|(index, (leader, _))| is_same(index, *leader))
         .map(|(index, (_, hash))| (index, hash))
         .collect()
 }
 
 /// What this node tells a peer: its positions after an entry, and the hash after its last applied entry.
-pub(crate) fn answer(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
+pub(crate) fn build_response(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
     let current = published.current_hash();
-    let positions = published.positions.lock().after(after);
-    let states: States = positions.into_iter().chain(current).collect();
+    let recorded = published.state_hashes.lock().after(after);
+    let states: StateHashesByIndex = recorded.into_iter().chain(current).collect();
     let to_pb = |(index, StateHash { leader, hash }): (u64, StateHash)| pb::StateHash {
         index,
         high: (hash >> 64) as u64,
@@ -241,22 +248,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_logs_differ_no_tables_are_compared() {
+    fn hashes_of_conflicting_entries_are_not_compared() {
         let leader = |term| LeaderStamp { term, node: 1 };
-        let own: States = [(64, 1), (128, 1), (192, 2)]
+        let own: StateHashesByIndex = [(64, 1), (128, 1), (192, 2)]
             .map(|(index, term)| (index, StateHash { leader: leader(term), hash: 7 }))
             .into();
-        let told = |terms: [Option<u64>; 4]| {
-            let told = (1_u64..).zip(terms).map(|(at, term)| (64 * at, (term.map(leader), 8))).collect();
-            of_same_log(&own, told).into_keys().collect::<Vec<_>>()
+        let compared_indexes = |terms: [Option<u64>; 4]| {
+            let compared_indexes = (1_u64..).zip(terms).map(|(at, term)| (64 * at, (term.map(leader), 8))).collect();
+            filter_matching_entries(&own, compared_indexes).into_keys().collect::<Vec<_>>()
         };
-        assert_eq!(told([Some(1), Some(1), Some(2), Some(9)]), [64, 128, 192, 256]);
-        assert_eq!(told([Some(1), Some(3), Some(3), Some(3)]), [64, 256]);
+        assert_eq!(compared_indexes([Some(1), Some(1), Some(2), Some(9)]), [64, 128, 192, 256]);
+        assert_eq!(compared_indexes([Some(1), Some(3), Some(3), Some(3)]), [64, 256]);
         assert_eq!(
-            told([Some(1), Some(3), Some(2), Some(3)]),
+            compared_indexes([Some(1), Some(3), Some(2), Some(3)]),
             [64, 192, 256],
             "one of the logs was corrected, and its tables were not"
         );
-        assert_eq!(told([None; 4]), [64, 128, 192, 256], "an older build");
+        assert_eq!(compared_indexes([None; 4]), [64, 128, 192, 256], "an older build");
     }
 }

@@ -18,38 +18,38 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::apply::published::PublishedState;
-use crate::integrity::retirement::{self, given_up};
+use crate::integrity::retirement::{self, find_replaced_reason};
 use crate::raft::{Raft, membership};
 use crate::storage::identity::IdentityFile;
-use crate::storage::past_addresses::{self, Whereabouts};
+use crate::storage::past_addresses::{self, PeerLocations};
 use crate::transport::Transport;
+use crate::types::node_number;
 use crate::types::runtime::spawn_blocking;
-use crate::types::slot_of;
 
 /// How often the addresses are asked at which no member of this cluster answers.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const SCAN_INTERVAL: Duration = Duration::from_secs(3);
 /// The same while this node belongs to no cluster yet.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The listed nodes that belong to other clusters.
 #[derive(Debug, Default)]
-pub(crate) struct Strangers(Mutex<Option<BTreeSet<(u64, String)>>>);
+pub(crate) struct ForeignNodes(Mutex<Option<BTreeSet<(u64, String)>>>);
 
-impl Strangers {
+impl ForeignNodes {
     /// Names them, for people. None: there are none, or nobody was asked yet.
-    pub(crate) fn named(&self) -> Option<String> {
-        let strangers = self.0.lock();
-        let named: Vec<String> =
-            strangers.iter().flatten().map(|(node, address)| format!("node {node} at {address}")).collect();
-        match &*named {
+    pub(crate) fn describe(&self) -> Option<String> {
+        let foreign_nodes = self.0.lock();
+        let descriptions: Vec<String> =
+            foreign_nodes.iter().flatten().map(|(node, address)| format!("node {node} at {address}")).collect();
+        match &*descriptions {
             [] => None,
             [one] => Some(format!("{one} belongs to another cluster")),
-            _ => Some(format!("{} belong to other clusters", named.join(" and "))),
+            _ => Some(format!("{} belong to other clusters", descriptions.join(" and "))),
         }
     }
 
     /// Why a node of these voters grants no new locks. `listed` are the nodes in its settings.
-    pub(crate) fn doubt(&self, voters: &BTreeSet<u64>, listed: &[u64]) -> Option<String> {
+    pub(crate) fn restriction_reason(&self, voters: &BTreeSet<u64>, listed: &[u64]) -> Option<String> {
         // Only one of several clusters can have most of the same list.
         if 2 * listed.iter().filter(|node| voters.contains(node)).count() > listed.len() {
             return None;
@@ -57,9 +57,9 @@ impl Strangers {
         if self.0.lock().is_none() {
             return Some("checking whether the other nodes in --peers belong to another cluster".to_owned());
         }
-        self.named().map(|named| {
+        self.describe().map(|description| {
             format!(
-                "{named}, so this node grants no new locks. Run `leasehold ls` against each node to find out which \
+                "{description}, so this node grants no new locks. Run `leasehold ls` against each node to find out which \
                  node has the locks that clients are using, and keep that node's data directory. Start the others with \
                  empty directories and --join: see \"Nodes of different clusters\" in docs/runbook.md"
             )
@@ -68,73 +68,79 @@ impl Strangers {
 }
 
 /// Looks for nodes of other clusters.
-pub(crate) struct Lookout {
+pub(crate) struct ForeignClusterDetector {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) transport: Arc<Transport>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) strangers: Arc<Strangers>,
+    pub(crate) foreign_nodes: Arc<ForeignNodes>,
     /// Takes the reason, once another cluster took the place of this node's.
-    pub(crate) retired: watch::Sender<Option<String>>,
+    pub(crate) replaced_reason: watch::Sender<Option<String>>,
 }
 
-impl Lookout {
+impl ForeignClusterDetector {
     /// Looks until the future is dropped.
     pub(crate) async fn run(self) {
-        let mut written = past_addresses::read(&self.data_dir);
+        let mut saved = past_addresses::read(&self.data_dir);
         loop {
             let Some(cluster) = self.identity.get().cluster else {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            self.save_addresses(&mut written).await;
-            self.look(&cluster.to_string()).await;
-            tokio::time::sleep(LOOK_EVERY).await;
+            self.save_addresses(&mut saved).await;
+            self.scan(&cluster.to_string()).await;
+            tokio::time::sleep(SCAN_INTERVAL).await;
         }
     }
 
-    async fn look(&self, own: &str) {
+    async fn scan(&self, own_cluster: &str) {
         let members = membership::members(&self.raft);
-        let book = &self.transport.book;
-        let asked = book.out_of_touch(&members).into_iter().map(|address| async move {
-            let answer = self.transport.identify(&address).await.ok()?;
-            Some((address, answer))
+        let book = &self.transport.address_book;
+        let requests = book.unreached_addresses(&members).into_iter().map(|address| async move {
+            let response = self.transport.identify(&address).await.ok()?;
+            Some((address, response))
         });
-        let answers: Vec<(String, pb::IdentifyResponse)> = join_all(asked).await.into_iter().flatten().collect();
-        if let Some(why) = given_up(own, answers.iter().map(|(_, answer)| answer)) {
-            retirement::heed(&self.retired, why);
+        let responses: Vec<(String, pb::IdentifyResponse)> = join_all(requests).await.into_iter().flatten().collect();
+        if let Some(reason) = find_replaced_reason(own_cluster, responses.iter().map(|(_, response)| response)) {
+            retirement::set_replaced_reason(&self.replaced_reason, reason);
         }
         let replaced: Vec<String> =
-            self.published.state.read().replaced().iter().map(|lost| lost.cluster.to_string()).collect();
-        let is_stranger = |answer: &pb::IdentifyResponse| {
-            let is_foreign = |theirs: &String| theirs != own && !replaced.contains(theirs);
-            !answer.members.is_empty() && answer.cluster_id.as_ref().is_some_and(is_foreign)
+            self.published.state.read().replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect();
+        let is_foreign_node = |response: &pb::IdentifyResponse| {
+            let is_foreign = |cluster: &String| cluster != own_cluster && !replaced.contains(cluster);
+            !response.members.is_empty() && response.cluster_id.as_ref().is_some_and(is_foreign)
         };
-        let found = answers.iter().filter(|(address, answer)| book.lists(address) && is_stranger(answer));
-        self.note(found.map(|(address, answer)| (slot_of(answer.node_id), address.clone())).collect());
+        let found =
+            responses.iter().filter(|(address, response)| book.is_configured(address) && is_foreign_node(response));
+        self.record(found.map(|(address, response)| (node_number(response.node_id), address.clone())).collect());
     }
 
-    fn note(&self, found: BTreeSet<(u64, String)>) {
-        let before = self.strangers.0.lock().replace(found.clone()).unwrap_or_default();
+    fn record(&self, found: BTreeSet<(u64, String)>) {
+        let before = self.foreign_nodes.0.lock().replace(found.clone()).unwrap_or_default();
         if before == found {
             return;
         }
-        match self.strangers.named() {
-            Some(named) => tracing::warn!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"),
+        match self.foreign_nodes.describe() {
+            Some(description) => {
+                tracing::warn!("{description}: see \"Nodes of different clusters\" in docs/runbook.md")
+            }
             None => tracing::info!("no reachable node in --peers belongs to another cluster anymore"),
         }
     }
 
     /// Writes down where nodes have been, if that has changed.
-    async fn save_addresses(&self, written: &mut Whereabouts) {
-        let known = Whereabouts { addresses: self.transport.book.past(), hosts: self.transport.known_hosts() };
-        if known == *written {
+    async fn save_addresses(&self, saved: &mut PeerLocations) {
+        let known = PeerLocations {
+            addresses: self.transport.address_book.past_addresses(),
+            hosts: self.transport.known_hosts(),
+        };
+        if known == *saved {
             return;
         }
-        let (data_dir, before, now) = (self.data_dir.clone(), written.clone(), known.clone());
+        let (data_dir, before, now) = (self.data_dir.clone(), saved.clone(), known.clone());
         match spawn_blocking(move || past_addresses::write(&data_dir, &before, &now)).await {
-            Ok(Ok(())) => *written = known,
+            Ok(Ok(())) => *saved = known,
             Ok(Err(error)) => tracing::warn!(%error, "failed to save the node addresses"),
             Err(error) => tracing::warn!(%error, "failed to save the node addresses"),
         }
@@ -145,28 +151,29 @@ impl Lookout {
 mod tests {
     use super::*;
 
-    fn strangers(found: &[u64]) -> Strangers {
-        Strangers(Mutex::new(Some(found.iter().map(|node| (*node, format!("10.0.0.{node}:7401"))).collect())))
+    fn foreign_nodes(found: &[u64]) -> ForeignNodes {
+        ForeignNodes(Mutex::new(Some(found.iter().map(|node| (*node, format!("10.0.0.{node}:7401"))).collect())))
     }
 
     #[test]
-    fn a_cluster_that_is_most_of_the_list_goes_on_beside_a_stray_node() {
-        let doubts = |found: &[u64], voters: &[u64]| {
-            strangers(found).doubt(&voters.iter().copied().collect(), &[1, 2, 3]).unwrap_or_default()
+    fn foreign_node_restricts_only_cluster_with_minority_of_peers() {
+        let restriction = |found: &[u64], voters: &[u64]| {
+            foreign_nodes(found).restriction_reason(&voters.iter().copied().collect(), &[1, 2, 3]).unwrap_or_default()
         };
-        assert_eq!(doubts(&[3], &[1, 2, 3]), "");
-        assert_eq!(doubts(&[3], &[1, 2]), "");
+        assert_eq!(restriction(&[3], &[1, 2, 3]), "");
+        assert_eq!(restriction(&[3], &[1, 2]), "");
         assert!(
-            doubts(&[1, 2], &[3]).starts_with("node 1 at 10.0.0.1:7401 and node 2 at 10.0.0.2:7401 belong to other")
+            restriction(&[1, 2], &[3])
+                .starts_with("node 1 at 10.0.0.1:7401 and node 2 at 10.0.0.2:7401 belong to other")
         );
-        assert!(doubts(&[2], &[1]).contains("belongs to another cluster, so this node grants no new locks"));
+        assert!(restriction(&[2], &[1]).contains("belongs to another cluster, so this node grants no new locks"));
     }
 
     #[test]
-    fn a_single_node_works_while_those_that_it_lists_are_silent_or_new() {
+    fn single_node_is_unrestricted_once_scan_finds_no_foreign_node() {
         let (alone, listed) = (BTreeSet::from([1]), [1, 2, 3]);
-        assert_eq!(strangers(&[]).doubt(&alone, &listed), None);
-        assert_eq!(Strangers::default().doubt(&alone, &[1]), None, "there is nobody to ask");
-        assert!(Strangers::default().doubt(&alone, &listed).is_some(), "it has not asked yet");
+        assert_eq!(foreign_nodes(&[]).restriction_reason(&alone, &listed), None);
+        assert_eq!(ForeignNodes::default().restriction_reason(&alone, &[1]), None, "there is nobody to ask");
+        assert!(ForeignNodes::default().restriction_reason(&alone, &listed).is_some(), "it has not asked yet");
     }
 }

@@ -24,9 +24,9 @@ use crate::raft::{Raft, membership};
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::transport::convert::{log_id_from_pb, vote_from_pb};
-use crate::types::{LeaderId, NodeId, TypeConfig, Vote, contradicts, log_id, slot_of};
+use crate::types::{LeaderId, RaftId, TypeConfig, Vote, conflicts_with_applied, log_id, node_number};
 
-fn entry_of(id: &pb::LogId) -> Option<EntryId> {
+fn entry_id_from_pb(id: &pb::LogId) -> Option<EntryId> {
     let leader = id.leader?;
     let leader = leasehold_state_machine::LeaderStamp { term: leader.term, node: leader.node };
     Some(EntryId { leader, index: id.index })
@@ -34,47 +34,56 @@ fn entry_of(id: &pb::LogId) -> Option<EntryId> {
 
 /// Looks at what leaders send. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Contradictions {
+pub(crate) struct LogConflictDetector {
     raft: Raft,
     published: Arc<PublishedState>,
     log: LogStore,
     transport: Arc<Transport>,
     /// The last leader whose log conflicted with this node's, until that node shows that it has another log.
-    conflicting: Arc<Mutex<Option<LeaderId>>>,
+    conflicting_leader: Arc<Mutex<Option<LeaderId>>>,
     /// Takes the reason why the data of this node do not count any more.
-    outrun: watch::Sender<Option<String>>,
+    conflict_reason: watch::Sender<Option<String>>,
 }
 
-impl Contradictions {
+impl LogConflictDetector {
     pub(crate) fn new(
         raft: Raft,
         published: Arc<PublishedState>,
         log: LogStore,
         transport: Arc<Transport>,
-        outrun: watch::Sender<Option<String>>,
+        conflict_reason: watch::Sender<Option<String>>,
     ) -> Self {
-        Self { raft, published, log, transport, conflicting: Arc::default(), outrun }
+        Self { raft, published, log, transport, conflicting_leader: Arc::default(), conflict_reason }
     }
 
     /// Whether a leader sends entries that contradict this node's. If so, it is rejected for the rest of its term.
-    pub(crate) fn sees(&self, leader: NodeId, message: &pb::AppendRequest) -> bool {
+    pub(crate) fn detect_in_append(&self, leader: RaftId, message: &pb::AppendRequest) -> bool {
         // openraft refuses a message that it cannot read.
         let Ok(vote) = vote_from_pb(message.vote) else { return false };
         // Its heartbeats name no entries, and their stream may be open already. They would keep it in office.
-        if self.is_known(vote) {
+        if self.has_known_conflict(vote) {
             return true;
         }
         let applied = *self.published.applied.borrow();
         // Nearly all messages go on where the tables end, or later.
         message.prev.as_ref().is_none_or(|prev| prev.index <= applied) && {
             let entries = message.entries.iter().filter_map(|entry| entry.id.as_ref());
-            self.note(leader, vote, message.prev.as_ref().into_iter().chain(entries).filter_map(entry_of))
+            self.detect_in_entries(
+                leader,
+                vote,
+                message.prev.as_ref().into_iter().chain(entries).filter_map(entry_id_from_pb),
+            )
         }
     }
 
     /// The same for entries that it has.
-    pub(crate) fn note(&self, leader: NodeId, vote: Vote, entries: impl IntoIterator<Item = EntryId>) -> bool {
-        if self.is_known(vote) {
+    pub(crate) fn detect_in_entries(
+        &self,
+        leader: RaftId,
+        vote: Vote,
+        entries: impl IntoIterator<Item = EntryId>,
+    ) -> bool {
+        if self.has_known_conflict(vote) {
             return true;
         }
         if self.log.vote_and_last().0 > Some(vote.leader_id) {
@@ -82,64 +91,64 @@ impl Contradictions {
             return false;
         }
         let Some(applied) = self.published.state.read().applied() else { return false };
-        let is_other = |entry: &EntryId| {
+        let is_conflicting = |entry: &EntryId| {
             // An error means that the log cannot be read, which openraft will notice.
             entry.index <= applied.index
-                && (contradicts(*entry, applied) || self.log.contradicts(log_id(*entry)).unwrap_or(false))
+                && (conflicts_with_applied(*entry, applied) || self.log.conflicts_with(log_id(*entry)).unwrap_or(false))
         };
-        let Some(other) = entries.into_iter().find(is_other) else { return false };
+        let Some(conflict) = entries.into_iter().find(is_conflicting) else { return false };
         tracing::warn!(
-            leader = slot_of(leader),
-            log_index = other.index,
+            leader = node_number(leader),
+            log_index = conflict.index,
             "another node's Raft log conflicts with entries this node has already applied: was a data directory \
              reverted to an old copy?"
         );
-        *self.conflicting.lock() = Some(vote.leader_id);
+        *self.conflicting_leader.lock() = Some(vote.leader_id);
         true
     }
 
     /// Whether the candidate is the conflicting leader, and its log still ends in an entry of that term.
-    pub(crate) fn forbids(&self, request: &VoteRequest<TypeConfig>) -> bool {
+    pub(crate) fn rejects_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
         self.still_conflicts(request.vote.leader_id.node_id, request.last_log_id.map(|last| last.leader_id))
     }
 
     /// Rejects a leader whose log is known to conflict. If it has a majority without this node, this node stops.
-    pub(crate) async fn check(&self, leader: NodeId) -> Result<(), Status> {
-        if self.conflicting.lock().is_none_or(|conflicting| conflicting.node_id != leader) {
+    pub(crate) async fn check_leader(&self, leader: RaftId) -> Result<(), Status> {
+        if self.conflicting_leader.lock().is_none_or(|conflicting| conflicting.node_id != leader) {
             return Ok(());
         }
         let membership = membership::latest(&self.raft);
         // If the leader's current log is unknown, its stream opens, and the vote in each message decides.
         let Some(member) = membership.get_node(&leader) else { return Ok(()) };
-        let response = self.transport.identify(&self.transport.book.address(leader, member)).await;
+        let response = self.transport.identify(&self.transport.address_book.address(leader, member)).await;
         let Some(response) = response.ok().filter(|response| response.node_id == leader) else { return Ok(()) };
         let Some(Ok(last)) = response.last.map(log_id_from_pb) else { return Ok(()) };
         if !self.still_conflicts(leader, Some(last.leader_id)) {
             return Ok(());
         }
         let rejection =
-            format!("node {}'s Raft log conflicts with entries this node has already applied", slot_of(leader));
+            format!("node {}'s Raft log conflicts with entries this node has already applied", node_number(leader));
         let own = *self.raft.node_id();
-        let follows = |voter: &NodeId| *voter != own && (*voter == leader || response.followers.contains(voter));
+        let follows = |voter: &RaftId| *voter != own && (*voter == leader || response.followers.contains(voter));
         if 2 * membership.voter_ids().filter(follows).count() > membership.voter_ids().count() {
-            let why = format!(
+            let reason = format!(
                 "{rejection}, and a majority follows that log. A data directory was reverted to an old copy, and the \
                  cluster has continued without this node's latest entries. Restart this node: it will set its data \
                  aside and rejoin"
             );
-            self.outrun.send_if_modified(|told| told.replace(why).is_none());
+            self.conflict_reason.send_if_modified(|current| current.replace(reason).is_none());
         }
         Err(Status::failed_precondition(rejection))
     }
 
-    fn is_known(&self, leader: Vote) -> bool {
+    fn has_known_conflict(&self, leader: Vote) -> bool {
         self.still_conflicts(leader.leader_id.node_id, Some(leader.leader_id))
     }
 
     /// Whether `node`, whose last entry is by `last_writer`, has the log that conflicted. Clears the conflict if that
     /// node has another log. If the new log conflicts too, its first append shows that.
-    fn still_conflicts(&self, node: NodeId, last_writer: Option<LeaderId>) -> bool {
-        let mut conflicting = self.conflicting.lock();
+    fn still_conflicts(&self, node: RaftId, last_writer: Option<LeaderId>) -> bool {
+        let mut conflicting = self.conflicting_leader.lock();
         conflicting.take_if(|conflicting| conflicting.node_id == node && Some(*conflicting) != last_writer);
         conflicting.is_some_and(|conflicting| conflicting.node_id == node)
     }

@@ -12,63 +12,66 @@ use leasehold_proto::peer as pb;
 use tokio::sync::watch;
 
 use crate::apply::published::PublishedState;
-use crate::transport::{Purpose, Transport};
+use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 
 /// How often the addresses are told. Until then a lost majority that comes back may serve.
-const TELL_EVERY: Duration = Duration::from_secs(3);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(3);
 /// The longest that an address may take to respond. The round trip to these addresses is not measured.
-const ANSWER_MAX: Duration = call_timeout(Duration::from_millis(500), ROUND_TRIP_MAX);
+const RESPONSE_TIMEOUT: Duration = call_timeout(Duration::from_millis(500), ROUND_TRIP_MAX);
 
 /// Tells the nodes of lost clusters until the future is dropped. Returns if there are none.
-pub(crate) async fn tell(published: Arc<PublishedState>, transport: Arc<Transport>) {
+pub(crate) async fn notify_replaced_clusters(published: Arc<PublishedState>, transport: Arc<Transport>) {
     let mut applied = published.applied.subscribe();
     // The sender lives as long as `shared`.
     let _ = applied.wait_for(|_| published.state.read().cluster().is_some()).await;
     let (successor, replaced) = {
         let state = published.state.read();
-        (state.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(), state.replaced().to_vec())
+        (state.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(), state.replaced_clusters().to_vec())
     };
     let lost: Vec<String> = replaced.iter().map(|lost| lost.cluster.to_string()).collect();
     while !lost.is_empty() {
         // A node of a lost cluster may also come back where one of this cluster is expected.
-        let mut addresses: BTreeSet<String> = transport.book.past().into_iter().collect();
+        let mut addresses: BTreeSet<String> = transport.address_book.past_addresses().into_iter().collect();
         addresses.extend(replaced.iter().flat_map(|lost| lost.addresses.iter().cloned()));
-        addresses.remove(&transport.book.own);
-        join_all(addresses.iter().map(|address| retire(&transport, address, &lost, &successor))).await;
-        tokio::time::sleep(TELL_EVERY).await;
+        addresses.remove(&transport.address_book.own_address);
+        join_all(addresses.iter().map(|address| send_retire(&transport, address, &lost, &successor))).await;
+        tokio::time::sleep(NOTIFY_INTERVAL).await;
     }
 }
 
-async fn retire(transport: &Transport, address: &str, lost: &[String], successor: &str) {
-    let Ok(mut client) = transport.client(address, Purpose::Retire) else { return };
+async fn send_retire(transport: &Transport, address: &str, lost: &[String], successor: &str) {
+    let Ok(mut client) = transport.client(address, ConnectionPurpose::Retire) else { return };
     for cluster in lost {
         let request = pb::RetireRequest { cluster_id: cluster.clone(), successor_id: successor.to_owned() };
         // Mostly nobody is there, or a node of the new cluster.
-        if !matches!(tokio::time::timeout(ANSWER_MAX, client.retire(request)).await, Ok(Ok(_))) {
+        if !matches!(tokio::time::timeout(RESPONSE_TIMEOUT, client.retire(request)).await, Ok(Ok(_))) {
             break;
         }
     }
-    transport.forget(address, Purpose::Retire);
+    transport.drop_connection(address, ConnectionPurpose::Retire);
 }
 
 /// Why a node of the cluster `own` stops, if one of these answers says that another cluster took its place.
-pub(crate) fn given_up<'a>(own: &str, answers: impl IntoIterator<Item = &'a pb::IdentifyResponse>) -> Option<String> {
-    let successor = answers.into_iter().find(|answer| answer.replaced.iter().any(|lost| lost == own))?;
-    Some(farewell(own, successor.cluster_id.as_deref()?))
+pub(crate) fn find_replaced_reason<'a>(
+    own: &str,
+    responses: impl IntoIterator<Item = &'a pb::IdentifyResponse>,
+) -> Option<String> {
+    let successor = responses.into_iter().find(|response| response.replaced.iter().any(|lost| lost == own))?;
+    Some(replaced_message(own, successor.cluster_id.as_deref()?))
 }
 
 /// Stops this node for this reason. Only the first one counts.
-pub(crate) fn heed(retired: &watch::Sender<Option<String>>, why: String) {
-    retired.send_if_modified(|told| {
-        let is_new = told.is_none();
-        told.get_or_insert(why);
+pub(crate) fn set_replaced_reason(replaced_reason: &watch::Sender<Option<String>>, reason: String) {
+    replaced_reason.send_if_modified(|current| {
+        let is_new = current.is_none();
+        current.get_or_insert(reason);
         is_new
     });
 }
 
 /// What a node is told that belongs to the lost cluster.
-pub(crate) fn farewell(lost: &str, successor: &str) -> String {
+pub(crate) fn replaced_message(lost: &str, successor: &str) -> String {
     format!(
         "this data directory belongs to cluster {lost}, which was replaced by cluster {successor}. Move the directory \
          aside so that this node can join the new cluster, or keep the node stopped"

@@ -15,112 +15,114 @@ use parking_lot::Mutex;
 
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
-use crate::raft::acknowledgements::Promise;
+use crate::raft::acknowledgements::Acknowledged;
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::transport::convert::log_id_from_pb;
-use crate::types::{LeaderId, LogId, Member, NodeId, TypeConfig, slot_of};
+use crate::types::{LeaderId, LogId, Member, RaftId, TypeConfig, node_number};
 
 /// The pause between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What this node owes to its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Known {
+enum RollbackState {
     /// It has not asked yet.
     #[default]
-    Nothing,
-    Free,
-    Owes(Promise),
+    Unchecked,
+    Intact,
+    RolledBack(Acknowledged),
 }
 
 /// What this node owes to its cluster, for those who count its vote.
 #[derive(Debug, Default)]
-pub(crate) struct Debt(Mutex<Known>);
+pub(crate) struct RollbackGuard(Mutex<RollbackState>);
 
-impl Debt {
+impl RollbackGuard {
     /// Whether this node cannot judge a candidate, or knows that the candidate lacks what this node had.
-    pub(crate) fn forbids(&self, request: &VoteRequest<TypeConfig>) -> bool {
+    pub(crate) fn rejects_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
         match *self.0.lock() {
-            Known::Nothing => true,
-            Known::Free => false,
-            Known::Owes(promise) => request.vote.leader_id <= promise.to || request.last_log_id < promise.last,
+            RollbackState::Unchecked => true,
+            RollbackState::Intact => false,
+            RollbackState::RolledBack(ack) => {
+                request.vote.leader_id <= ack.leader_id || request.last_log_id < ack.last_log_id
+            }
         }
     }
 }
 
 /// What a node has: its vote, and the last entry in its log.
-type Has = (Option<LeaderId>, Option<LogId>);
+type VoteAndLastLogId = (Option<LeaderId>, Option<LogId>);
 
 /// Whether a node with this vote and log has forgotten a promise. After a greater vote, a later leader may have cut the
 /// log back rightly.
-fn is_forgotten(promise: Promise, (vote, last): Has) -> bool {
-    vote < Some(promise.to) || vote == Some(promise.to) && last < promise.last
+fn is_rolled_back(ack: Acknowledged, (vote, last): VoteAndLastLogId) -> bool {
+    vote < Some(ack.leader_id) || vote == Some(ack.leader_id) && last < ack.last_log_id
 }
 
 /// Whether a node that had forgotten a promise has all of it again.
-fn is_kept(promise: Promise, (vote, last): Has) -> bool {
-    vote >= Some(promise.to) && last >= promise.last
+fn is_recovered(ack: Acknowledged, (vote, last): VoteAndLastLogId) -> bool {
+    vote >= Some(ack.leader_id) && last >= ack.last_log_id
 }
 
 /// Asks the other members after a start.
-pub(crate) struct Recall {
+pub(crate) struct RollbackCheck {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) transport: Arc<Transport>,
-    pub(crate) debt: Arc<Debt>,
+    pub(crate) rollback_guard: Arc<RollbackGuard>,
 }
 
-impl Recall {
+impl RollbackCheck {
     /// Returns once this node owes nothing.
     pub(crate) async fn run(self) {
         self.raft.runtime_config().elect(false);
-        let mut owed = None;
+        let mut lost_ack = None;
         loop {
             // This fails only once openraft has stopped.
-            let Some(members) = self.others().await else { return };
-            let answers = self.ask(&members).await;
+            let Some(members) = self.other_members().await else { return };
+            let responses = self.query_members(&members).await;
             // After the answers: what the others have heard meanwhile is on this disk.
-            let has = self.log.vote_and_last();
-            let told = answers.iter().filter_map(|answer| Promise::from_pb(answer.promise?).ok()).max();
-            if owed.is_none()
-                && let Some(promise) = told.filter(|promise| is_forgotten(*promise, has))
+            let local = self.log.vote_and_last();
+            let reported = responses.iter().filter_map(|response| Acknowledged::from_pb(response.promise?).ok()).max();
+            if lost_ack.is_none()
+                && let Some(ack) = reported.filter(|ack| is_rolled_back(*ack, local))
             {
-                let missing = promise.last.map_or(0, |id| id.index).saturating_sub(has.1.map_or(0, |id| id.index));
+                let missing = ack.last_log_id.map_or(0, |id| id.index).saturating_sub(local.1.map_or(0, |id| id.index));
                 tracing::warn!(
                     missing,
                     "this data directory is missing writes that this node has acknowledged to its peers: was it \
                      reverted to an old copy? The node will not vote until it has caught up"
                 );
-                owed = Some(promise);
+                lost_ack = Some(ack);
             }
-            let has_all_answered = answers.len() == members.len();
-            let has_leader = self.leadership.known().borrow().is_some();
-            if let Some(promise) = owed {
-                let lacks_it = |answer: &pb::IdentifyResponse| {
-                    answer.last.and_then(|last| log_id_from_pb(last).ok()) < promise.last
+            let all_responded = responses.len() == members.len();
+            let has_leader = self.leadership.known_leader().borrow().is_some();
+            if let Some(ack) = lost_ack {
+                let lacks_entries = |response: &pb::IdentifyResponse| {
+                    response.last.and_then(|last| log_id_from_pb(last).ok()) < ack.last_log_id
                 };
-                let is_lost = !has_leader && has_all_answered && answers.iter().all(lacks_it);
-                if is_lost {
+                let is_lost_everywhere = !has_leader && all_responded && responses.iter().all(lacks_entries);
+                if is_lost_everywhere {
                     tracing::warn!(
                         "entries that this node acknowledged are missing on every node: continuing without them"
                     );
                 }
-                if is_lost || is_kept(promise, has) {
-                    owed = None;
+                if is_lost_everywhere || is_recovered(ack, local) {
+                    lost_ack = None;
                 }
             }
-            *self.debt.0.lock() = owed.map_or(Known::Free, Known::Owes);
-            self.raft.runtime_config().elect(owed.is_none());
-            if owed.is_none() && (has_all_answered || has_leader) {
+            *self.rollback_guard.0.lock() = lost_ack.map_or(RollbackState::Intact, RollbackState::RolledBack);
+            self.raft.runtime_config().elect(lost_ack.is_none());
+            if lost_ack.is_none() && (all_responded || has_leader) {
                 return;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn others(&self) -> Option<Vec<(NodeId, Member)>> {
+    async fn other_members(&self) -> Option<Vec<(RaftId, Member)>> {
         let own = *self.raft.node_id();
         // A moment after the start, openraft's metrics do not show yet what is in the log.
         let members = self.raft.with_raft_state(move |state| {
@@ -130,15 +132,15 @@ impl Recall {
         members.await.ok()
     }
 
-    async fn ask(&self, members: &[(NodeId, Member)]) -> Vec<pb::IdentifyResponse> {
-        let asked = members.iter().map(|(id, member)| async move {
-            let answer = self.transport.identify(&self.transport.book.address(*id, member)).await.ok()?;
-            let answer = Some(answer).filter(|answer| slot_of(answer.node_id) == slot_of(*id))?;
+    async fn query_members(&self, members: &[(RaftId, Member)]) -> Vec<pb::IdentifyResponse> {
+        let requests = members.iter().map(|(id, member)| async move {
+            let response = self.transport.identify(&self.transport.address_book.address(*id, member)).await.ok()?;
+            let response = Some(response).filter(|response| node_number(response.node_id) == node_number(*id))?;
             // The first election after a start may come before the next periodic probe.
-            self.transport.clocks.record(*id, answer.unix_ms);
-            Some(answer)
+            self.transport.clocks.record(*id, response.unix_ms);
+            Some(response)
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 }
 
@@ -155,39 +157,42 @@ mod tests {
         Some(LogId { leader_id: leader(term), index })
     }
 
-    const fn promise(to: LeaderId, last: Option<LogId>) -> Promise {
-        Promise { to, last }
+    const fn ack(leader_id: LeaderId, last_log_id: Option<LogId>) -> Acknowledged {
+        Acknowledged { leader_id, last_log_id }
     }
 
     #[test]
-    fn only_an_older_folder_has_forgotten_something() {
-        let acknowledged = promise(leader(5), entry(5, 100));
-        assert!(is_forgotten(acknowledged, (Some(leader(4)), entry(4, 200))), "it has not voted yet");
-        assert!(is_forgotten(acknowledged, (Some(leader(5)), entry(5, 99))));
-        assert!(!is_forgotten(acknowledged, (Some(leader(5)), entry(5, 100))));
-        assert!(!is_forgotten(acknowledged, (Some(leader(6)), entry(4, 89))), "the next leader has cut its log back");
-        assert!(is_forgotten(acknowledged, (None, None)));
+    fn rollback_is_detected_from_older_vote_or_shorter_log() {
+        let acknowledged = ack(leader(5), entry(5, 100));
+        assert!(is_rolled_back(acknowledged, (Some(leader(4)), entry(4, 200))), "it has not voted yet");
+        assert!(is_rolled_back(acknowledged, (Some(leader(5)), entry(5, 99))));
+        assert!(!is_rolled_back(acknowledged, (Some(leader(5)), entry(5, 100))));
+        assert!(!is_rolled_back(acknowledged, (Some(leader(6)), entry(4, 89))), "the next leader has cut its log back");
+        assert!(is_rolled_back(acknowledged, (None, None)));
     }
 
     #[test]
-    fn until_it_has_caught_up_it_votes_only_for_nodes_that_have_what_it_had() {
+    fn rolled_back_node_rejects_candidates_without_acked_entries() {
         let request =
             |term, last| VoteRequest::new(crate::types::Vote { leader_id: leader(term), committed: false }, last);
-        let debt = Debt::default();
-        assert!(debt.forbids(&request(9, entry(9, 900))), "it has not asked yet");
-        *debt.0.lock() = Known::Owes(promise(leader(5), entry(5, 100)));
-        assert!(debt.forbids(&request(5, entry(5, 100))), "it may have voted for another one");
-        assert!(debt.forbids(&request(6, entry(5, 99))) && debt.forbids(&request(6, entry(4, 200))));
-        assert!(!debt.forbids(&request(6, entry(5, 100))));
-        *debt.0.lock() = Known::Free;
-        assert!(!debt.forbids(&request(1, None)));
+        let rollback_guard = RollbackGuard::default();
+        assert!(rollback_guard.rejects_vote(&request(9, entry(9, 900))), "it has not asked yet");
+        *rollback_guard.0.lock() = RollbackState::RolledBack(ack(leader(5), entry(5, 100)));
+        assert!(rollback_guard.rejects_vote(&request(5, entry(5, 100))), "it may have voted for another one");
+        assert!(
+            rollback_guard.rejects_vote(&request(6, entry(5, 99)))
+                && rollback_guard.rejects_vote(&request(6, entry(4, 200)))
+        );
+        assert!(!rollback_guard.rejects_vote(&request(6, entry(5, 100))));
+        *rollback_guard.0.lock() = RollbackState::Intact;
+        assert!(!rollback_guard.rejects_vote(&request(1, None)));
     }
 
     #[test]
-    fn a_later_leader_makes_up_for_what_is_missing() {
-        let acknowledged = promise(leader(5), entry(5, 100));
-        assert!(!is_kept(acknowledged, (Some(leader(6)), entry(4, 89))));
-        assert!(is_kept(acknowledged, (Some(leader(6)), entry(6, 90))));
-        assert!(is_kept(acknowledged, (Some(leader(5)), entry(5, 100))));
+    fn entry_from_later_leader_completes_recovery() {
+        let acknowledged = ack(leader(5), entry(5, 100));
+        assert!(!is_recovered(acknowledged, (Some(leader(6)), entry(4, 89))));
+        assert!(is_recovered(acknowledged, (Some(leader(6)), entry(6, 90))));
+        assert!(is_recovered(acknowledged, (Some(leader(5)), entry(5, 100))));
     }
 }

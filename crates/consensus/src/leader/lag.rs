@@ -11,11 +11,11 @@ pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// What was committed at some moments of the last [`LAG_MAX`], from the earliest on.
 #[derive(Debug, Default)]
-pub(crate) struct Commits(VecDeque<(Duration, u64)>);
+pub(crate) struct CommitHistory(VecDeque<(Duration, u64)>);
 
-impl Commits {
+impl CommitHistory {
     /// Notes the last committed entry of this moment, in monotonic time.
-    pub(crate) fn note(&mut self, now: Duration, committed: u64) {
+    pub(crate) fn record(&mut self, now: Duration, committed: u64) {
         while self.0.front().is_some_and(|(at, _)| now.saturating_sub(*at) > LAG_MAX) {
             self.0.pop_front();
         }
@@ -24,7 +24,7 @@ impl Commits {
 
     /// The last entry that was committed [`LAG_MAX`] ago: a node lags if it lacks this. None: no leader has said yet what
     /// is committed.
-    pub(crate) fn needed(&self) -> Option<u64> {
+    pub(crate) fn required_index(&self) -> Option<u64> {
         self.0.front().map(|(_, committed)| *committed)
     }
 }
@@ -34,19 +34,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_lags_if_it_lacks_what_was_committed_a_while_ago() {
-        let (mut commits, ms) = (Commits::default(), Duration::from_millis);
-        assert_eq!(commits.needed(), None);
+    fn required_index_trails_commit_index_by_lag_limit() {
+        let (mut commits, ms) = (CommitHistory::default(), Duration::from_millis);
+        assert_eq!(commits.required_index(), None);
         // At first it needs all that it hears of.
-        commits.note(ms(5_000), 1_000_000);
-        assert_eq!(commits.needed(), Some(1_000_000));
+        commits.record(ms(5_000), 1_000_000);
+        assert_eq!(commits.required_index(), Some(1_000_000));
         // Under load it never has the last entries.
         for step in 1..=30 {
-            commits.note(ms(5_000 + 100 * step), 1_000_000 + step);
-            assert_eq!(commits.needed(), Some(1_000_000 + step.saturating_sub(10)), "step {step}");
+            commits.record(ms(5_000 + 100 * step), 1_000_000 + step);
+            assert_eq!(commits.required_index(), Some(1_000_000 + step.saturating_sub(10)), "step {step}");
         }
         // What it heard before an interruption says nothing.
-        commits.note(ms(60_000), 1_000_090);
-        assert_eq!(commits.needed(), Some(1_000_090));
+        commits.record(ms(60_000), 1_000_090);
+        assert_eq!(commits.required_index(), Some(1_000_090));
     }
 }

@@ -11,15 +11,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
-use crate::leader::lag::Commits;
+use crate::leader::lag::CommitHistory;
 use crate::raft::Raft;
 use crate::raft::network::Network;
-use crate::types::histogram::Times;
+use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
-use crate::types::{LeaderId, LogId, Member, Role, slot_of};
+use crate::types::{LeaderId, LogId, Member, Role, node_number};
 
 /// How often the age of the last contact is checked.
-const CONTACT_CHECK: Duration = Duration::from_millis(100);
+const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The leader as this node knows it.
 pub(crate) struct Leadership {
@@ -27,62 +27,62 @@ pub(crate) struct Leadership {
     pub(super) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
     /// After this long without contact, no leader counts as known. It grows with the election timeout.
-    contact_max: Duration,
-    known: KnownLeader,
-    commits: Mutex<Commits>,
+    contact_timeout: Duration,
+    known_leader: KnownLeader,
+    commit_history: Mutex<CommitHistory>,
     /// The latest leader that sent this node a commit index, and that index.
-    heard_commit: Mutex<Option<(LeaderId, u64)>>,
+    reported_commit: Mutex<Option<(LeaderId, u64)>>,
     /// Monotonic time of the last message from a leader with a quorum, or 0.
     leader_contact_ms: AtomicU64,
     /// The number of live [`super::transfer::Held`] guards. Proposals pause while it is above 0.
-    pub(super) holds: AtomicUsize,
+    pub(super) pauses: AtomicUsize,
     /// The term in which this node became the leader through a manual transfer.
-    pub(super) manual_term: Mutex<Option<u64>>,
+    pub(super) manual_transfer_term: Mutex<Option<u64>>,
     /// The time from the proposal of an entry until this leader has applied it.
-    pub(crate) commit_times: Times,
+    pub(crate) commit_latency: Histogram,
 }
 
 /// The leader that a node knows, for those who follow it. It outlasts a change of the node's Raft id.
 #[derive(Clone, Default)]
 pub(crate) struct KnownLeader {
-    id: watch::Sender<Option<u64>>,
-    slot: watch::Sender<Option<u64>>,
+    raft_id: watch::Sender<Option<u64>>,
+    node_number: watch::Sender<Option<u64>>,
 }
 
 impl KnownLeader {
     /// By the number of its node.
-    pub(crate) fn slot(&self) -> watch::Receiver<Option<u64>> {
-        self.slot.subscribe()
+    pub(crate) fn node_number(&self) -> watch::Receiver<Option<u64>> {
+        self.node_number.subscribe()
     }
 
     fn set(&self, leader: Option<u64>) {
-        self.slot.send_if_modified(|known| {
-            let (slot, before) = (leader.map(slot_of), *known);
-            *known = slot;
+        self.node_number.send_if_modified(|current| {
+            let (slot, before) = (leader.map(node_number), *current);
+            *current = slot;
             if before != slot {
                 tracing::info!(leader = slot, before, "leader changed");
             }
             before != slot
         });
-        self.id.send_if_modified(|known| std::mem::replace(known, leader) != leader);
+        self.raft_id.send_if_modified(|current| std::mem::replace(current, leader) != leader);
     }
 }
 
 /// A leader that no quorum has answered yet. It may have been cut off before.
-struct Unheard {
+struct UnconfirmedLeader {
     term: u64,
     /// Monotonic time.
     since: Duration,
 }
 
-impl Unheard {
+impl UnconfirmedLeader {
     /// How long this node has been one in this term, counted from the first call.
-    fn since(known: &mut Option<Self>, term: u64, now: Duration) -> Duration {
-        let known = match known {
-            Some(known) if known.term == term => known,
-            _ => known.insert(Self { term, since: now }),
+    fn since(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
+        let state = match state {
+            Some(state) if state.term == term => state,
+            _ => state.insert(Self { term, since: now }),
         };
-        now.saturating_sub(known.since)
+        now.saturating_sub(state.since)
     }
 }
 
@@ -92,84 +92,87 @@ impl Leadership {
         published: Arc<PublishedState>,
         network: Arc<Network>,
         election_max: Duration,
-        known: KnownLeader,
+        known_leader: KnownLeader,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let contact_max = election_max * 2;
-        let (commits, heard_commit, leader_contact_ms, holds, manual_term, commit_times) = Default::default();
+        let contact_timeout = election_max * 2;
+        let (commit_history, reported_commit, leader_contact_ms, pauses, manual_transfer_term, commit_latency) =
+            Default::default();
         let this = Arc::new(Self {
             raft,
             published,
             network,
-            contact_max,
-            known,
-            commits,
-            heard_commit,
+            contact_timeout,
+            known_leader,
+            commit_history,
+            reported_commit,
             leader_contact_ms,
-            holds,
-            manual_term,
-            commit_times,
+            pauses,
+            manual_transfer_term,
+            commit_latency,
         });
         let watcher = Arc::clone(&this);
         spawn(async move {
-            let (mut changes, mut unheard) = (watcher.raft.server_metrics(), None);
+            let (mut changes, mut unconfirmed) = (watcher.raft.server_metrics(), None);
             while !stop.is_cancelled() {
-                watcher.refresh(&mut unheard);
+                watcher.refresh(&mut unconfirmed);
                 tokio::select! {
                     () = stop.cancelled() => {}
                     changed = changes.changed() => if changed.is_err() { break },
-                    () = tokio::time::sleep(CONTACT_CHECK) => {}
+                    () = tokio::time::sleep(CONTACT_CHECK_INTERVAL) => {}
                 }
             }
-            watcher.known.set(None);
+            watcher.known_leader.set(None);
         });
         this
     }
 
-    fn refresh(&self, unheard: &mut Option<Unheard>) {
-        let leader = self.in_contact(unheard).then(|| self.target().map(|(leader, _)| leader)).flatten();
-        let was_known = self.known.id.borrow().is_some();
-        self.known.set(leader);
+    fn refresh(&self, unconfirmed: &mut Option<UnconfirmedLeader>) {
+        let leader = self.is_in_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
+        let was_known = self.known_leader.raft_id.borrow().is_some();
+        self.known_leader.set(leader);
         // At the first moment of a contact, openraft may not have read yet what the leader says of its log.
         if was_known && leader.is_some() {
-            self.commits.lock().note(self.published.clock.monotonic(), self.committed());
+            self.commit_history.lock().record(self.published.clock.monotonic(), self.commit_index());
         }
     }
 
     /// Whether this node, as the leader, has heard from a quorum lately, or as a follower from its leader.
-    fn in_contact(&self, unheard: &mut Option<Unheard>) -> bool {
-        let contact_max = self.network.transport.timing.scaled(self.contact_max);
+    fn is_in_contact(&self, unconfirmed: &mut Option<UnconfirmedLeader>) -> bool {
+        let contact_timeout = self.network.transport.timing.scaled(self.contact_timeout);
         if let Ok(leader) = self.raft.as_leader() {
             // In a quorum of one there is no other node to answer, so the last answer ages while the node is idle.
             if is_only_voter(&self.raft) {
-                self.network.is_alone.store(false, Ordering::Relaxed);
+                self.network.has_lost_quorum.store(false, Ordering::Relaxed);
                 return true;
             }
             let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
-            let age = age.unwrap_or_else(|| Unheard::since(unheard, self.term(), self.published.clock.monotonic()));
+            let age = age.unwrap_or_else(|| {
+                UnconfirmedLeader::since(unconfirmed, self.term(), self.published.clock.monotonic())
+            });
             // The followers that still hear from this node are told so, too.
-            self.network.is_alone.store(age > contact_max, Ordering::Relaxed);
-            return age <= contact_max;
+            self.network.has_lost_quorum.store(age > contact_timeout, Ordering::Relaxed);
+            return age <= contact_timeout;
         }
-        self.network.is_alone.store(false, Ordering::Relaxed);
-        self.network.snapshots.transfers.forget();
-        self.since_leader_contact().is_some_and(|age| age <= contact_max)
+        self.network.has_lost_quorum.store(false, Ordering::Relaxed);
+        self.network.snapshots.transfers.clear();
+        self.since_leader_contact().is_some_and(|age| age <= contact_timeout)
     }
 
-    pub(crate) fn note_commit(&self, leader: LeaderId, commit: Option<LogId>) {
-        let mut heard = self.heard_commit.lock();
-        *heard = commit.map(|commit| (leader, commit.index)).max(*heard);
+    pub(crate) fn record_commit(&self, leader: LeaderId, commit: Option<LogId>) {
+        let mut reported = self.reported_commit.lock();
+        *reported = commit.map(|commit| (leader, commit.index)).max(*reported);
     }
 
     /// How far this leader says that the log is committed, whether or not this node has those entries.
-    fn heard_commit(&self, leader: LeaderId) -> u64 {
-        self.heard_commit.lock().filter(|(by, _)| *by == leader).map_or(0, |(_, index)| index)
+    fn reported_commit(&self, leader: LeaderId) -> u64 {
+        self.reported_commit.lock().filter(|(reporter, _)| *reporter == leader).map_or(0, |(_, index)| index)
     }
 
     /// Notes that a leader was heard of just now.
-    pub(crate) fn note_leader_contact(&self) {
+    pub(crate) fn record_leader_contact(&self) {
         let now = self.published.clock.monotonic();
-        self.published.log_clock.unwritten.hear(now);
+        self.published.log_clock.unwritten.record_leader_contact(now);
         let ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX).max(1);
         self.leader_contact_ms.store(ms, Ordering::Release);
     }
@@ -183,50 +186,50 @@ impl Leadership {
     }
 
     /// The Raft id of the leader that this node knows, while it is in contact with it.
-    pub(crate) fn known(&self) -> watch::Receiver<Option<u64>> {
-        self.known.id.subscribe()
+    pub(crate) fn known_leader(&self) -> watch::Receiver<Option<u64>> {
+        self.known_leader.raft_id.subscribe()
     }
 
     /// Where commands go: the leader that openraft knows, and what the membership says about it.
-    pub(crate) fn target(&self) -> Option<(u64, Member)> {
-        self.with_target(|leader, member| (leader, member.clone()))
+    pub(crate) fn current_leader(&self) -> Option<(u64, Member)> {
+        self.with_current_leader(|leader, member| (leader, member.clone()))
     }
 
     /// As [`Self::target`], without a copy.
-    pub(crate) fn with_target<T>(&self, use_it: impl FnOnce(u64, &Member) -> T) -> Option<T> {
+    pub(crate) fn with_current_leader<T>(&self, f: impl FnOnce(u64, &Member) -> T) -> Option<T> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let member = metrics.membership_config.membership().get_node(&leader)?;
-        Some(use_it(leader, member))
+        Some(f(leader, member))
     }
 
     /// The last entry that is known to be committed.
-    pub(crate) fn committed(&self) -> u64 {
+    pub(crate) fn commit_index(&self) -> u64 {
         let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
-        let passed_on = self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index);
-        passed_on.max(self.heard_commit(leader))
+        let raft_committed = self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index);
+        raft_committed.max(self.reported_commit(leader))
     }
 
     /// Entries that are known to be committed and not applied here.
     pub(crate) fn apply_lag(&self) -> u64 {
-        self.committed().saturating_sub(*self.published.applied.borrow())
+        self.commit_index().saturating_sub(*self.published.applied.borrow())
     }
 
     /// The last entry that every node should have by now. None: this node has not heard of any from a leader.
-    pub(crate) fn needed(&self) -> Option<u64> {
-        self.commits.lock().needed()
+    pub(crate) fn required_index(&self) -> Option<u64> {
+        self.commit_history.lock().required_index()
     }
 
     pub(crate) fn term(&self) -> u64 {
-        self.raft.server_metrics().borrow_watched().vote.leader_id.term.count()
+        self.raft.server_metrics().borrow_watched().vote.leader_id.term.election_count()
     }
 
     /// A leader that no majority follows any more is none for people: it only hopes to be.
     pub(crate) fn role(&self) -> Role {
-        let is_followed = self.known().borrow().is_some();
+        let has_quorum = self.known_leader().borrow().is_some();
         match self.raft.server_metrics().borrow_watched().state {
-            ServerState::Leader if is_followed => Role::Leader,
+            ServerState::Leader if has_quorum => Role::Leader,
             ServerState::Leader | ServerState::Candidate => Role::Candidate,
             ServerState::Follower => Role::Follower,
             ServerState::Learner | ServerState::Shutdown => Role::Learner,

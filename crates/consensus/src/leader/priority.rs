@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::leader::leadership::Leadership;
-use crate::leader::transfer::{Initiator, hand_over_to};
-use crate::types::{NodeId, Role, Vote, slot_of};
+use crate::leader::transfer::{TransferInitiator, transfer_leadership};
+use crate::types::{RaftId, Role, Vote, node_number};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long this node must have led, and the preferred voter must have been healthy, before the first transfer.
@@ -20,61 +20,67 @@ const DELAY_RESET: Duration = Duration::from_secs(30 * 60);
 impl Leadership {
     /// Records that the leader with this vote is transferring leadership to this node at an operator's request.
     pub(crate) fn record_manual_transfer(&self, from: Vote) {
-        *self.manual_term.lock() = Some(from.leader_id.term.count() + 1);
+        *self.manual_transfer_term.lock() = Some(from.leader_id.term.election_count() + 1);
     }
 
     /// A node that became the leader through a manual transfer ignores priorities for that term.
     pub(crate) fn suspends_priorities(&self) -> bool {
-        let term = *self.manual_term.lock();
+        let term = *self.manual_transfer_term.lock();
         term == Some(self.term()) && self.role() == Role::Leader
     }
 }
 
 /// Runs until the future is dropped.
 pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
-    let mut schedule = Schedule::default();
+    let mut schedule = TransferSchedule::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = leadership.published.clock.monotonic();
         let may_transfer = leadership.role() == Role::Leader && !leadership.suspends_priorities();
         let Some(since) = schedule.healthy_since(may_transfer.then(|| leadership.term()), now) else { continue };
-        if let Some(preferred) = preferred(own_priority, leadership.network.transport.links.leader_candidates(since)) {
-            tracing::info!(to = slot_of(preferred), "transferring leadership to a node with a higher leader-priority");
+        if let Some(preferred) =
+            preferred_leader(own_priority, leadership.network.transport.links.leader_candidates(since))
+        {
+            tracing::info!(
+                to = node_number(preferred),
+                "transferring leadership to a node with a higher leader-priority"
+            );
             schedule.record_transfer(now);
-            hand_over_to(&leadership, Some(preferred), Initiator::Node).await;
+            transfer_leadership(&leadership, Some(preferred), TransferInitiator::Node).await;
         }
     }
 }
 
 /// Equal priorities cause no transfer.
-fn preferred(own_priority: u32, candidates: Vec<(u32, NodeId)>) -> Option<NodeId> {
+fn preferred_leader(own_priority: u32, candidates: Vec<(u32, RaftId)>) -> Option<RaftId> {
     candidates.into_iter().max().filter(|(priority, _)| *priority > own_priority).map(|(_, id)| id)
 }
 
 /// When the next transfer is allowed. Times are monotonic.
 #[derive(Debug, Default)]
-struct Schedule {
+struct TransferSchedule {
     /// The term that this node leads, and since when.
-    leading: Option<(u64, Duration)>,
+    leader_since: Option<(u64, Duration)>,
     /// When the last transfer started, and the delay before the next one.
-    last: Option<(Duration, Duration)>,
+    last_transfer: Option<(Duration, Duration)>,
 }
 
-impl Schedule {
+impl TransferSchedule {
     /// Since when a voter must have been healthy to get the leadership now. None if it is too early for a transfer.
     fn healthy_since(&mut self, led_term: Option<u64>, now: Duration) -> Option<Duration> {
-        self.leading = led_term.map(|term| self.leading.filter(|(led, _)| *led == term).unwrap_or((term, now)));
-        let (_, leading_since) = self.leading?;
+        self.leader_since =
+            led_term.map(|term| self.leader_since.filter(|(led, _)| *led == term).unwrap_or((term, now)));
+        let (_, leading_since) = self.leader_since?;
         now.checked_sub(self.delay(now)).filter(|since| leading_since <= *since)
     }
 
     /// A transfer that fails counts, too.
     fn record_transfer(&mut self, now: Duration) {
-        (self.leading, self.last) = (None, Some((now, (self.delay(now) * 2).min(DELAY_MAX))));
+        (self.leader_since, self.last_transfer) = (None, Some((now, (self.delay(now) * 2).min(DELAY_MAX))));
     }
 
     fn delay(&self, now: Duration) -> Duration {
-        self.last.filter(|(at, _)| now.saturating_sub(*at) < DELAY_RESET).map_or(DELAY_MIN, |(_, delay)| delay)
+        self.last_transfer.filter(|(at, _)| now.saturating_sub(*at) < DELAY_RESET).map_or(DELAY_MIN, |(_, delay)| delay)
     }
 }
 
@@ -83,14 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_higher_priority_causes_a_transfer() {
-        assert_eq!(preferred(0, vec![(0, 2), (0, 3)]), None);
-        assert_eq!(preferred(5, vec![(5, 2), (1, 3)]), None);
-        assert_eq!(preferred(1, vec![(9, 2), (5, 3)]), Some(2));
+    fn only_higher_priority_causes_transfer() {
+        assert_eq!(preferred_leader(0, vec![(0, 2), (0, 3)]), None);
+        assert_eq!(preferred_leader(5, vec![(5, 2), (1, 3)]), None);
+        assert_eq!(preferred_leader(1, vec![(9, 2), (5, 3)]), Some(2));
     }
 
     /// Seconds from the start of a leadership until its transfer.
-    fn lead_until_transfer(schedule: &mut Schedule, now: &mut Duration) -> u64 {
+    fn lead_until_transfer(schedule: &mut TransferSchedule, now: &mut Duration) -> u64 {
         let start = *now;
         while schedule.healthy_since(Some(1), *now).is_none() {
             *now += Duration::from_secs(1);
@@ -100,8 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn delay_doubles_while_leadership_keeps_returning_and_then_resets() {
-        let (mut schedule, mut now) = (Schedule::default(), Duration::ZERO);
+    fn delay_doubles_after_each_transfer_then_resets() {
+        let (mut schedule, mut now) = (TransferSchedule::default(), Duration::ZERO);
         let delays = [(); 9].map(|()| lead_until_transfer(&mut schedule, &mut now));
         assert_eq!(delays, [5, 10, 20, 40, 80, 160, 320, 600, 600]);
         now += DELAY_RESET;
@@ -109,8 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn delay_starts_again_in_each_term() {
-        let (mut schedule, at) = (Schedule::default(), Duration::from_secs);
+    fn delay_restarts_in_each_term() {
+        let (mut schedule, at) = (TransferSchedule::default(), Duration::from_secs);
         assert_eq!(schedule.healthy_since(Some(1), at(100)), None);
         assert_eq!(schedule.healthy_since(Some(1), at(106)), Some(at(101)));
         assert_eq!(schedule.healthy_since(Some(2), at(107)), None);

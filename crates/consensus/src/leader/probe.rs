@@ -14,10 +14,10 @@ use crate::apply::published::PublishedState;
 use crate::leader::leadership::Leadership;
 use crate::options::Tuning;
 use crate::raft::{Raft, membership};
-use crate::transport::links::Report;
-use crate::transport::{Client, Purpose, Transport};
+use crate::transport::links::ProbeReport;
+use crate::transport::{Client, ConnectionPurpose, Transport};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
-use crate::types::{NodeId, histogram, slot_of};
+use crate::types::{RaftId, histogram, node_number};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Independent of the measured round trip: a probe must also succeed when that has just grown.
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
 const REQUESTS_MAX: usize = 4;
 /// From this round trip on, the connections for entries and commands are kept open, too. Below it, their keep-alive
 /// pings would cost an idle cluster more than a handshake costs a failover.
-const KEEP_OPEN_FROM: Duration = Duration::from_millis(10);
+const KEEP_OPEN_ROUND_TRIP_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) struct Prober {
     pub(crate) raft: Raft,
@@ -42,8 +42,8 @@ impl Prober {
         let (mut running, mut probed) = (FuturesUnordered::new(), BTreeSet::new());
         let mut reported_skew = false;
         loop {
-            let peers = targets(&self.raft, &self.published, &self.transport);
-            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| slot_of(*id) != node));
+            let peers = probe_targets(&self.raft, &self.published, &self.transport);
+            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| node_number(*id) != node));
             self.transport.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
             self.update_timing();
             self.log_clock_skew(&mut reported_skew);
@@ -63,30 +63,30 @@ impl Prober {
         }
     }
 
-    async fn probe(&self, id: NodeId, address: &str) {
+    async fn probe(&self, id: RaftId, address: &str) {
         let report = self.measure(id, address).await;
         self.transport.links.set_report(id, report, self.published.clock.monotonic());
         self.update_timing();
-        if report.is_some() && self.transport.timing.round_trip() >= KEEP_OPEN_FROM {
+        if report.is_some() && self.transport.timing.round_trip() >= KEEP_OPEN_ROUND_TRIP_MIN {
             let keep_open = |purpose| async move { self.request(self.transport.client(address, purpose).ok()?).await };
-            join_all([Purpose::Append, Purpose::Forward].map(keep_open)).await;
+            join_all([ConnectionPurpose::Append, ConnectionPurpose::Forward].map(keep_open)).await;
         }
     }
 
     /// A slow first response may include a handshake, so it is not a sample. The request is then repeated until the
     /// round trip agrees with the responses.
-    async fn measure(&self, id: NodeId, address: &str) -> Option<Report> {
+    async fn measure(&self, id: RaftId, address: &str) -> Option<ProbeReport> {
         let links = &self.transport.links;
         // One connection for all requests, even if a call with a shorter timeout makes the transport replace it.
-        let client = self.transport.client(address, Purpose::Control).ok()?;
+        let client = self.transport.client(address, ConnectionPurpose::Control).ok()?;
         let mut report = None;
         for number in 0..REQUESTS_MAX {
-            let (needed, sent) = (self.leadership.needed(), histogram::now());
+            let (required_index, sent) = (self.leadership.required_index(), histogram::now());
             let response = self.request(client.clone()).await;
             record_clock(&self.transport, id, response.as_ref());
             let response = response?;
             let sample = sent.elapsed();
-            report = self.report(id, &response, sample, needed);
+            report = self.build_report(id, &response, sample, required_index);
             if number > 0 || !links.is_outlier(id, sample) {
                 links.add_sample(id, sample);
                 self.update_timing();
@@ -104,13 +104,13 @@ impl Prober {
     }
 
     /// None if the response is not from this member. `needed` is the entry that it had to have applied.
-    fn report(
+    fn build_report(
         &self,
-        id: NodeId,
+        id: RaftId,
         response: &pb::IdentifyResponse,
         round_trip: Duration,
-        needed: Option<u64>,
-    ) -> Option<Report> {
+        required_index: Option<u64>,
+    ) -> Option<ProbeReport> {
         let membership = membership::latest(&self.raft);
         membership
             .get_node(&id)
@@ -118,11 +118,11 @@ impl Prober {
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         let own_ms = i64::try_from(self.published.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
-        let voters = membership::voter_slots(&self.raft);
+        let voters = membership::voter_node_numbers(&self.raft);
         let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
-        let has_same_leader = response.leader.is_some() && response.leader == *self.leadership.known().borrow();
-        let has_caught_up = needed.is_some_and(|needed| response.applied >= needed);
-        Some(Report {
+        let has_same_leader = response.leader.is_some() && response.leader == *self.leadership.known_leader().borrow();
+        let has_caught_up = required_index.is_some_and(|required_index| response.applied >= required_index);
+        Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
             leader_priority: response.leader_priority,
             can_lead: is_voter && has_caught_up && has_same_leader && 2 * reached > voters.len(),
@@ -139,7 +139,7 @@ impl Prober {
     fn log_clock_skew(&self, reported: &mut bool) {
         let measurements = self.transport.links.measurements();
         let Some(skew_ms) = measurements.clock_skew_ms else { return };
-        let wrong = measurements.wrong_clock();
+        let wrong = measurements.describe_clock_skew();
         match (&wrong, *reported) {
             (Some(wrong), false) => {
                 tracing::warn!(skew_ms, "this node's wall clock {wrong}: check time synchronization on all nodes");
@@ -153,7 +153,7 @@ impl Prober {
 
 /// Reads the wall clocks of the peers now. Returns once every peer has responded or failed.
 pub(crate) async fn read_clocks(raft: &Raft, published: &PublishedState, transport: &Transport) {
-    let peers = targets(raft, published, transport);
+    let peers = probe_targets(raft, published, transport);
     let reads = peers.iter().map(|(id, address)| async move {
         record_clock(transport, *id, transport.identify(address).await.ok().as_ref());
     });
@@ -162,26 +162,26 @@ pub(crate) async fn read_clocks(raft: &Raft, published: &PublishedState, transpo
 
 /// The other members and their addresses. During a bootstrap, a join or a restore, also the configured peers that are not
 /// members yet.
-fn targets(raft: &Raft, published: &PublishedState, transport: &Transport) -> Vec<(NodeId, String)> {
-    let (book, own) = (&transport.book, *raft.node_id());
+fn probe_targets(raft: &Raft, published: &PublishedState, transport: &Transport) -> Vec<(RaftId, String)> {
+    let (book, own) = (&transport.address_book, *raft.node_id());
     let members = membership::members(raft);
-    let others = members.iter().filter(|(id, _)| slot_of(*id) != slot_of(own));
-    let mut targets: Vec<_> = others.map(|(id, member)| (*id, book.address(*id, member))).collect();
-    let is_open = {
+    let others = members.iter().filter(|(id, _)| node_number(*id) != node_number(own));
+    let mut peers: Vec<_> = others.map(|(id, member)| (*id, book.address(*id, member))).collect();
+    let is_serving = {
         let state = published.state.read();
-        state.cluster().is_some() && state.quiet_left_ms().is_none()
+        state.cluster().is_some() && state.grace_period_left_ms().is_none()
     };
-    if !is_open {
-        let is_new = |node: u64| node != slot_of(own) && members.iter().all(|(id, _)| slot_of(*id) != node);
-        targets.extend(book.listed_addresses().clone().into_iter().filter(|(node, _)| is_new(*node)));
+    if !is_serving {
+        let is_new = |node: u64| node != node_number(own) && members.iter().all(|(id, _)| node_number(*id) != node);
+        peers.extend(book.configured_addresses().clone().into_iter().filter(|(node, _)| is_new(*node)));
     }
-    targets
+    peers
 }
 
 /// Records the wall clock in a response, for tokens and terms. `response` is None if the request failed.
-fn record_clock(transport: &Transport, id: NodeId, response: Option<&pb::IdentifyResponse>) {
-    match response.filter(|response| slot_of(response.node_id) == slot_of(id) && response.unix_ms > 0) {
+fn record_clock(transport: &Transport, id: RaftId, response: Option<&pb::IdentifyResponse>) {
+    match response.filter(|response| node_number(response.node_id) == node_number(id) && response.unix_ms > 0) {
         Some(response) => transport.clocks.record(id, response.unix_ms),
-        None => transport.clocks.mark_unreachable(|node| node == slot_of(id)),
+        None => transport.clocks.mark_unreachable(|node| node == node_number(id)),
     }
 }

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use batch::{Taken, Waiting};
+use batch::{PendingProposals, ProposalBatch};
 use bytes::Bytes;
-use counters::Counters;
-use in_flight::{EntryInFlight, InFlight};
+use counters::CounterRaiser;
+use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
@@ -27,9 +27,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
-use crate::leader::bootstrap_command::Founding;
+use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::leadership::{Leadership, is_only_voter};
-use crate::leader::queue::{Fate, Proposal, ProposerHandle, Reply};
+use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 use crate::raft::{Raft, membership};
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
@@ -43,17 +43,17 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 8;
 /// that they have applied.
 const TICK_INTERVAL: Duration = Duration::from_millis(750);
 /// After so long without word from a quorum, an entry is written to get some. The heartbeats usually bring it sooner.
-const WORD_INTERVAL: Duration = Duration::from_millis(250);
+const QUORUM_CONTACT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The shortest pause when the proposer has something to propose and cannot.
-const MOMENT: Duration = Duration::from_millis(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// The pause before the proposer reads the wall clock again, after one that is too wrong to found a cluster by.
-const CLOCK_PAUSE: Duration = Duration::from_secs(1);
+const CLOCK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After this time without commands, entries without commands end what is due, in larger pieces. Any sooner, they would
 /// come between the entries of callers, and these would have to wait.
-const QUIET: Duration = Duration::from_millis(5);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(5);
 
 /// openraft takes no more entries: the node is about to stop.
 struct RaftStopped;
@@ -64,25 +64,25 @@ pub(crate) struct Proposer {
     transport: Arc<Transport>,
     leadership: Arc<Leadership>,
     identity: Arc<IdentityFile>,
-    founding: Founding,
+    bootstrap_command: BootstrapCommand,
     proposals: mpsc::Receiver<Proposal>,
     /// Commands that are taken from the queue and not yet in an entry.
-    waiting: Waiting,
+    pending: PendingProposals,
     pacing: Pacing,
-    in_flight: Arc<InFlight>,
+    in_flight: Arc<InFlightCounts>,
     /// The leader id that `in_flight` counts for.
-    leading: Option<LeaderStamp>,
+    leader_stamp: Option<LeaderStamp>,
     /// When the last entry was written, in real time.
-    last_entry: Duration,
+    last_entry_at: Duration,
     /// When a quorum was last known to follow, or the last entry was written, in real time.
-    last_word: Duration,
+    last_quorum_contact_at: Duration,
     /// When the last entry with commands was written, in real time.
-    last_commands: Duration,
+    last_commands_at: Duration,
     /// The leader id under which `Found` was proposed.
-    found_under: Option<LeaderStamp>,
+    bootstrap_proposed_by: Option<LeaderStamp>,
     /// The real time before which `Found` is not proposed.
-    found_after: Duration,
-    counters: Counters,
+    bootstrap_not_before: Duration,
+    counters: CounterRaiser,
     stop: CancellationToken,
 }
 
@@ -90,7 +90,7 @@ impl Proposer {
     pub(crate) fn start(
         leadership: Arc<Leadership>,
         identity: Arc<IdentityFile>,
-        founding: Founding,
+        bootstrap_command: BootstrapCommand,
         stop: CancellationToken,
     ) -> ProposerHandle {
         let (handle, proposals) = ProposerHandle::new();
@@ -100,18 +100,18 @@ impl Proposer {
             transport: Arc::clone(&leadership.network.transport),
             leadership,
             identity,
-            founding,
+            bootstrap_command,
             proposals,
-            waiting: Waiting::default(),
+            pending: PendingProposals::default(),
             pacing: Pacing::default(),
             in_flight: Arc::default(),
-            leading: None,
-            last_entry: Duration::ZERO,
-            last_word: Duration::ZERO,
-            last_commands: Duration::ZERO,
-            found_under: None,
-            found_after: Duration::ZERO,
-            counters: Counters::default(),
+            leader_stamp: None,
+            last_entry_at: Duration::ZERO,
+            last_quorum_contact_at: Duration::ZERO,
+            last_commands_at: Duration::ZERO,
+            bootstrap_proposed_by: None,
+            bootstrap_not_before: Duration::ZERO,
+            counters: CounterRaiser::default(),
             stop,
         };
         spawn(proposer.run());
@@ -122,13 +122,13 @@ impl Proposer {
         let stop = self.stop.clone();
         let mut leadership = self.raft.server_metrics();
         while !stop.is_cancelled() {
-            let leader = self.follow_leadership();
+            let leader = self.sync_leadership();
             if leader.is_none() {
-                self.refuse_waiting();
+                self.reject_pending();
             }
-            let delay = self.delay();
-            let may_propose = leader.is_some() && delay.is_none() && self.has_room();
-            if may_propose && (!self.waiting.is_empty() || self.tick_is_due()) {
+            let delay = self.pacing_delay();
+            let may_propose = leader.is_some() && delay.is_none() && self.can_propose();
+            if may_propose && (!self.pending.is_empty() || self.is_tick_due()) {
                 match self.propose_entry().await {
                     Ok(true) => continue,
                     Ok(false) => {}
@@ -137,18 +137,19 @@ impl Proposer {
             }
             let in_flight = Arc::clone(&self.in_flight);
             // At least a moment: what could not be proposed just now cannot be proposed at once either.
-            let tick_in = if may_propose { self.next_tick().map(|wait| wait.max(MOMENT)) } else { delay };
-            let free = self.waiting.free();
+            let tick_in =
+                if may_propose { self.time_until_tick().map(|wait| wait.max(RETRY_DELAY_MIN)) } else { delay };
+            let capacity = self.pending.remaining_capacity();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                received = self.proposals.recv_many(&mut self.waiting.ready, free), if free > 0 => {
+                received = self.proposals.recv_many(&mut self.pending.ready, capacity), if capacity > 0 => {
                     if received == 0 {
                         break;
                     }
-                    self.gather().await;
+                    self.collect_ready_proposals().await;
                 }
-                () = in_flight.ended.notified() => {}
+                () = in_flight.entry_finished.notified() => {}
                 () = self.published.log_clock.proposer_wake.notified() => {}
                 changed = leadership.changed() => {
                     if changed.is_err() {
@@ -158,40 +159,40 @@ impl Proposer {
                 () = sleep_or_pending(tick_in) => {}
             }
         }
-        self.refuse_waiting();
+        self.reject_pending();
     }
 
     /// Lets all tasks that are ready run first, and takes the commands that they bring. One message can wake many
     /// callers, and the runtime would run this task right after the first of them. Each entry costs as much as dozens
     /// of commands. If no other task is ready, this takes no time.
-    async fn gather(&mut self) {
+    async fn collect_ready_proposals(&mut self) {
         tokio::task::yield_now().await;
-        while self.waiting.free() > 0
+        while self.pending.remaining_capacity() > 0
             && let Ok(proposal) = self.proposals.try_recv()
         {
-            self.waiting.ready.push(proposal);
+            self.pending.ready.push(proposal);
         }
     }
 
     /// The leader id that this node leads under, if it leads. Its clock may not run yet.
-    fn raft_leadership(&self) -> Option<LeaderStamp> {
+    fn current_leader_stamp(&self) -> Option<LeaderStamp> {
         // These are the metrics that wake this task. `as_leader` reads others, which openraft publishes after these. A
         // task that asked it on waking could hear of the time before, and then sleep through its leadership.
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let vote = &metrics.vote;
         // A restarted leader has its own vote, committed, and has applied entries of its own. It no longer leads.
-        let leads = metrics.state == ServerState::Leader && vote.committed && vote.leader_id.node_id == metrics.id;
-        leads.then(|| crate::types::stamp(vote.leader_id))
+        let is_leader = metrics.state == ServerState::Leader && vote.committed && vote.leader_id.node_id == metrics.id;
+        is_leader.then(|| crate::types::leader_stamp(vote.leader_id))
     }
 
     /// Notes a change of leadership. The entries of an ended leadership no longer count as in flight.
-    fn follow_leadership(&mut self) -> Option<LeaderStamp> {
-        let leading = self.raft_leadership();
-        if leading != self.leading {
-            let ended = std::mem::replace(&mut self.leading, leading);
+    fn sync_leadership(&mut self) -> Option<LeaderStamp> {
+        let leading = self.current_leader_stamp();
+        if leading != self.leader_stamp {
+            let ended = std::mem::replace(&mut self.leader_stamp, leading);
             self.in_flight = Arc::default();
-            self.published.log_clock.note_led_term(leading.map(|leader| leader.term));
+            self.published.log_clock.set_leader_term(leading.map(|leader| leader.term));
             let mut clock = self.published.log_clock.leader.lock();
             // The clock may already run for the next leadership of this node, which the metrics do not show yet.
             if leading.is_none() && clock.leader() == ended {
@@ -202,86 +203,93 @@ impl Proposer {
     }
 
     /// Whether the clock runs under the present leadership, few enough entries are in flight, and none are held back.
-    fn has_room(&self) -> bool {
-        if self.leadership.holds.load(Ordering::Acquire) > 0 {
+    fn can_propose(&self) -> bool {
+        if self.leadership.pauses.load(Ordering::Acquire) > 0 {
             return false;
         }
-        let started = self.published.log_clock.leader.lock().leader() == self.leading;
+        let started = self.published.log_clock.leader.lock().leader() == self.leader_stamp;
         started && self.in_flight.entries.load(Ordering::Acquire) < ENTRIES_IN_FLIGHT_MAX
     }
 
-    fn delay(&mut self) -> Option<Duration> {
-        if self.transport.timing.round_trip() >= pacing::DISTANT {
+    fn pacing_delay(&mut self) -> Option<Duration> {
+        if self.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD {
             return None;
         }
         let now = self.published.clock.monotonic();
-        self.pacing.delay(&self.waiting.ready, &self.in_flight, &self.published.state.read(), now)
+        self.pacing.delay(&self.pending.ready, &self.in_flight, &self.published.state.read(), now)
     }
 
-    fn refuse_waiting(&mut self) {
-        self.waiting.drain().for_each(|proposal| proposal.reply.send(Fate::NotLeader));
+    fn reject_pending(&mut self) {
+        self.pending.drain().for_each(|proposal| proposal.reply.send(ProposalResult::NotLeader));
     }
 
     /// Whether `Found` has to be proposed. openraft may refuse it, and nothing else asks for it again. So it is
     /// proposed until one was applied; only the first one counts.
-    fn needs_found(&self) -> bool {
-        let under_way = self.found_under == self.leading && self.in_flight.entries.load(Ordering::Acquire) > 0;
-        !under_way && self.published.state.read().cluster().is_none()
+    fn needs_bootstrap(&self) -> bool {
+        let is_in_flight =
+            self.bootstrap_proposed_by == self.leader_stamp && self.in_flight.entries.load(Ordering::Acquire) > 0;
+        !is_in_flight && self.published.state.read().cluster().is_none()
     }
 
     /// Lets the clock go on without an entry while a quorum answers the heartbeats.
     ///
     /// Not while an entry is in flight: a quorum whose disks hang still answers, and nobody can renew a lease meanwhile.
-    fn hear_quorum(&mut self, real: Duration) {
-        if real < self.last_word + WORD_INTERVAL || self.in_flight.entries.load(Ordering::Acquire) > 0 {
+    fn update_quorum_contact(&mut self, monotonic: Duration) {
+        if monotonic < self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL
+            || self.in_flight.entries.load(Ordering::Acquire) > 0
+        {
             return;
         }
         let acked =
-            || self.raft.as_leader().ok()?.last_quorum_acked().map(|acked| real.saturating_sub(acked.elapsed()));
-        let heard = if is_only_voter(&self.raft) { Some(real) } else { acked() };
-        if let Some(heard) = heard.filter(|heard| *heard > self.last_word) {
-            self.last_word = heard;
-            self.published.log_clock.leader.lock().hear(self.published.now(), heard, true);
-            self.published.log_clock.unwritten.hear(heard);
+            || self.raft.as_leader().ok()?.last_quorum_acked().map(|acked| monotonic.saturating_sub(acked.elapsed()));
+        let contact_at = if is_only_voter(&self.raft) { Some(monotonic) } else { acked() };
+        if let Some(contact_at) = contact_at.filter(|contact_at| *contact_at > self.last_quorum_contact_at) {
+            self.last_quorum_contact_at = contact_at;
+            self.published.log_clock.leader.lock().record_quorum_contact(self.published.now(), contact_at, true);
+            self.published.log_clock.unwritten.record_leader_contact(contact_at);
         }
     }
 
     /// The time until an entry has to be written for the sake of the clock alone. None while nothing can end.
-    fn next_tick(&mut self) -> Option<Duration> {
-        let real = self.published.clock.monotonic();
-        if self.needs_found() {
-            return Some((self.last_entry + MOMENT).max(self.found_after).saturating_sub(real));
+    fn time_until_tick(&mut self) -> Option<Duration> {
+        let monotonic = self.published.clock.monotonic();
+        if self.needs_bootstrap() {
+            return Some(
+                (self.last_entry_at + RETRY_DELAY_MIN).max(self.bootstrap_not_before).saturating_sub(monotonic),
+            );
         }
         let deadline = self.published.earliest_deadline()?;
-        self.hear_quorum(real);
-        let idle = (self.last_entry + TICK_INTERVAL).min(self.last_word + WORD_INTERVAL).saturating_sub(real);
-        let mut due = self.published.log_clock.leader.lock().until_past(deadline, real)?;
+        self.update_quorum_contact(monotonic);
+        let idle = (self.last_entry_at + TICK_INTERVAL)
+            .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
+            .saturating_sub(monotonic);
+        let mut due = self.published.log_clock.leader.lock().time_until_past(deadline, monotonic)?;
         // The last entry left some of what was due. While commands come, their entries end the rest, a little each.
         if deadline < self.published.now() {
-            due = (self.last_commands + QUIET).saturating_sub(real);
+            due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }
         // An entry in flight may take care of the deadline, so no second one is written for it.
         if due.is_zero() && self.in_flight.entries.load(Ordering::Acquire) > 0 {
             Some(idle)
         } else {
             // What openraft refused a moment ago it refuses now, too.
-            Some(idle.min(due.max((self.last_entry + MOMENT).saturating_sub(real))))
+            Some(idle.min(due.max((self.last_entry_at + RETRY_DELAY_MIN).saturating_sub(monotonic))))
         }
     }
 
-    fn tick_is_due(&mut self) -> bool {
-        self.next_tick().is_some_and(|wait| wait.is_zero())
+    fn is_tick_due(&mut self) -> bool {
+        self.time_until_tick().is_some_and(|wait| wait.is_zero())
     }
 
     /// The command that founds the cluster. None while the cluster cannot be founded.
-    fn found(&mut self) -> Option<Bytes> {
+    fn encode_bootstrap(&mut self) -> Option<Bytes> {
         let cluster = self.identity.get().cluster?;
         let unix = self.transport.clocks.median_or_own();
-        let operation = match self.founding.operation(cluster, unix, self.found_level()) {
+        let operation = match self.bootstrap_command.operation(cluster, unix, self.bootstrap_level()) {
             Ok(operation) => operation,
-            Err(behind) => {
-                tracing::warn!("bootstrap postponed: {behind}");
-                self.found_after = self.published.clock.monotonic() + CLOCK_PAUSE;
+            Err(error) => {
+                tracing::warn!("bootstrap postponed: {error}");
+                self.bootstrap_not_before = self.published.clock.monotonic() + CLOCK_RETRY_INTERVAL;
                 return None;
             }
         };
@@ -289,60 +297,63 @@ impl Proposer {
     }
 
     /// The highest format level that all founding members support.
-    fn found_level(&self) -> u32 {
+    fn bootstrap_level(&self) -> u32 {
         let membership = membership::latest(&self.raft);
-        membership.nodes().map(|(_, member)| member.level_max).fold(self.published.level.level_max(), u32::min)
+        membership.nodes().map(|(_, member)| member.level_max).fold(self.published.level_guard.level_max(), u32::min)
     }
 
     /// Proposes one entry: the founding, waiting commands, or nothing but the time. Returns false if there is nothing
     /// to propose now.
     async fn propose_entry(&mut self) -> Result<bool, RaftStopped> {
-        let needs_found = self.needs_found();
-        if needs_found {
-            self.transport.clocks.settle().await;
-        } else if let Some(leader) = self.leading {
+        let needs_bootstrap = self.needs_bootstrap();
+        if needs_bootstrap {
+            self.transport.clocks.wait_for_readings().await;
+        } else if let Some(leader) = self.leader_stamp {
             self.counters.update_target(&self.published, &self.transport.clocks, leader).await;
         }
-        let real = self.published.clock.monotonic();
-        let found = if needs_found && real >= self.found_after { self.found() } else { None };
-        let Taken { mut commands, mut replies, ends_much } = match found {
-            Some(found) => {
-                self.found_under = self.leading;
-                Taken { commands: vec![found], ..Taken::default() }
+        let monotonic = self.published.clock.monotonic();
+        let bootstrap =
+            if needs_bootstrap && monotonic >= self.bootstrap_not_before { self.encode_bootstrap() } else { None };
+        let ProposalBatch { mut commands, mut replies, is_expensive } = match bootstrap {
+            Some(bootstrap) => {
+                self.bootstrap_proposed_by = self.leader_stamp;
+                ProposalBatch { commands: vec![bootstrap], ..ProposalBatch::default() }
             }
-            None if needs_found && self.waiting.is_empty() => return Ok(false),
+            None if needs_bootstrap && self.pending.is_empty() => return Ok(false),
             // Before the founding, commands are refused when they are applied.
             None => {
                 let published = &self.published;
-                let ends = |command: &Bytes| {
-                    codec::closed_by(command).map_or(0, |lease| published.state.read().ends_with(lease))
+                let close_cost = |command: &Bytes| {
+                    codec::lease_closed_by(command).map_or(0, |lease| published.state.read().close_lease_cost(lease))
                 };
                 // One such entry at a time: a command that comes meanwhile waits for one at most.
-                let may_end = self.in_flight.ending.load(Ordering::Acquire) == 0;
-                self.waiting.reject_overdue(published.now());
-                self.waiting.take(may_end, ends)
+                let allow_expensive = self.in_flight.expensive_entries.load(Ordering::Acquire) == 0;
+                self.pending.reject_overdue(published.now());
+                self.pending.take_batch(allow_expensive, close_cost)
             }
         };
-        if commands.is_empty() && !self.waiting.is_empty() && !self.tick_is_due() {
+        if commands.is_empty() && !self.pending.is_empty() && !self.is_tick_due() {
             // All waiting commands have to wait for an entry that is in flight.
             return Ok(false);
         }
-        let pending = self.published.earliest_deadline().is_some();
-        let stamp = self.published.log_clock.leader.lock().stamp(self.published.now(), real, pending);
-        let Some((at, leader)) = stamp.filter(|(_, leader)| Some(*leader) == self.leading) else {
-            replies.into_iter().for_each(|reply| reply.send(Fate::NotLeader));
+        let has_deadline = self.published.earliest_deadline().is_some();
+        let stamp = self.published.log_clock.leader.lock().stamp(self.published.now(), monotonic, has_deadline);
+        let Some((at, leader)) = stamp.filter(|(_, leader)| Some(*leader) == self.leader_stamp) else {
+            replies.into_iter().for_each(|reply| reply.send(ProposalResult::NotLeader));
             return Ok(false);
         };
-        (self.last_entry, self.last_word) = (real, real);
+        (self.last_entry_at, self.last_quorum_contact_at) = (monotonic, monotonic);
         if !commands.is_empty() {
-            self.last_commands = real;
+            self.last_commands_at = monotonic;
         }
-        if let Some(raise) = self.counters.raise(&self.published, leader, self.found_under == Some(leader)) {
+        if let Some(raise) =
+            self.counters.next_command(&self.published, leader, self.bootstrap_proposed_by == Some(leader))
+        {
             commands.insert(0, raise);
-            replies.insert(0, Reply::to_nobody());
+            replies.insert(0, Reply::discard());
         }
         failpoint!("propose::entry::before", pass);
-        self.write(at, leader, &commands, replies, ends_much).await?;
+        self.write(at, leader, &commands, replies, is_expensive).await?;
         failpoint!("propose::entry::after", pass);
         Ok(true)
     }
@@ -353,17 +364,17 @@ impl Proposer {
         leader: LeaderStamp,
         commands: &[Bytes],
         replies: Vec<Reply>,
-        ends_much: bool,
+        is_expensive: bool,
     ) -> Result<(), RaftStopped> {
         let bytes = codec::encode_batch(at, leader, commands);
         let in_flight = Arc::clone(&self.in_flight);
         in_flight.entries.fetch_add(1, Ordering::AcqRel);
         in_flight.commands.fetch_add(commands.len(), Ordering::AcqRel);
-        in_flight.ending.fetch_add(ends_much.into(), Ordering::AcqRel);
+        in_flight.expensive_entries.fetch_add(is_expensive.into(), Ordering::AcqRel);
         // If openraft stops, it drops this without calling it. Then the entry is no longer in flight either.
-        let (began, leadership) = (histogram::now(), Arc::clone(&self.leadership));
+        let (proposed_at, leadership) = (histogram::now(), Arc::clone(&self.leadership));
         let (commands, replies) = (commands.len(), Mutex::new(replies));
-        let entry = EntryInFlight { in_flight, commands, ends_much, replies, began, leadership };
+        let entry = EntryInFlight { in_flight, commands, is_expensive, replies, proposed_at, leadership };
         let callback = Callback(Box::new(move |result| entry.complete(result)));
         self.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader)).responder(callback).await.map_err(|error| {
             if !self.stop.is_cancelled() {

@@ -16,15 +16,15 @@ use crate::apply::published::PublishedState;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::PENDING_MAX;
 use crate::raft::Raft;
-use crate::raft::compat::stale_quorum::Quorum;
-use crate::transport::{Purpose, Transport};
+use crate::raft::compat::stale_quorum::QuorumChecker;
+use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
 
 /// On a fast network, a round that takes longer than this has failed.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pause after a round that has failed.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a leader confirmed for a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +39,8 @@ pub(crate) struct ReadPoint {
 /// Asks for read indexes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
-    waiting: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
-    requests: Arc<AtomicU64>,
+    waiters: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
+    request_count: Arc<AtomicU64>,
 }
 
 impl ReadIndex {
@@ -49,44 +49,44 @@ impl ReadIndex {
         published: Arc<PublishedState>,
         leadership: Arc<Leadership>,
         transport: Arc<Transport>,
-        quorum: Arc<Quorum>,
+        quorum: Arc<QuorumChecker>,
         stop: CancellationToken,
     ) -> Self {
-        let (send, mut receive) = mpsc::channel(PENDING_MAX);
+        let (sender, mut receiver) = mpsc::channel(PENDING_MAX);
         spawn(async move {
             let mut round: Vec<oneshot::Sender<Option<ReadPoint>>> = Vec::new();
-            while let Some(count) = stop.run_until_cancelled(receive.recv_many(&mut round, PENDING_MAX)).await {
+            while let Some(count) = stop.run_until_cancelled(receiver.recv_many(&mut round, PENDING_MAX)).await {
                 if count == 0 {
                     break;
                 }
-                let ask = ask(&raft, &published, &leadership, &transport, &quorum);
-                let asked = tokio::time::timeout(transport.timing.call_timeout(ROUND_TIMEOUT), ask).await;
-                let point = asked.ok().flatten();
-                for waiting in round.drain(..) {
+                let request = request_read_point(&raft, &published, &leadership, &transport, &quorum);
+                let result = tokio::time::timeout(transport.timing.call_timeout(ROUND_TIMEOUT), request).await;
+                let point = result.ok().flatten();
+                for waiter in round.drain(..) {
                     // A reader may have gone away.
-                    let _ = waiting.send(point);
+                    let _ = waiter.send(point);
                 }
             }
         });
-        Self { waiting: send, requests: Arc::default() }
+        Self { waiters: sender, request_count: Arc::default() }
     }
 
-    pub(crate) fn requests(&self) -> u64 {
-        self.requests.load(Ordering::Relaxed)
+    pub(crate) fn request_count(&self) -> u64 {
+        self.request_count.load(Ordering::Relaxed)
     }
 
     /// What must be applied before a read that begins now. None if no leader confirmed it.
     pub(crate) async fn get(&self) -> Option<ReadPoint> {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        let (send, receive) = oneshot::channel();
-        self.waiting.try_send(send).ok()?;
-        receive.await.ok().flatten()
+        self.request_count.fetch_add(1, Ordering::Relaxed);
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.try_send(sender).ok()?;
+        receiver.await.ok().flatten()
     }
 }
 
 /// Returns once this node has applied what a read that begins now must see. `ask` asks for its point.
-pub(crate) async fn barrier<A>(
-    ask: impl Fn() -> A,
+pub(crate) async fn wait_for_barrier<A>(
+    request_point: impl Fn() -> A,
     mut leader: watch::Receiver<Option<u64>>,
     mut applied: watch::Receiver<u64>,
 ) -> Option<LogTime>
@@ -95,8 +95,8 @@ where
 {
     loop {
         leader.borrow_and_update();
-        let Some(point) = ask().await else {
-            tokio::time::sleep(RETRY).await;
+        let Some(point) = request_point().await else {
+            tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
         };
         tokio::select! {
@@ -109,41 +109,45 @@ where
     }
 }
 
-async fn ask(
+async fn request_read_point(
     raft: &Raft,
     published: &PublishedState,
     leadership: &Leadership,
     transport: &Transport,
-    quorum: &Quorum,
+    quorum: &QuorumChecker,
 ) -> Option<ReadPoint> {
-    let (leader, member) = leadership.target()?;
+    let (leader, member) = leadership.current_leader()?;
     if leader == *raft.node_id() {
-        return confirm(raft, published, quorum).await;
+        return confirm_as_leader(raft, published, quorum).await;
     }
-    let mut client = transport.client_of(leader, &member, Purpose::Control).ok()?;
+    let mut client = transport.member_client(leader, &member, ConnectionPurpose::Control).ok()?;
     let request = transport.request(leader, &member, pb::ReadIndexRequest {});
-    let answer = client.read_index(request).await.inspect_err(|_| transport.book.doubt(leader));
-    let response = answer.ok()?.into_inner();
+    let result = client.read_index(request).await.inspect_err(|_| transport.address_book.mark_suspect(leader));
+    let response = result.ok()?.into_inner();
     Some(ReadPoint { index: response.index?, clock: response.clock_ms.map(LogTime) })
 }
 
 /// The read index of this node as the leader. A quorum confirms the leadership after this call began.
-pub(crate) async fn confirm(raft: &Raft, published: &PublishedState, quorum: &Quorum) -> Option<ReadPoint> {
+pub(crate) async fn confirm_as_leader(
+    raft: &Raft,
+    published: &PublishedState,
+    quorum: &QuorumChecker,
+) -> Option<ReadPoint> {
     // If this node begins to lead after this line, the index is right, but the quorum does not confirm this vote.
     let vote = quorum.own_vote().await?;
     // openraft gives only the index here, so any answer within the lease will do. This comes first: it fails on a
     // leader that has lost its quorum. Such a leader must not send the heartbeats below, or its followers would elect
     // no other.
     let linearizer = raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
-    if !quorum.follows(vote).await {
+    if !quorum.confirm_leadership(vote).await {
         return None;
     }
-    let pending = published.earliest_deadline().is_some();
+    let has_deadline = published.earliest_deadline().is_some();
     let clock = published
         .log_clock
         .leader
         .lock()
-        .stamp(published.now(), published.clock.monotonic(), pending)
+        .stamp(published.now(), published.clock.monotonic(), has_deadline)
         .map(|(at, _)| at);
     Some(ReadPoint { index: linearizer.read_log_id().index(), clock })
 }
@@ -155,22 +159,22 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_read_asks_again_when_another_leader_may_have_replaced_its_entry() {
+    async fn read_barrier_retries_after_leader_change() {
         let (leader, applied) = (watch::Sender::new(Some(1)), watch::Sender::new(5));
-        let points = Cell::new(0);
-        let ask = || {
-            points.set(points.get() + 1);
+        let request_count = Cell::new(0);
+        let request_point = || {
+            request_count.set(request_count.get() + 1);
             let index = if *leader.borrow() == Some(1) { 9 } else { 6 };
             std::future::ready(Some(ReadPoint { index, clock: None }))
         };
-        let read = barrier(ask, leader.subscribe(), applied.subscribe());
+        let read = wait_for_barrier(request_point, leader.subscribe(), applied.subscribe());
         let elected = async {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             leader.send_replace(Some(2));
             applied.send_replace(6);
         };
         let read = tokio::time::timeout(ROUND_TIMEOUT, read);
         let (read, ()) = tokio::join!(read, elected);
-        assert_eq!((read, points.get()), (Ok(None), 2));
+        assert_eq!((read, request_count.get()), (Ok(None), 2));
     }
 }

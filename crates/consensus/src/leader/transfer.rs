@@ -10,30 +10,31 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
-use crate::types::{NodeId, slot_of};
+use crate::types::{RaftId, node_number};
 
 /// How long an election takes on a busy machine and a fast network. If it takes longer, the node stops all the same.
-const HAND_OVER_MAX: Duration = Duration::from_millis(500);
+const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long new entries are held back while the next leader takes those before them.
-const LAST_ENTRY_MAX: Duration = Duration::from_millis(500);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// If the next leader is not elected, the others elect one after an election time-out or two.
-const ELECTION_MAX: Duration = Duration::from_secs(2);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What caused a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Initiator {
+pub(crate) enum TransferInitiator {
     /// `cluster transfer-leader`. The new leader then ignores leader priorities.
     Operator,
     /// The leader is stopping, is being removed, or has a lower priority than another voter.
     Node,
 }
 
-/// Returns once another node leads, or after [`HAND_OVER_MAX`]. Does nothing on a node that does not lead.
-pub(crate) async fn hand_over(leadership: &Leadership) {
-    let Some(successor) = successor(&leadership.raft) else { return };
-    let timeout = leadership.network.transport.timing.call_timeout(HAND_OVER_MAX);
-    let transferred = tokio::time::timeout(timeout, transfer(leadership, successor, Initiator::Node)).await;
-    let successor = slot_of(successor);
+/// Returns once another node leads, or after [`SHUTDOWN_TRANSFER_TIMEOUT`]. Does nothing on a node that does not lead.
+pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
+    let Some(successor) = best_successor(&leadership.raft) else { return };
+    let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
+    let transferred =
+        tokio::time::timeout(timeout, trigger_and_wait(leadership, successor, TransferInitiator::Node)).await;
+    let successor = node_number(successor);
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
         Err(_) => tracing::warn!(successor, "leadership transfer timed out; stopping anyway"),
@@ -44,19 +45,24 @@ pub(crate) async fn hand_over(leadership: &Leadership) {
 ///
 /// A leader that transfers its leadership takes no entries until there is another one. So first it holds new entries
 /// back, until the successor has everything. If that takes too long, this node goes on leading.
-pub(crate) async fn hand_over_to(leadership: &Leadership, to: Option<NodeId>, initiator: Initiator) -> Option<NodeId> {
+pub(crate) async fn transfer_leadership(
+    leadership: &Leadership,
+    to: Option<RaftId>,
+    initiator: TransferInitiator,
+) -> Option<RaftId> {
     let raft = &leadership.raft;
     if raft.as_leader().is_ok()
-        && let Some(successor) = to.or_else(|| successor(raft))
+        && let Some(successor) = to.or_else(|| best_successor(raft))
         && successor != *raft.node_id()
     {
-        let _held = Held::new(leadership);
+        let _pause = ProposalPause::new(leadership);
         let timeout = |base| leadership.network.transport.timing.call_timeout(base);
-        if tokio::time::timeout(timeout(LAST_ENTRY_MAX), has_everything(raft, successor)).await.is_ok() {
+        if tokio::time::timeout(timeout(CATCH_UP_TIMEOUT), wait_until_caught_up(raft, successor)).await.is_ok() {
             let _in_time =
-                tokio::time::timeout(timeout(ELECTION_MAX), transfer(leadership, successor, initiator)).await;
+                tokio::time::timeout(timeout(ELECTION_TIMEOUT), trigger_and_wait(leadership, successor, initiator))
+                    .await;
         } else {
-            let successor = slot_of(successor);
+            let successor = node_number(successor);
             tracing::warn!(
                 successor,
                 "leadership transfer cancelled: the target node did not catch up with the log in time; this node \
@@ -68,24 +74,24 @@ pub(crate) async fn hand_over_to(leadership: &Leadership, to: Option<NodeId>, in
 }
 
 /// New entries are held back while this lives.
-pub(crate) struct Held<'a>(&'a Leadership);
+pub(crate) struct ProposalPause<'a>(&'a Leadership);
 
-impl<'a> Held<'a> {
+impl<'a> ProposalPause<'a> {
     pub(crate) fn new(leadership: &'a Leadership) -> Self {
-        leadership.holds.fetch_add(1, Ordering::AcqRel);
+        leadership.pauses.fetch_add(1, Ordering::AcqRel);
         Self(leadership)
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for ProposalPause<'_> {
     fn drop(&mut self) {
-        self.0.holds.fetch_sub(1, Ordering::AcqRel);
+        self.0.pauses.fetch_sub(1, Ordering::AcqRel);
         self.0.published.log_clock.proposer_wake.notify_one();
     }
 }
 
 /// Returns once this leader has applied its whole log, and `successor` has all of it.
-async fn has_everything(raft: &Raft, successor: NodeId) {
+async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
     let mut changes = raft.metrics();
     loop {
         {
@@ -104,8 +110,8 @@ async fn has_everything(raft: &Raft, successor: NodeId) {
 }
 
 /// Returns once another node leads.
-async fn transfer(leadership: &Leadership, successor: NodeId, initiator: Initiator) {
-    leadership.network.is_manual_transfer.store(initiator == Initiator::Operator, Ordering::Release);
+async fn trigger_and_wait(leadership: &Leadership, successor: RaftId, initiator: TransferInitiator) {
+    leadership.network.is_manual_transfer.store(initiator == TransferInitiator::Operator, Ordering::Release);
     let raft = &leadership.raft;
     let own = *raft.node_id();
     let mut changes = raft.server_metrics();
@@ -120,13 +126,13 @@ async fn transfer(leadership: &Leadership, successor: NodeId, initiator: Initiat
 }
 
 /// The other voter that has most of the log. None if this node does not lead.
-fn successor(raft: &Raft) -> Option<NodeId> {
+fn best_successor(raft: &Raft) -> Option<RaftId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {
         return None;
     }
-    let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
+    let voters: BTreeSet<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
     followers.filter(|(_, matched)| matched.is_some()).max_by_key(|(_, matched)| **matched).map(|(id, _)| *id)
 }

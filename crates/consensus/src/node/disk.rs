@@ -8,15 +8,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
 
-use super::Parts;
+use super::RaftInstance;
 use crate::types::runtime::spawn_blocking;
 
 /// How long a caller waits for the disk. After that it gets what the last look found.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What one look at the data folder found.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DiskUse {
+pub struct DiskUsage {
     /// Size of the file system, and what is free for this node. None: it does not say.
     pub size_and_free: Option<(u64, u64)>,
     /// Length of all files of the log, with those that are kept for later entries.
@@ -27,30 +27,30 @@ pub struct DiskUse {
 
 /// Looks at the disk, one look at a time. A disk that hangs would otherwise hold a thread for each question.
 #[derive(Clone, Default)]
-pub(super) struct DiskLooks {
-    looking: Arc<AtomicBool>,
-    found: Arc<Mutex<Option<DiskUse>>>,
+pub(super) struct DiskSampler {
+    is_sampling: Arc<AtomicBool>,
+    last_sample: Arc<Mutex<Option<DiskUsage>>>,
 }
 
-impl Parts {
+impl RaftInstance {
     /// What the last look at the disk found. Begins another one first, and waits for it briefly.
-    pub(super) async fn disk_use(&self) -> Option<DiskUse> {
-        let DiskLooks { looking, found } = &self.disk;
-        if !looking.swap(true, Ordering::AcqRel) {
-            let (looking, found) = (Arc::clone(looking), Arc::clone(found));
+    pub(super) async fn disk_usage(&self) -> Option<DiskUsage> {
+        let DiskSampler { is_sampling, last_sample } = &self.disk;
+        if !is_sampling.swap(true, Ordering::AcqRel) {
+            let (is_sampling, last_sample) = (Arc::clone(is_sampling), Arc::clone(last_sample));
             let (root, unix) = (self.options.data_dir.clone(), self.options.clock.unix());
             let (log, snapshots) = (self.data_dir.log().join("wal"), Arc::clone(&self.snapshots));
-            let look = spawn_blocking(move || {
+            let sampling = spawn_blocking(move || {
                 let newest = snapshots.newest.lock().as_ref().map(|newest| newest.path.clone());
                 let size_and_free = size_and_free(&root);
-                let snapshot_age = newest.and_then(|path| age(&path, unix));
-                *found.lock() = Some(DiskUse { size_and_free, log_bytes: bytes_in(&log), snapshot_age });
-                looking.store(false, Ordering::Release);
+                let snapshot_age = newest.and_then(|path| file_age(&path, unix));
+                *last_sample.lock() = Some(DiskUsage { size_and_free, log_bytes: dir_size(&log), snapshot_age });
+                is_sampling.store(false, Ordering::Release);
             });
             // Late or not, the caller gets what is known.
-            let _looked = tokio::time::timeout(LOOK_MAX, look).await;
+            let _result = tokio::time::timeout(SAMPLE_TIMEOUT, sampling).await;
         }
-        *found.lock()
+        *last_sample.lock()
     }
 }
 
@@ -59,13 +59,13 @@ fn size_and_free(root: &Path) -> Option<(u64, u64)> {
     Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
 }
 
-fn age(path: &Path, unix: Duration) -> Option<Duration> {
+fn file_age(path: &Path, unix: Duration) -> Option<Duration> {
     let written = std::fs::metadata(path).and_then(|file| file.modified()).ok()?;
     Some(unix.saturating_sub(written.duration_since(UNIX_EPOCH).ok()?))
 }
 
 /// Length of the files in a folder. A file that goes meanwhile does not count.
-fn bytes_in(folder: &Path) -> u64 {
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn dir_size(dir: &Path) -> u64 {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -1,24 +1,24 @@
 //! The handle that a frontend holds. This layer assembles the others, runs their tasks, and serves the peers.
 
 mod disk;
-mod gone;
-mod log_length;
+mod exited_members;
+mod log_compaction;
 mod memory;
+pub(crate) mod metrics;
 mod no_leader;
 mod own_writes;
-mod peer_port;
+mod peer_listener;
 mod peer_service;
 pub(crate) mod raise_level;
-pub(crate) mod readings;
 mod redis_nodes;
-mod removing;
-mod shorter_quiet;
+mod remove_node;
+mod shorten_grace_period;
 mod start;
 pub(crate) mod status;
 mod stop;
 mod submissions;
 mod submit;
-mod submitted;
+mod submit_outcome;
 mod tasks;
 pub(crate) mod transfer_leader;
 
@@ -27,38 +27,38 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_state_machine::{LogTime, LongestLease, Operation, Outcome, SetLevel, StateMachine};
+use leasehold_state_machine::{LogTime, LongestLeaseScan, Operation, Outcome, SetLevel, StateMachine};
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::redis_nodes::RedisNode;
-pub use self::removing::RemoveError;
-pub use self::submissions::{Settled, Submissions};
-pub use self::submitted::Submitted;
+pub use self::redis_nodes::RedisNodeState;
+pub use self::remove_node::RemoveError;
+pub use self::submissions::{Completion, Submissions};
+pub use self::submit_outcome::SubmitOutcome;
 use crate::apply::checkpointer::Checkpointer;
-use crate::apply::head_start::HeadStart;
 use crate::apply::published::PublishedState;
-use crate::apply::snapshots::Snapshots;
-use crate::cluster::bootstrap::Standing;
-use crate::cluster::changes::Changes;
-use crate::cluster::opening;
-use crate::integrity::divergence::Comparisons;
-use crate::integrity::foreign_cluster::Strangers;
-use crate::integrity::rollback::Debt;
-use crate::leader::bootstrap_command::Founding;
+use crate::apply::snapshots::SnapshotStore;
+use crate::apply::state_ahead::StateAheadOfLog;
+use crate::cluster::bootstrap::MembershipState;
+use crate::cluster::changes::MembershipChanger;
+use crate::cluster::grace_period;
+use crate::integrity::divergence::DivergenceStats;
+use crate::integrity::foreign_cluster::ForeignNodes;
+use crate::integrity::rollback::RollbackGuard;
+use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
 use crate::leader::queue::ProposerHandle;
 use crate::leader::read_index::{self, ReadIndex};
-use crate::node::disk::DiskLooks;
-use crate::node::peer_port::PeerPort;
-use crate::node::raise_level::{RaiseLevelError, RaisedLevel};
+use crate::node::disk::DiskSampler;
+use crate::node::peer_listener::PeerListener;
+use crate::node::raise_level::{LevelChange, RaiseLevelError};
 use crate::node::status::{ClusterStatus, Readiness};
 use crate::options::NodeOptions;
-use crate::raft::compat::stale_quorum::Quorum;
+use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::raft::network::Network;
 use crate::raft::{Raft, membership};
 use crate::storage::backup::Backup;
@@ -67,47 +67,47 @@ use crate::storage::identity::IdentityFile;
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::types::clock::deadline_after;
-use crate::types::{Member, ReadError, StopReason, slot_of};
+use crate::types::{Member, ReadError, StopReason, node_number};
 
 /// The pause between two attempts to reach a leader.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A handle to one node of the group. Cheap to clone. To drop it does not stop the node: [`Node::shutdown`] does.
 #[derive(Clone)]
 pub struct Node {
-    parts: Arc<Parts>,
+    instance: Arc<RaftInstance>,
 }
 
 /// What belongs to one Raft id: openraft, and everything that uses it. The rest is in [`Common`], and is read as if it
 /// stood here.
-struct Parts {
-    common: Common,
+struct RaftInstance {
+    context: NodeContext,
     raft: Raft,
     leadership: Arc<Leadership>,
-    quorum: Arc<Quorum>,
+    quorum_checker: Arc<QuorumChecker>,
     proposer: ProposerHandle,
     forwarder: Forwarder,
     read_index: ReadIndex,
-    changes: Arc<Changes>,
+    membership_changer: Arc<MembershipChanger>,
     /// Ends the tasks of these parts.
     stop: CancellationToken,
     /// Tasks that use the data folder. A shutdown waits for them.
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The parts under the Raft id that an empty folder takes when it finds its cluster formed.
-    successor: OnceLock<Arc<Parts>>,
+    successor: OnceLock<Arc<RaftInstance>>,
 }
 
-impl Deref for Parts {
-    type Target = Common;
+impl Deref for RaftInstance {
+    type Target = NodeContext;
 
-    fn deref(&self) -> &Common {
-        &self.common
+    fn deref(&self) -> &NodeContext {
+        &self.context
     }
 }
 
 /// What a node keeps when its data folder takes another Raft id.
 #[derive(Clone)]
-struct Common {
+struct NodeContext {
     options: NodeOptions,
     published: Arc<PublishedState>,
     identity: Arc<IdentityFile>,
@@ -116,50 +116,50 @@ struct Common {
     /// The latest log time that a leader has reported. It is ahead of the applied time while this node lags.
     reported_time: Arc<AtomicU64>,
     checkpointer: Arc<Checkpointer>,
-    snapshots: Arc<Snapshots>,
-    head_start: Arc<HeadStart>,
+    snapshots: Arc<SnapshotStore>,
+    state_ahead: Arc<StateAheadOfLog>,
     log: LogStore,
-    disk: DiskLooks,
-    comparisons: Arc<Mutex<Comparisons>>,
-    standing: Arc<Mutex<Standing>>,
-    strangers: Arc<Strangers>,
+    disk: DiskSampler,
+    divergence_stats: Arc<Mutex<DivergenceStats>>,
+    membership_state: Arc<Mutex<MembershipState>>,
+    foreign_nodes: Arc<ForeignNodes>,
     /// Which members are silent, while that leaves no majority.
-    silence: Arc<Mutex<Option<Arc<str>>>>,
+    no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
     known_leader: KnownLeader,
-    founding: Founding,
+    bootstrap_command: BootstrapCommand,
     /// The cluster that took the place of this node's, once a node of it has said so.
-    retired: watch::Sender<Option<String>>,
+    replaced_reason: watch::Sender<Option<String>>,
     /// Why the cluster has gone on without the last entries of this node.
-    outrun: watch::Sender<Option<String>>,
-    debt: Arc<Debt>,
-    peer_port: PeerPort,
+    conflict_reason: watch::Sender<Option<String>>,
+    rollback_guard: Arc<RollbackGuard>,
+    peer_listener: PeerListener,
     /// Ends all tasks of the node.
-    life: CancellationToken,
+    shutdown: CancellationToken,
     stopped: watch::Sender<Option<StopReason>>,
     data_dir: Arc<DataDir>,
 }
 
 impl Node {
     /// The parts under the present Raft id.
-    fn parts(&self) -> &Arc<Parts> {
-        self.parts.successor.get().unwrap_or(&self.parts)
+    fn instance(&self) -> &Arc<RaftInstance> {
+        self.instance.successor.get().unwrap_or(&self.instance)
     }
 
     #[cfg(test)]
     pub(crate) fn raft(&self) -> &Raft {
-        &self.parts().raft
+        &self.instance().raft
     }
 
     /// This node's id, as people know it. It stays the same when the node joins again with another data folder.
     #[must_use]
     pub fn id(&self) -> u64 {
-        self.parts.options.node_id
+        self.instance.options.node_id
     }
 
     /// The log index of the last entry that this node has applied.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
-        self.parts.published.applied.subscribe()
+        self.instance.published.applied.subscribe()
     }
 
     /// Returns once this node has applied everything that was acknowledged before the call. A read of [`Node::state`]
@@ -168,238 +168,246 @@ impl Node {
     /// The result is the leader's clock at a moment after the call began, if the leader told it. What was due by that
     /// time may still look held, until the next entry ends it.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<Option<LogTime>, ReadError> {
-        let parts = self.parts();
-        let patience = deadline_after(parts.options.tuning.leader_wait_max);
+        let instance = self.instance();
+        let leader_deadline = deadline_after(instance.options.tuning.leader_wait_max);
         // The entry that a leader has named for this read. 0: none.
-        let named = AtomicU64::new(0);
-        let ask = || async {
-            let point = parts.read_index.get().await;
-            named.store(point.map_or(0, |point| point.index), Ordering::Relaxed);
+        let read_point_index = AtomicU64::new(0);
+        let request_point = || async {
+            let point = instance.read_index.get().await;
+            read_point_index.store(point.map_or(0, |point| point.index), Ordering::Relaxed);
             point
         };
-        let given_up = async {
-            tokio::time::sleep_until(deadline.min(patience)).await;
-            if named.load(Ordering::Relaxed) > 0 {
+        let timed_out = async {
+            tokio::time::sleep_until(deadline.min(leader_deadline)).await;
+            if read_point_index.load(Ordering::Relaxed) > 0 {
                 tokio::time::sleep_until(deadline).await;
             }
-            match named.load(Ordering::Relaxed) {
-                0 => parts.unconfirmed(),
-                last => ReadError::NotReady { why: parts.catching_up(last) },
+            match read_point_index.load(Ordering::Relaxed) {
+                0 => instance.no_leader_read_error(),
+                last => ReadError::NotReady { reason: instance.catch_up_message(last) },
             }
         };
-        let (leader, applied) = (parts.leadership.known(), parts.published.applied.subscribe());
+        let (leader, applied) = (instance.leadership.known_leader(), instance.published.applied.subscribe());
         tokio::select! {
             biased;
-            clock = read_index::barrier(ask, leader, applied) => Ok(clock),
-            error = given_up => Err(error),
-            () = parts.stop.cancelled() => Err(ReadError::Stopping),
+            clock = read_index::wait_for_barrier(request_point, leader, applied) => Ok(clock),
+            error = timed_out => Err(error),
+            () = instance.stop.cancelled() => Err(ReadError::Stopping),
         }
     }
 
     /// The applied state. Hold the guard only for a moment, and never across an await: the applier waits for it.
     pub fn state(&self) -> RwLockReadGuard<'_, StateMachine> {
-        self.parts.published.state.read()
+        self.instance.published.state.read()
     }
 
     /// The leader that this node is in contact with. Waits end when there has been none for too long.
     #[must_use]
     pub fn leader(&self) -> watch::Receiver<Option<u64>> {
-        self.parts.known_leader.slot()
+        self.instance.known_leader.node_number()
     }
 
     /// Log time of the applied state.
     #[must_use]
     pub fn now(&self) -> LogTime {
-        self.parts.published.now()
+        self.instance.published.now()
     }
 
     /// The time that this node, as the leader, left out of log time because entries were held up.
     #[must_use]
     pub fn log_time_dropped(&self) -> Duration {
-        self.parts.published.log_clock.leader.lock().dropped()
+        self.instance.published.log_clock.leader.lock().dropped()
     }
 
     /// How this node's state hashes compare with those of the other members.
     #[must_use]
-    pub fn comparisons(&self) -> Comparisons {
-        self.parts.comparisons.lock().clone()
+    pub fn divergence_stats(&self) -> DivergenceStats {
+        self.instance.divergence_stats.lock().clone()
     }
 
     /// Whether this node takes calls.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
-        let parts = self.parts();
-        if parts.life.is_cancelled() {
+        let instance = self.instance();
+        if instance.shutdown.is_cancelled() {
             return Readiness::NotReady("stopping".into());
         }
-        let founded = parts.published.state.read().cluster().is_some();
-        if !founded
-            && parts.options.bootstrap
-            && let Err(behind) = parts.founding.counter_start(parts.options.clock.unix())
+        let is_bootstrapped = instance.published.state.read().cluster().is_some();
+        if !is_bootstrapped
+            && instance.options.bootstrap
+            && let Err(error) = instance.bootstrap_command.counter_start(instance.options.clock.unix())
         {
-            return Readiness::NotReady(behind.to_string());
+            return Readiness::NotReady(error.to_string());
         }
         // It may be sent the log already, but its vote does not count yet. An operator waits for it with the next one.
-        if let Some(why) = parts.joining() {
-            return Readiness::Closed(why);
+        if let Some(reason) = instance.joining_reason() {
+            return Readiness::Closed(reason);
         }
-        if parts.leadership.known().borrow().is_none() {
+        if instance.leadership.known_leader().borrow().is_none() {
             return Readiness::NotReady("no leader is known".into());
         }
-        if !founded {
+        if !is_bootstrapped {
             return Readiness::NotReady("the cluster is not bootstrapped yet".into());
         }
-        if let Some(why) = parts.quiet() {
-            return Readiness::Closed(why);
+        if let Some(reason) = instance.grace_period_reason() {
+            return Readiness::Closed(reason);
         }
-        match parts.leadership.needed() {
+        match instance.leadership.required_index() {
             None => Readiness::NotReady("this node is still synchronizing with the leader".into()),
-            Some(needed) if *parts.published.applied.borrow() < needed => {
-                Readiness::NotReady(parts.catching_up(parts.leadership.committed()))
+            Some(required_index) if *instance.published.applied.borrow() < required_index => {
+                Readiness::NotReady(instance.catch_up_message(instance.leadership.commit_index()))
             }
-            Some(_) => parts.doubt().map_or(Readiness::Ready, Readiness::Restricted),
+            Some(_) => instance.restriction_reason().map_or(Readiness::Ready, Readiness::Restricted),
         }
     }
 
     /// Why this node takes no calls, in more words than [`Node::readiness`] has: without a leader, the other members
     /// may know the cause, or be the cause. Asks them, and waits only briefly for their answers.
-    pub async fn explain(&self, why: String) -> String {
+    pub async fn explain_not_ready(&self, reason: String) -> String {
         if self.leader().borrow().is_some() {
-            return why;
+            return reason;
         }
         let status = self.status().await;
         // A folder that another one has replaced is rightly silent.
-        let replaced = |id| status.nodes.iter().any(|node| node.id == slot_of(id) && node.member_id != id);
-        let silent = self.parts().transport.book.why_silent(replaced);
-        let trouble = status.trouble.unwrap_or(why);
-        if silent.is_empty() { trouble } else { format!("{trouble}; {}", silent.join("; ")) }
+        let replaced = |id| status.nodes.iter().any(|node| node.id == node_number(id) && node.raft_id != id);
+        let unreachable = self.instance().transport.address_book.unreachable_reasons(replaced);
+        let problem = status.problem.unwrap_or(reason);
+        if unreachable.is_empty() { problem } else { format!("{problem}; {}", unreachable.join("; ")) }
     }
 
     /// Where clients reach the other members, as far as this node knows. It asks nobody.
     #[must_use]
     pub fn client_addresses(&self) -> Vec<String> {
-        let parts = self.parts();
-        let membership = membership::latest(&parts.raft);
-        let others = membership.nodes().filter(|(id, _)| *id != parts.raft.node_id());
-        others.map(|(id, member)| parts.transport.book.client_address(*id, member)).collect()
+        let instance = self.instance();
+        let membership = membership::latest(&instance.raft);
+        let others = membership.nodes().filter(|(id, _)| *id != instance.raft.node_id());
+        others.map(|(id, member)| instance.transport.address_book.client_address(*id, member)).collect()
     }
 
     /// Changes when another node was found at another address, or again after it was silent.
     #[must_use]
-    pub fn moves(&self) -> watch::Receiver<u64> {
-        self.parts().transport.book.moves()
+    pub fn address_changes(&self) -> watch::Receiver<u64> {
+        self.instance().transport.address_book.address_changes()
     }
 
     /// The cluster as this node sees it. Asks all members, and waits only briefly for their answers.
     pub async fn status(&self) -> ClusterStatus {
-        let parts = self.parts();
+        let instance = self.instance();
         let (cluster, log_time, level, access_required) = {
-            let state = parts.published.state.read();
-            (state.cluster(), state.now(), state.level(), state.access_required())
+            let state = instance.published.state.read();
+            (state.cluster(), state.now(), state.level(), state.is_token_required())
         };
-        let leader = *parts.known_leader.slot().borrow();
+        let leader = *instance.known_leader.node_number().borrow();
         // Before they answer: what is committed meanwhile, they need not have.
-        let needed = parts.leadership.needed().unwrap_or(0);
-        let members = parts.ask_members().await;
-        let standing = parts.standing.lock().clone();
-        let closed = parts.quiet().or_else(|| parts.doubt());
+        let required_index = instance.leadership.required_index().unwrap_or(0);
+        let members = instance.query_members().await;
+        let membership_state = instance.membership_state.lock().clone();
+        let restriction = instance.grace_period_reason().or_else(|| instance.restriction_reason());
         ClusterStatus {
             // While nodes are awaited, their number says nothing.
-            advice: if closed.is_some() {
+            advice: if restriction.is_some() {
                 None
             } else {
-                status::advice(&members, access_required, parts.strangers.named())
+                status::advice(&members, access_required, instance.foreign_nodes.describe())
             },
-            trouble: status::trouble(leader, &standing, &members).or(closed),
-            failures_tolerated: status::failures_tolerated(&members, needed),
+            problem: status::describe_problem(leader, &membership_state, &members).or(restriction),
+            failures_tolerated: status::failures_tolerated(&members, required_index),
             cluster,
             node_id: self.id(),
             leader,
-            term: parts.leadership.term(),
+            term: instance.leadership.term(),
             log_time,
             level,
-            nodes: status::by_node(members),
+            nodes: status::dedup_by_node(members),
         }
     }
 
     /// What is to be saved of the cluster, with everything that was acknowledged before the call. None before the
     /// cluster is founded.
     pub async fn backup(&self, deadline: Instant) -> Result<Option<Backup>, ReadError> {
-        self.parts.transport.clocks.settle().await;
-        let time = self.parts.transport.clocks.median_or_own();
+        self.instance.transport.clocks.wait_for_readings().await;
+        let time = self.instance.transport.clocks.median_or_own();
         self.read_barrier(deadline).await?;
-        let parts = self.parts();
+        let instance = self.instance();
         let members = {
-            let membership = membership::latest(&parts.raft);
-            let book = &parts.transport.book;
-            let own = *parts.raft.node_id();
-            let address = |id, member: &Member| if id == own { book.own.clone() } else { book.address(id, member) };
+            let membership = membership::latest(&instance.raft);
+            let book = &instance.transport.address_book;
+            let own = *instance.raft.node_id();
+            let address =
+                |id, member: &Member| if id == own { book.own_address.clone() } else { book.address(id, member) };
             let voters = membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?)));
-            voters.map(|(id, member)| (slot_of(id), address(id, member))).collect()
+            voters.map(|(id, member)| (node_number(id), address(id, member))).collect()
         };
-        let mut longest = LongestLease::of(&self.state());
-        while longest.look_on(&self.state()) {
+        let mut scan = LongestLeaseScan::new(&self.state());
+        while scan.scan_next_chunk(&self.state()) {
             tokio::task::consume_budget().await;
         }
         let state = self.state();
-        Ok(Backup::of(&state, longest.ms(&state), time, members, parts.transport.book.past()))
+        Ok(Backup::from_state(
+            &state,
+            scan.finish(&state),
+            time,
+            members,
+            instance.transport.address_book.past_addresses(),
+        ))
     }
 
     /// Raises the format level to `level`, or to the highest that every member supports.
     ///
     /// Asks every member first, and waits only briefly for the answers. A member that is silent might not be able to
     /// follow.
-    pub async fn raise_level(&self, level: Option<u32>, deadline: Instant) -> Result<RaisedLevel, RaiseLevelError> {
+    pub async fn raise_level(&self, level: Option<u32>, deadline: Instant) -> Result<LevelChange, RaiseLevelError> {
         // This node may not have applied the last change of the level yet.
         self.read_barrier(deadline).await?;
-        let before = self.parts.published.level_in_force();
-        let target = raise_level::target(level, before, &self.parts().ask_members().await)?;
-        if target == before {
-            return Ok(RaisedLevel { level: target, before });
+        let previous = self.instance.published.current_level();
+        let target = raise_level::target_level(level, previous, &self.instance().query_members().await)?;
+        if target == previous {
+            return Ok(LevelChange { level: target, previous });
         }
         match self.submit(Operation::SetLevel(SetLevel { level: target }), deadline).await? {
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Ok(RaisedLevel { level: target, before }),
+            Outcome::Refused(rejection) => Err(rejection.into()),
+            _ => Ok(LevelChange { level: target, previous }),
         }
     }
 }
 
-impl Parts {
+impl RaftInstance {
     /// Why the cluster grants nothing yet, if it took the place of a lost one.
-    fn quiet(&self) -> Option<String> {
-        let left_ms = self.published.state.read().quiet_left_ms()?;
-        let awaited = opening::awaited(&self.raft, &self.transport.book);
-        let earlier = if left_ms > 0 {
+    fn grace_period_reason(&self) -> Option<String> {
+        let left_ms = self.published.state.read().grace_period_left_ms()?;
+        let missing = grace_period::missing_voters(&self.raft, &self.transport.address_book);
+        let shorten_hint = if left_ms > 0 {
             ". If no client still holds locks from the lost cluster, restart one node with --holders-stopped, or with \
              a shorter --grace-period"
         } else {
             ""
         };
-        let opens = opening::in_words(left_ms, &awaited);
+        let remaining = grace_period::describe_remaining(left_ms, &missing);
         // A flag that was left behind may have had an emptied node found a cluster beside its own.
-        let strangers = self.strangers.named().map(|named| {
+        let foreign_advice = self.foreign_nodes.describe().map(|description| {
             format!(
-                ". However, {named}. If clients are using locks on those nodes, stop this node, move its data \
+                ". However, {description}. If clients are using locks on those nodes, stop this node, move its data \
                  directory aside, and start it without --restore, --grace-period and --holders-stopped"
             )
         });
-        let advice = strangers.unwrap_or_else(|| earlier.to_owned());
-        Some(format!("the cluster was restored, and {opens}{advice}"))
+        let advice = foreign_advice.unwrap_or_else(|| shorten_hint.to_owned());
+        Some(format!("the cluster was restored, and {remaining}{advice}"))
     }
 
     /// Why this node grants no new locks, if it may not be the one whose locks count.
-    fn doubt(&self) -> Option<String> {
-        self.strangers.doubt(&membership::voter_slots(&self.raft), &self.transport.book.listed())
+    fn restriction_reason(&self) -> Option<String> {
+        self.foreign_nodes
+            .restriction_reason(&membership::voter_node_numbers(&self.raft), &self.transport.address_book.configured())
     }
 
     /// What all members say about themselves. Waits only briefly for their answers.
-    async fn ask_members(&self) -> Vec<status::NodeState> {
+    async fn query_members(&self) -> Vec<status::NodeState> {
         let own_id = *self.raft.node_id();
         let membership = membership::latest(&self.raft);
         let members: Vec<(u64, Member)> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         let own = status::NodeState {
             id: self.options.node_id,
-            member_id: own_id,
+            raft_id: own_id,
             is_voter: false,
             address: self.options.client_address.clone(),
             peer_address: self.options.peer_address.clone(),
@@ -407,7 +415,7 @@ impl Parts {
             applied: *self.published.applied.borrow(),
             level_max: self.options.level_max,
             agreement: None,
-            up: true,
+            is_up: true,
             version: crate::types::build_id::full_version(),
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
@@ -415,11 +423,11 @@ impl Parts {
             leader_priority: self.options.leader_priority,
             suspends_priorities: self.leadership.suspends_priorities(),
         };
-        let mut states = status::ask_members(&self.transport, own, members).await;
-        let comparisons = self.comparisons.lock();
+        let mut states = status::query_members(&self.transport, own, members).await;
+        let divergence_stats = self.divergence_stats.lock();
         for state in &mut states {
-            state.is_voter = membership.voter_ids().any(|id| id == state.member_id);
-            state.agreement = comparisons.members.get(&state.member_id).copied();
+            state.is_voter = membership.voter_ids().any(|id| id == state.raft_id);
+            state.agreement = divergence_stats.members.get(&state.raft_id).copied();
         }
         states
     }
@@ -432,50 +440,50 @@ mod tests {
     use super::*;
     use crate::options::Tuning;
     use crate::storage::Storage;
-    use crate::testing::{self, SOON};
+    use crate::testing::{self, TEST_TIMEOUT};
 
     /// Takes back what a node says that it has applied. In an idle cluster nothing else changes that.
-    async fn lag(node: &Node) -> u64 {
-        node.read_barrier(deadline_after(SOON)).await.unwrap();
-        node.parts.published.applied.send_replace(0)
+    async fn simulate_lag(node: &Node) -> u64 {
+        node.read_barrier(deadline_after(TEST_TIMEOUT)).await.unwrap();
+        node.instance.published.applied.send_replace(0)
     }
 
-    async fn is(node: &Node, expected: impl Fn(&Readiness) -> bool) {
-        let so = async {
+    async fn wait_for_readiness(node: &Node, expected: impl Fn(&Readiness) -> bool) {
+        let wait = async {
             while !expected(&node.readiness()) {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        tokio::time::timeout(SOON, so).await.unwrap_or_else(|_| panic!("{:?}", node.readiness()));
+        tokio::time::timeout(TEST_TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{:?}", node.readiness()));
     }
 
     /// One entry may take as long as thousands of others.
     #[tokio::test]
-    async fn a_node_is_not_ready_while_it_lags_however_few_entries_it_lacks() {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
-        is(&node, |readiness| *readiness == Readiness::Ready).await;
-        let applied = lag(&node).await;
-        let words = format!("catching up: applied log entry 0 of {applied}");
-        is(&node, |readiness| *readiness == Readiness::NotReady(words.clone())).await;
-        node.parts.published.applied.send_replace(applied);
-        is(&node, |readiness| *readiness == Readiness::Ready).await;
+    async fn lagging_node_is_not_ready() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
+        wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+        let applied = simulate_lag(&node).await;
+        let message = format!("catching up: applied log entry 0 of {applied}");
+        wait_for_readiness(&node, |readiness| *readiness == Readiness::NotReady(message.clone())).await;
+        node.instance.published.applied.send_replace(applied);
+        wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
         node.shutdown().await;
     }
 
     #[tokio::test]
-    async fn a_read_waits_for_a_node_that_lags_as_long_as_it_may_and_misses_no_leader() {
-        let folder = TempDir::new().unwrap();
+    async fn read_on_lagging_node_waits_until_its_deadline() {
+        let dir = TempDir::new().unwrap();
         let leader_wait_max = Duration::from_millis(100);
         let tuning = Tuning { leader_wait_max, ..Tuning::default() };
-        let (node, _) = testing::start_with(folder.path(), tuning, Storage::files()).await;
-        let applied = lag(&node).await;
-        let late = node.read_barrier(deadline_after(2 * leader_wait_max)).await.unwrap_err();
-        assert!(matches!(&late, ReadError::NotReady { why } if why.contains("catching up")), "{late}");
-        let mut read = std::pin::pin!(node.read_barrier(deadline_after(SOON)));
-        let waits = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
-        assert!(waits.is_err(), "it has more time: {waits:?}");
-        node.parts.published.applied.send_replace(applied);
+        let (node, _) = testing::start_with(dir.path(), tuning, Storage::files()).await;
+        let applied = simulate_lag(&node).await;
+        let error = node.read_barrier(deadline_after(2 * leader_wait_max)).await.unwrap_err();
+        assert!(matches!(&error, ReadError::NotReady { reason } if reason.contains("catching up")), "{error}");
+        let mut read = std::pin::pin!(node.read_barrier(deadline_after(TEST_TIMEOUT)));
+        let result = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
+        assert!(result.is_err(), "it has more time: {result:?}");
+        node.instance.published.applied.send_replace(applied);
         read.await.unwrap();
         node.shutdown().await;
     }
@@ -484,7 +492,7 @@ mod tests {
 
     /// Servers move these futures between threads.
     #[expect(dead_code, reason = "it is enough that this compiles")]
-    fn futures_of_a_node_are_send(node: &Node, operation: Operation, at: Instant) {
+    fn node_futures_are_send(node: &Node, operation: Operation, at: Instant) {
         assert_send(node.submit(operation, at));
         assert_send(node.read_barrier(at));
         assert_send(node.status());

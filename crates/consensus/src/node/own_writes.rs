@@ -14,21 +14,21 @@ use crate::types::clock::time_until;
 impl Node {
     /// Whether this node has acknowledged a forwarded command that it has not applied yet.
     #[must_use]
-    pub fn lags_own_writes(&self) -> bool {
-        let parts = self.parts();
-        parts.forwarder.acknowledged() > *parts.published.applied.borrow()
+    pub fn has_unapplied_writes(&self) -> bool {
+        let instance = self.instance();
+        instance.forwarder.acknowledged_index() > *instance.published.applied.borrow()
     }
 
     /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if it loses its
     /// leader, and leaves the call at least half of the time until `deadline`.
-    pub async fn await_own_writes(&self, deadline: Instant) {
-        let parts = self.parts();
-        let index = parts.forwarder.acknowledged();
-        if *parts.published.applied.borrow() >= index {
+    pub async fn wait_for_own_writes(&self, deadline: Instant) {
+        let instance = self.instance();
+        let index = instance.forwarder.acknowledged_index();
+        if *instance.published.applied.borrow() >= index {
             return;
         }
-        parts.forwarder.request_commit_notice(index);
-        let (mut applied, mut leader) = (self.applied(), parts.leadership.known());
+        instance.forwarder.request_commit_notice(index);
+        let (mut applied, mut leader) = (self.applied(), instance.leadership.known_leader());
         tokio::select! {
             biased;
             _ = applied.wait_for(|applied| *applied >= index) => {}
@@ -40,6 +40,6 @@ impl Node {
     /// How many read indexes the read barriers of this node have requested.
     #[must_use]
     pub fn read_index_requests(&self) -> u64 {
-        self.parts().read_index.requests()
+        self.instance().read_index.request_count()
     }
 }

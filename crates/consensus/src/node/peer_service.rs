@@ -17,31 +17,32 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::apply::applier;
 use crate::apply::published::PublishedState;
-use crate::apply::snapshots::Snapshots;
+use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::admission::Admission;
-use crate::cluster::opening;
-use crate::cluster::remove::{Departure, Outcome};
-use crate::integrity::log_conflict::Contradictions;
-use crate::integrity::rollback::Debt;
+use crate::cluster::grace_period;
+use crate::cluster::remove::{NodeRemover, RemoveOutcome};
+use crate::integrity::log_conflict::LogConflictDetector;
+use crate::integrity::rollback::RollbackGuard;
 use crate::integrity::{divergence, retirement};
-use crate::leader::failover::LeaderLoss;
+use crate::leader::failover::FailoverHandle;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
-use crate::leader::transfer::{Initiator, hand_over_to};
+use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::leader::{forward, read_index};
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
 use crate::raft::compat::heartbeat_sync;
-use crate::raft::compat::stale_quorum::Quorum;
+use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::raft::network::Network;
 use crate::storage::identity::{Identity, IdentityFile};
 use crate::storage::log::LogStore;
-use crate::transport::convert::{self, Malformed};
+use crate::transport::convert::{self, MalformedMessage};
 use crate::transport::{
-    ADDRESS_HEADER, FROM_HEADER, HEARTBEATS_HEADER, PeerName, TO_HEADER, Transport, cluster_of, peer_clocks, peer_of,
+    ADDRESS_HEADER, FROM_HEADER, HEARTBEATS_HEADER, PeerId, TO_HEADER, Transport, parse_cluster_header,
+    parse_peer_header, peer_clocks,
 };
 use crate::types::runtime::{spawn, spawn_blocking};
-use crate::types::{LogId, slot_of};
+use crate::types::{LogId, node_number};
 
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
@@ -52,21 +53,21 @@ pub(crate) struct PeerService {
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) leadership: Arc<Leadership>,
-    pub(crate) quorum: Arc<Quorum>,
-    pub(crate) leader_loss: Arc<LeaderLoss>,
+    pub(crate) quorum_checker: Arc<QuorumChecker>,
+    pub(crate) failover: Arc<FailoverHandle>,
     pub(crate) proposer: ProposerHandle,
     pub(crate) admission: Admission,
-    pub(crate) departure: Departure,
+    pub(crate) remover: NodeRemover,
     pub(crate) transport: Arc<Transport>,
     pub(crate) network: Arc<Network>,
-    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) snapshots: Arc<SnapshotStore>,
     /// Held while a snapshot is received, so that only one is at a time.
-    pub(crate) receiving: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) snapshot_lock: Arc<tokio::sync::Mutex<()>>,
     /// Takes the reason, once another cluster took the place of this node's.
-    pub(crate) retired: watch::Sender<Option<String>>,
+    pub(crate) replaced_reason: watch::Sender<Option<String>>,
     pub(crate) log: LogStore,
-    pub(crate) debt: Arc<Debt>,
-    pub(crate) contradictions: Contradictions,
+    pub(crate) rollback_guard: Arc<RollbackGuard>,
+    pub(crate) log_conflicts: LogConflictDetector,
     pub(crate) client_address: String,
     pub(crate) leader_priority: u32,
     pub(crate) stop: CancellationToken,
@@ -82,17 +83,17 @@ impl PeerService {
 
     /// Refuses a message that is not meant for this node's data folder, or not of this cluster. Also refuses a message
     /// from another folder than the one by which the membership knows the sender.
-    fn check(&self, metadata: &MetadataMap) -> Result<(), Status> {
+    fn check_sender(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let own = self.identity.get();
-        let (from, to) = (peer_of(metadata, FROM_HEADER)?, peer_of(metadata, TO_HEADER)?);
+        let (from, to) = (parse_peer_header(metadata, FROM_HEADER)?, parse_peer_header(metadata, TO_HEADER)?);
         if to.node != own.node_id || to.incarnation != own.incarnation {
-            self.note_seeker(own, from, to, metadata);
+            self.record_contacting_member(own, from, to, metadata);
             return Err(Status::failed_precondition(format!(
                 "the message is for node {} (data directory ID {:016x}), but this is node {} (data directory ID \
                  {:016x}): the directory was wiped or swapped",
-                slot_of(to.node),
+                node_number(to.node),
                 to.incarnation,
-                slot_of(own.node_id),
+                node_number(own.node_id),
                 own.incarnation
             )));
         }
@@ -101,11 +102,11 @@ impl PeerService {
         {
             return Err(Status::failed_precondition(format!(
                 "node {} is registered with data directory ID {known:016x}, but the sender has ID {:016x}",
-                slot_of(from.node),
+                node_number(from.node),
                 from.incarnation
             )));
         }
-        let Some(cluster) = cluster_of(metadata)? else {
+        let Some(cluster) = parse_cluster_header(metadata)? else {
             return Err(Status::failed_precondition("the sender does not belong to a cluster yet"));
         };
         let joined = match own.cluster {
@@ -117,28 +118,28 @@ impl PeerService {
                 "the message is from cluster {cluster}, but this node belongs to cluster {joined}"
             )));
         }
-        self.note_address(metadata);
+        self.record_sender_address(metadata);
         Ok(())
     }
 
     /// Notes that a formed cluster knows this node, which has no data yet, by data that are gone.
-    fn note_seeker(&self, own: Identity, from: PeerName, to: PeerName, metadata: &MetadataMap) {
+    fn record_contacting_member(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address
             && own.cluster.is_none()
-            && slot_of(to.node) == slot_of(own.node_id)
+            && node_number(to.node) == node_number(own.node_id)
         {
-            self.transport.book.note_seeker(slot_of(from.node), address);
+            self.transport.address_book.record_contacting_member(node_number(from.node), address);
         }
     }
 
     /// Notes where a member says that it is.
-    fn note_address(&self, metadata: &MetadataMap) {
-        if let Ok(from) = peer_of(metadata, FROM_HEADER)
+    fn record_sender_address(&self, metadata: &MetadataMap) {
+        if let Ok(from) = parse_peer_header(metadata, FROM_HEADER)
             && self.member_incarnation(from.node) == Some(from.incarnation)
         {
             let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
-            self.transport.book.note_said(from.node, address);
+            self.transport.address_book.record_advertised(from.node, address);
         }
     }
 
@@ -146,11 +147,12 @@ impl PeerService {
     fn followers(&self) -> Vec<u64> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        let leads = |last: &LogId| {
-            self.published.log_clock.leads(last.leader_id.term.0) && last.leader_id.node_id == *self.raft.node_id()
+        let is_own_entry = |last: &LogId| {
+            self.published.log_clock.is_leader_in(last.leader_id.term.0)
+                && last.leader_id.node_id == *self.raft.node_id()
         };
         let progress = metrics.replication.iter().flatten();
-        progress.filter(|(_, last)| last.as_ref().is_some_and(leads)).map(|(id, _)| *id).collect()
+        progress.filter(|(_, last)| last.as_ref().is_some_and(is_own_entry)).map(|(id, _)| *id).collect()
     }
 
     fn member_incarnation(&self, node: u64) -> Option<u64> {
@@ -164,41 +166,41 @@ impl PeerService {
         leader: u64,
         mut chunks: Streaming<pb::SnapshotChunk>,
     ) -> Result<pb::InstallSnapshotResponse, Status> {
-        let _turn = self.receiving.lock().await;
-        let head = match chunks.message().await?.and_then(|chunk| chunk.part) {
-            Some(pb::snapshot_chunk::Part::Head(head)) => head,
+        let _guard = self.snapshot_lock.lock().await;
+        let header = match chunks.message().await?.and_then(|chunk| chunk.part) {
+            Some(pb::snapshot_chunk::Part::Head(header)) => header,
             _ => return Err(Status::invalid_argument("a snapshot must begin with its header")),
         };
-        let vote = convert::vote_from_pb(head.vote).map_err(malformed)?;
+        let vote = convert::vote_from_pb(header.vote).map_err(malformed_status)?;
         let dir = self.snapshots.dir.clone();
         let cluster = self.identity.get().cluster;
-        let mut receiver = blocking(move || SnapshotReceiver::create(&dir, cluster)).await?;
+        let mut receiver = run_blocking(move || SnapshotReceiver::create(&dir, cluster)).await?;
         while let Some(chunk) = chunks.message().await? {
             let Some(pb::snapshot_chunk::Part::Data(data)) = chunk.part else {
                 return Err(Status::invalid_argument("duplicate snapshot header"));
             };
-            self.leadership.note_leader_contact();
-            receiver = blocking(move || receiver.write_chunk(&data).map(|()| receiver)).await?;
+            self.leadership.record_leader_contact();
+            receiver = run_blocking(move || receiver.write_chunk(&data).map(|()| receiver)).await?;
         }
         let finished = spawn_blocking(move || receiver.finish()).await;
         let file = finished.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| match error {
             // On this answer the sender checks its own file.
-            SnapshotError::Damaged { .. } => Status::data_loss(error.to_string()),
+            SnapshotError::Corrupt { .. } => Status::data_loss(error.to_string()),
             _ => Status::internal(error.to_string()),
         })?;
-        if self.contradictions.note(leader, vote, file.head.last) {
+        if self.log_conflicts.detect_in_entries(leader, vote, file.header.last_entry) {
             return Err(Status::failed_precondition(
                 "the snapshot conflicts with entries this node has already applied",
             ));
         }
-        let snapshot = applier::as_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
-        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal)?;
+        let snapshot = applier::to_raft_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal_status)?;
         failpoint!("peer_snapshot::answer::before", pass);
         Ok(pb::InstallSnapshotResponse { vote: Some(convert::vote_to_pb(response.vote)) })
     }
 }
 
-async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, Status>
+async fn run_blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, Status>
 where
     T: Send + 'static,
     E: std::fmt::Display + Send + 'static,
@@ -207,48 +209,52 @@ where
     done.map_err(|error| Status::internal(error.to_string()))
 }
 
-fn malformed(error: Malformed) -> Status {
+fn malformed_status(error: MalformedMessage) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn fatal(error: impl std::fmt::Display) -> Status {
+fn fatal_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft has stopped: {error}"))
 }
 
 /// A stream of answers.
-pub(crate) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Peer for PeerService {
-    type AppendStream = Answers<pb::AppendResponse>;
-    type ForwardStream = Answers<pb::ForwardResponse>;
-    type JoinStream = Answers<pb::JoinProgress>;
+    type AppendStream = ResponseStream<pb::AppendResponse>;
+    type ForwardStream = ResponseStream<pb::ForwardResponse>;
+    type JoinStream = ResponseStream<pb::JoinProgress>;
 
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyResponse>, Status> {
-        self.note_address(request.metadata());
-        let asker = peer_of(request.metadata(), FROM_HEADER).map(|from| from.node);
-        let promise = asker.ok().and_then(|asker| self.network.promises.of(asker));
-        let (own, intended) = (self.identity.get(), self.identity.intended());
+        self.record_sender_address(request.metadata());
+        let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
+        let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
+        let (own, intended) = (self.identity.get(), self.identity.pending_cluster());
         // This comes before the metrics are borrowed. A task that borrows them twice can wait for a writer that waits
         // for the task.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
         let measurements = self.transport.links.measurements();
-        let leader = *self.leadership.known().borrow();
-        let (is_quiet, replaced) = {
+        let leader = *self.leadership.known_leader().borrow();
+        let (in_grace_period, replaced) = {
             let state = self.published.state.read();
-            let replaced = state.replaced().iter().map(|lost| lost.cluster.to_string()).collect();
-            (state.quiet_left_ms().is_some(), replaced)
+            let replaced = state.replaced_clusters().iter().map(|lost| lost.cluster.to_string()).collect();
+            (state.grace_period_left_ms().is_some(), replaced)
         };
-        let awaited = if is_quiet { opening::awaited(&self.raft, &self.transport.book) } else { Vec::new() };
+        let awaited = if in_grace_period {
+            grace_period::missing_voters(&self.raft, &self.transport.address_book)
+        } else {
+            Vec::new()
+        };
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let committed = &metrics.committed_membership_config;
-        let book = &self.transport.book;
+        let book = &self.transport.address_book;
         let members = metrics.membership_config.membership().nodes().map(|(id, member)| pb::Member {
             node_id: *id,
             incarnation: member.incarnation,
-            peer_address: if *id == own.node_id { book.own.clone() } else { book.address(*id, member) },
+            peer_address: if *id == own.node_id { book.own_address.clone() } else { book.address(*id, member) },
         });
         Ok(Response::new(pb::IdentifyResponse {
             node_id: own.node_id,
@@ -258,18 +264,18 @@ impl Peer for PeerService {
             address: self.client_address.clone(),
             applied: *self.published.applied.borrow(),
             role: convert::role_to_pb(role).into(),
-            level_max: self.published.level.level_max(),
+            level_max: self.published.level_guard.level_max(),
             version: crate::types::build_id::full_version(),
             leader,
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().collect(),
-            listed: self.transport.book.listed(),
+            listed: self.transport.address_book.configured(),
             founds_anew: intended.is_some(),
             awaited,
             replaced,
             encryption: self.transport.encryption().to_owned(),
             secrets: self.transport.secrets(),
-            redis_address: self.transport.book.redis(),
+            redis_address: self.transport.address_book.redis_address(),
             promise,
             last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
             followers: self.followers(),
@@ -285,81 +291,84 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.check(request.metadata())?;
-        let leader = peer_of(request.metadata(), FROM_HEADER)?.node;
-        self.contradictions.check(leader).await?;
-        let contradictions = self.contradictions.clone();
-        let (leadership, leader_loss) = (Arc::clone(&self.leadership), Arc::clone(&self.leader_loss));
-        let (network, own) = (Arc::clone(&self.network), Arc::clone(&self.network));
+        self.check_sender(request.metadata())?;
+        let leader = parse_peer_header(request.metadata(), FROM_HEADER)?.node;
+        self.log_conflicts.check_leader(leader).await?;
+        let log_conflicts = self.log_conflicts.clone();
+        let (leadership, failover) = (Arc::clone(&self.leadership), Arc::clone(&self.failover));
+        let (network, response_network) = (Arc::clone(&self.network), Arc::clone(&self.network));
         let are_heartbeats = request.metadata().contains_key(HEARTBEATS_HEADER);
         let requests = request.into_inner().scan((), move |(), message| {
             if let Ok(message) = &message
                 && !message.alone
             {
-                leadership.note_leader_contact();
-                network.memory.note_voter_without(message.voter_without_memory);
+                leadership.record_leader_contact();
+                network.memory.set_out_of_memory_voter(message.voter_without_memory);
             }
             // The first bad message ends the stream.
             std::future::ready(match message {
-                Ok(message) if contradictions.sees(leader, &message) => None,
+                Ok(message) if log_conflicts.detect_in_append(leader, &message) => None,
                 Ok(message) => convert::append_from_pb(message)
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {
                     tracing::debug!(%status, "append stream failed");
-                    leader_loss.stream_broke();
+                    failover.notify_stream_broken();
                     None
                 }
             })
         });
         let (leadership, log, mut bound) = (Arc::clone(&self.leadership), self.log.clone(), CommitBound::default());
         let requests = requests.map(move |mut message| {
-            leadership.note_commit(message.vote.leader_id, message.leader_commit);
-            bound.limit(&mut message, log.vote_and_last());
+            leadership.record_commit(message.vote.leader_id, message.leader_commit);
+            bound.clamp_commit(&mut message, log.vote_and_last());
             message
         });
-        let answers = if are_heartbeats {
-            heartbeat_sync::answer(self.raft.clone(), requests).left_stream()
+        let responses = if are_heartbeats {
+            heartbeat_sync::handle_heartbeats(self.raft.clone(), requests).left_stream()
         } else {
             self.raft.stream_append(requests).right_stream()
         };
-        let answers = answers.take_until(self.stop.clone().cancelled_owned()).map(move |result| match result {
+        let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| match result {
             Ok(result) => {
                 failpoint!("peer_append::answer::before", pass);
-                Ok(pb::AppendResponse { without_memory: own.memory.is_full(), ..convert::append_result_to_pb(result) })
+                Ok(pb::AppendResponse {
+                    without_memory: response_network.memory.is_full(),
+                    ..convert::append_result_to_pb(result)
+                })
             }
-            Err(error) => Err(fatal(error)),
+            Err(error) => Err(fatal_status(error)),
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
-        self.check(request.metadata())?;
+        self.check_sender(request.metadata())?;
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
-        let vote = convert::vote_request_from_pb(message).map_err(malformed)?;
-        if self.debt.forbids(&vote) || self.contradictions.forbids(&vote) {
+        let vote = convert::vote_request_from_pb(message).map_err(malformed_status)?;
+        if self.rollback_guard.rejects_vote(&vote) || self.log_conflicts.rejects_vote(&vote) {
             return Err(Status::failed_precondition(
                 "vote rejected: this node may have acknowledged entries that the candidate lacks",
             ));
         }
-        let answer = async {
-            let answer = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
-            answer.map_err(fatal)
+        let response = async {
+            let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
+            response.map_err(fatal_status)
         };
-        let answer = self.unless_stopped(answer).await?;
+        let response = self.unless_stopped(response).await?;
         failpoint!("peer_vote::answer::before", pass);
         let unix_ms = peer_clocks::unix_ms(&self.published.clock);
-        Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&answer) }))
+        Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&response) }))
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::InstallSnapshotResponse>, Status> {
-        self.check(request.metadata())?;
-        let leader = peer_of(request.metadata(), FROM_HEADER)?.node;
-        self.contradictions.check(leader).await?;
+        self.check_sender(request.metadata())?;
+        let leader = parse_peer_header(request.metadata(), FROM_HEADER)?.node;
+        self.log_conflicts.check_leader(leader).await?;
         let result = self.unless_stopped(self.receive_snapshot(leader, request.into_inner())).await;
         if let Err(status) = &result {
             tracing::warn!(%status, "failed to install a snapshot");
@@ -371,18 +380,18 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
-        self.check(request.metadata())?;
+        self.check_sender(request.metadata())?;
         let message = request.into_inner();
-        let from = convert::vote_from_pb(message.from).map_err(malformed)?;
-        let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed)?;
+        let from = convert::vote_from_pb(message.from).map_err(malformed_status)?;
+        let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed_status)?;
         if !message.automatic && message.to == *self.raft.node_id() {
             self.leadership.record_manual_transfer(from);
         }
         let transfer = TransferLeaderRequest::new(from, message.to, last);
         // The successor chooses its term immediately, without a pre-vote.
-        self.transport.clocks.settle().await;
-        let answer = self.raft.handle_transfer_leader(transfer).await.map_err(fatal)?;
-        answer.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        self.transport.clocks.wait_for_readings().await;
+        let response = self.raft.handle_transfer_leader(transfer).await.map_err(fatal_status)?;
+        response.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(pb::TransferLeaderResponse {}))
     }
 
@@ -390,48 +399,49 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        self.check(request.metadata())?;
+        self.check_sender(request.metadata())?;
         let mut commands = request.into_inner();
-        let (to, mut fates) = mpsc::unbounded_channel();
+        let (to, mut results) = mpsc::unbounded_channel();
         let (proposer, published) = (self.proposer.clone(), Arc::clone(&self.published));
         // This task ends with the stream. Commands that were proposed go on, and their outcomes are dropped.
         spawn(async move {
             while let Ok(Some(message)) = commands.message().await {
                 if message.awaited_index > 0 {
                     let applied = *published.applied.borrow();
-                    published.awaited.raise(message.awaited_index.min(applied));
+                    published.urgent_commit.raise(message.awaited_index.min(applied));
                 }
-                if let Err(bytes) = forward::receive(message, || published.level_in_force(), &proposer, &to) {
+                if let Err(bytes) = forward::propose_forwarded(message, || published.current_level(), &proposer, &to) {
                     tracing::error!(bytes, "a forwarded command is malformed or too large");
                     return;
                 }
             }
         });
         let applied = self.published.applied.subscribe();
-        let answers = async_stream::stream! {
+        let responses = async_stream::stream! {
             let mut settled = Vec::new();
-            while fates.recv_many(&mut settled, OUTCOMES_PER_MESSAGE_MAX).await > 0 {
+            while results.recv_many(&mut settled, OUTCOMES_PER_MESSAGE_MAX).await > 0 {
                 failpoint!("peer_forward::answer::before", pass);
                 let applied_index = *applied.borrow();
-                for message in forward::pack_fates(&mut settled) {
+                for message in forward::pack_results(&mut settled) {
                     yield Ok(pb::ForwardResponse { applied_index, ..message });
                 }
             }
         };
-        Ok(Response::new(Box::pin(answers.take_until(self.stop.clone().cancelled_owned()))))
+        Ok(Response::new(Box::pin(responses.take_until(self.stop.clone().cancelled_owned()))))
     }
 
     async fn state_hashes(
         &self,
         request: Request<pb::StateHashesRequest>,
     ) -> Result<Response<pb::StateHashesResponse>, Status> {
-        self.check(request.metadata())?;
-        Ok(Response::new(divergence::answer(&self.published, request.into_inner().after)))
+        self.check_sender(request.metadata())?;
+        Ok(Response::new(divergence::build_response(&self.published, request.into_inner().after)))
     }
 
     async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> Result<Response<pb::HandOverResponse>, Status> {
-        self.check(request.metadata())?;
-        let leader = hand_over_to(&self.leadership, Some(request.into_inner().to), Initiator::Operator).await;
+        self.check_sender(request.metadata())?;
+        let leader =
+            transfer_leadership(&self.leadership, Some(request.into_inner().to), TransferInitiator::Operator).await;
         Ok(Response::new(pb::HandOverResponse { leader }))
     }
 
@@ -439,11 +449,12 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
-        self.check(request.metadata())?;
-        let confirm = async { Ok(read_index::confirm(&self.raft, &self.published, &self.quorum).await) };
+        self.check_sender(request.metadata())?;
+        let confirm =
+            async { Ok(read_index::confirm_as_leader(&self.raft, &self.published, &self.quorum_checker).await) };
         let point = self.unless_stopped(confirm).await?;
         if let Some(point) = point {
-            self.published.awaited.raise(point.index);
+            self.published.urgent_commit.raise(point.index);
         }
         failpoint!("peer_read_index::answer::before", pass);
         let clock_ms = point.and_then(|point| point.clock).map(|clock| clock.0);
@@ -452,13 +463,13 @@ impl Peer for PeerService {
 
     async fn remove(&self, request: Request<pb::RemoveRequest>) -> Result<Response<pb::RemoveResponse>, Status> {
         use pb::remove_response::Outcome as Wire;
-        self.check(request.metadata())?;
-        let removing = async { Ok(Box::pin(self.departure.remove(request.into_inner().node)).await) };
+        self.check_sender(request.metadata())?;
+        let removing = async { Ok(Box::pin(self.remover.remove(request.into_inner().node)).await) };
         let (outcome, why) = match self.unless_stopped(removing).await? {
-            Outcome::Removed => (Wire::Removed, String::new()),
-            Outcome::NotLeading => (Wire::NotLeading, String::new()),
-            Outcome::Unknown(why) => (Wire::Unknown, why),
-            Outcome::Refused(why) => (Wire::Refused, why),
+            RemoveOutcome::Removed => (Wire::Removed, String::new()),
+            RemoveOutcome::NotLeader => (Wire::NotLeading, String::new()),
+            RemoveOutcome::UnknownNode(why) => (Wire::Unknown, why),
+            RemoveOutcome::Rejected(why) => (Wire::Refused, why),
         };
         Ok(Response::new(pb::RemoveResponse { outcome: outcome.into(), why }))
     }
@@ -467,7 +478,7 @@ impl Peer for PeerService {
         let pb::RetireRequest { cluster_id: lost, successor_id } = request.into_inner();
         let is_lost = self.identity.get().cluster.is_some_and(|own| own.to_string() == lost);
         if is_lost && lost != successor_id {
-            retirement::heed(&self.retired, retirement::farewell(&lost, &successor_id));
+            retirement::set_replaced_reason(&self.replaced_reason, retirement::replaced_message(&lost, &successor_id));
         }
         Ok(Response::new(pb::RetireResponse {}))
     }

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, LEVEL_FIRST, LogTime};
+use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 
-use crate::cluster::bootstrap::Standing;
+use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent;
-use crate::integrity::divergence::Agreement;
-use crate::storage::remedy::ASK_OTHERS;
+use crate::integrity::divergence::PeerAgreement;
+use crate::storage::remedy::CHECK_OTHER_NODES;
 use crate::transport::Transport;
 use crate::transport::convert::role_from_pb;
 use crate::transport::links::Measurements;
-use crate::types::{Member, Role, list, slot_of};
+use crate::types::{Member, Role, format_numbers, node_number};
 
 /// The cluster as one node sees it.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub struct ClusterStatus {
     /// All nodes, in id order.
     pub nodes: Vec<NodeState>,
     /// Why the cluster takes no commands now, in words for people. None if it does.
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
     /// How many more nodes may fail before the cluster takes no commands. None if it takes none now.
     pub failures_tolerated: Option<u32>,
     /// What an operator could do better, in words for people.
@@ -46,7 +46,7 @@ pub struct NodeState {
     /// Its number, as people know it.
     pub id: u64,
     /// Its id in Raft. A node that joined with a new data folder has another one than before.
-    pub member_id: u64,
+    pub raft_id: u64,
     /// Whether its vote counts.
     pub is_voter: bool,
     /// Where its clients connect; empty when it did not answer and is not known.
@@ -60,9 +60,9 @@ pub struct NodeState {
     /// The highest format level that it supports, or 0 if it did not answer.
     pub level_max: u32,
     /// How the answering node's state compares with its state. None for the answering node itself.
-    pub agreement: Option<Agreement>,
+    pub agreement: Option<PeerAgreement>,
     /// Whether it answered within a short bound.
-    pub up: bool,
+    pub is_up: bool,
     /// The version of its build. Empty if it did not answer, or did not tell it.
     pub version: String,
     /// Whether its ports take TLS: `none`, `optional` or `required`. Empty if it did not tell it.
@@ -94,37 +94,47 @@ pub enum Readiness {
 impl NodeState {
     /// How much of the log a node has that is joining, in percent. `last` is the last entry of the answering node.
     #[must_use]
-    pub fn catching_up(&self, last: u64) -> Option<u32> {
-        (self.up && !self.is_voter).then(|| percent(self.applied, last))
+    pub fn catch_up_percent(&self, last: u64) -> Option<u32> {
+        (self.is_up && !self.is_voter).then(|| percent(self.applied, last))
     }
 }
 
 /// How many more voters may fail before there is no majority that serves. One that has not applied the entry `needed`
 /// lags, and counts as failed. None if no majority answers now.
-pub(crate) fn failures_tolerated(members: &[NodeState], needed: u64) -> Option<u32> {
-    let count = |is: &dyn Fn(&NodeState) -> bool| members.iter().filter(|member| member.is_voter && is(member)).count();
+pub(crate) fn failures_tolerated(members: &[NodeState], required_index: u64) -> Option<u32> {
+    let count = |predicate: &dyn Fn(&NodeState) -> bool| {
+        members.iter().filter(|member| member.is_voter && predicate(member)).count()
+    };
     let majority = count(&|_| true) / 2 + 1;
-    let serving = count(&|voter| voter.up && voter.applied >= needed);
-    (count(&|voter| voter.up) >= majority).then(|| u32::try_from(serving.saturating_sub(majority)).unwrap_or(u32::MAX))
+    let healthy = count(&|voter| voter.is_up && voter.applied >= required_index);
+    (count(&|voter| voter.is_up) >= majority)
+        .then(|| u32::try_from(healthy.saturating_sub(majority)).unwrap_or(u32::MAX))
 }
 
-/// What an operator could do better. `strangers` names listed nodes that belong to other clusters.
-pub(crate) fn advice(members: &[NodeState], access_required: bool, strangers: Option<String>) -> Option<String> {
-    let open = access_required.then(|| open_nodes(members)).flatten();
-    let strangers = strangers.map(|named| format!("{named}: see \"Nodes of different clusters\" in docs/runbook.md"));
-    let all = [number_of_nodes(members), open, strangers, wrong_clocks(members), suspended_priorities(members)];
-    let told: Vec<String> = all.into_iter().flatten().collect();
-    (!told.is_empty()).then(|| told.join("; "))
+/// What an operator could do better. `foreign_nodes` names listed nodes that belong to other clusters.
+pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes: Option<String>) -> Option<String> {
+    let plaintext = access_required.then(|| plaintext_advice(members)).flatten();
+    let foreign_nodes = foreign_nodes
+        .map(|description| format!("{description}: see \"Nodes of different clusters\" in docs/runbook.md"));
+    let all = [
+        even_voter_count_advice(members),
+        plaintext,
+        foreign_nodes,
+        clock_skew_advice(members),
+        suspended_priorities_advice(members),
+    ];
+    let items: Vec<String> = all.into_iter().flatten().collect();
+    (!items.is_empty()).then(|| items.join("; "))
 }
 
-fn wrong_clocks(members: &[NodeState]) -> Option<String> {
+fn clock_skew_advice(members: &[NodeState]) -> Option<String> {
     let describe =
-        |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.measurements.wrong_clock()?));
+        |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.measurements.describe_clock_skew()?));
     let wrong: Vec<String> = members.iter().filter_map(describe).collect();
     (!wrong.is_empty()).then(|| format!("{}: see \"Clock skew\" in docs/runbook.md", wrong.join(", and ")))
 }
 
-fn suspended_priorities(members: &[NodeState]) -> Option<String> {
+fn suspended_priorities_advice(members: &[NodeState]) -> Option<String> {
     let leader = members.iter().find(|node| node.suspends_priorities)?;
     let preferred = members.iter().filter(|node| node.is_voter).max_by_key(|node| node.leader_priority)?;
     (preferred.leader_priority > leader.leader_priority).then(|| {
@@ -137,16 +147,16 @@ fn suspended_priorities(members: &[NodeState]) -> Option<String> {
 }
 
 /// Names the nodes that take plaintext although callers need a token, which others could read on its way.
-fn open_nodes(members: &[NodeState]) -> Option<String> {
-    let is_open = |node: &&NodeState| node.up && matches!(node.encryption.as_str(), "none" | "optional");
-    let open: Vec<String> = members.iter().filter(is_open).map(|node| node.id.to_string()).collect();
-    (!open.is_empty()).then(|| {
-        let nodes = open.join(", ");
+fn plaintext_advice(members: &[NodeState]) -> Option<String> {
+    let accepts_plaintext = |node: &&NodeState| node.is_up && matches!(node.encryption.as_str(), "none" | "optional");
+    let ids: Vec<String> = members.iter().filter(accepts_plaintext).map(|node| node.id.to_string()).collect();
+    (!ids.is_empty()).then(|| {
+        let nodes = ids.join(", ");
         format!("tokens are required, but some nodes accept plaintext (IDs: {nodes}): start them with --plaintext deny")
     })
 }
 
-fn number_of_nodes(members: &[NodeState]) -> Option<String> {
+fn even_voter_count_advice(members: &[NodeState]) -> Option<String> {
     let voters = members.iter().filter(|member| member.is_voter).count();
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
         let fewer = voters - 1;
@@ -155,35 +165,39 @@ fn number_of_nodes(members: &[NodeState]) -> Option<String> {
 }
 
 /// Why a cluster of these members takes no commands, if it does not.
-pub(crate) fn trouble(leader: Option<u64>, standing: &Standing, members: &[NodeState]) -> Option<String> {
-    match standing {
-        Standing::Founding(why) => return Some(format!("cluster not formed yet: {why}")),
-        Standing::Joining(why) => return Some(format!("this node is not a member yet: {why}")),
-        Standing::Member => {}
+pub(crate) fn describe_problem(
+    leader: Option<u64>,
+    membership_state: &MembershipState,
+    members: &[NodeState],
+) -> Option<String> {
+    match membership_state {
+        MembershipState::Bootstrapping(reason) => return Some(format!("cluster not formed yet: {reason}")),
+        MembershipState::Joining(reason) => return Some(format!("this node is not a member yet: {reason}")),
+        MembershipState::Member => {}
     }
-    let cut_off = no_majority(members).map(|silence| format!("{silence}. {ASK_OTHERS}"));
-    cut_off.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
+    let no_quorum = describe_quorum_loss(members).map(|message| format!("{message}. {CHECK_OTHER_NODES}"));
+    no_quorum.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
 }
 
 /// Names the silent nodes, if they leave no majority.
-pub(crate) fn no_majority(members: &[NodeState]) -> Option<String> {
+pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     let nodes: Vec<&NodeState> = members.iter().filter(|member| member.is_voter).collect();
-    let mut silent: Vec<u64> = nodes.iter().filter(|node| !node.up).map(|node| node.id).collect();
+    let mut unreachable: Vec<u64> = nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
     // A folder that joined later comes last among the members.
-    silent.sort_unstable();
-    (!silent.is_empty() && 2 * silent.len() >= nodes.len()).then(|| {
-        let up = nodes.len() - silent.len();
-        let answer = if up == 1 { "is reachable" } else { "are reachable" };
-        format!("no majority: {up} of {} nodes {answer} (unreachable: {})", nodes.len(), list(&silent))
+    unreachable.sort_unstable();
+    (!unreachable.is_empty() && 2 * unreachable.len() >= nodes.len()).then(|| {
+        let up = nodes.len() - unreachable.len();
+        let verb = if up == 1 { "is reachable" } else { "are reachable" };
+        format!("no majority: {up} of {} nodes {verb} (unreachable: {})", nodes.len(), format_numbers(&unreachable))
     })
 }
 
 /// One row for each node. While a new data folder joins, a node has two members, and the one that runs counts.
-pub(crate) fn by_node(members: Vec<NodeState>) -> Vec<NodeState> {
+pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
     let mut nodes: BTreeMap<u64, NodeState> = BTreeMap::new();
     for member in members {
-        let weight = |state: &NodeState| (state.up, state.is_voter);
-        if nodes.get(&member.id).is_none_or(|known| weight(known) < weight(&member)) {
+        let rank = |state: &NodeState| (state.is_up, state.is_voter);
+        if nodes.get(&member.id).is_none_or(|known| rank(known) < rank(&member)) {
             nodes.insert(member.id, member);
         }
     }
@@ -191,15 +205,19 @@ pub(crate) fn by_node(members: Vec<NodeState>) -> Vec<NodeState> {
 }
 
 /// What every member says about itself. For a member that does not answer, this is what the membership says.
-pub(crate) async fn ask_members(transport: &Transport, own: NodeState, members: Vec<(u64, Member)>) -> Vec<NodeState> {
+pub(crate) async fn query_members(
+    transport: &Transport,
+    own: NodeState,
+    members: Vec<(u64, Member)>,
+) -> Vec<NodeState> {
     // A node that joins does not find itself in the memberships that it passes through.
-    let unlisted = members.iter().all(|(id, _)| *id != own.member_id).then(|| own.clone());
+    let unlisted = members.iter().all(|(id, _)| *id != own.raft_id).then(|| own.clone());
     let mut states = join_all(members.into_iter().map(|(id, member)| {
-        let own = (id == own.member_id).then(|| own.clone());
+        let own = (id == own.raft_id).then(|| own.clone());
         async move {
             match own {
                 Some(own) => own,
-                None => ask(transport, id, member).await,
+                None => query_member(transport, id, member).await,
             }
         }
     }))
@@ -208,37 +226,38 @@ pub(crate) async fn ask_members(transport: &Transport, own: NodeState, members: 
     states
 }
 
-async fn ask(transport: &Transport, id: u64, member: Member) -> NodeState {
+async fn query_member(transport: &Transport, id: u64, member: Member) -> NodeState {
     // A node with the same id and another data folder is not the member.
-    let is_it = |answer: &pb::IdentifyResponse| answer.node_id == id && answer.incarnation == member.incarnation;
-    let peer_address = transport.book.address(id, &member);
-    let answer = transport.identify(&peer_address).await.ok().filter(is_it);
-    if answer.is_none() {
-        transport.book.doubt(id);
+    let is_from_member =
+        |response: &pb::IdentifyResponse| response.node_id == id && response.incarnation == member.incarnation;
+    let peer_address = transport.address_book.address(id, &member);
+    let response = transport.identify(&peer_address).await.ok().filter(is_from_member);
+    if response.is_none() {
+        transport.address_book.mark_suspect(id);
     }
-    match answer {
-        Some(answer) => NodeState {
-            id: slot_of(id),
-            member_id: id,
+    match response {
+        Some(response) => NodeState {
+            id: node_number(id),
+            raft_id: id,
             is_voter: false,
-            role: role_from_pb(answer.role()),
-            measurements: Measurements::of(&answer),
-            leader_priority: answer.leader_priority,
-            suspends_priorities: answer.suspends_priorities,
-            address: answer.address,
+            role: role_from_pb(response.role()),
+            measurements: Measurements::from_response(&response),
+            leader_priority: response.leader_priority,
+            suspends_priorities: response.suspends_priorities,
+            address: response.address,
             peer_address,
-            applied: answer.applied,
+            applied: response.applied,
             // A build that does not tell its level supports only the first one.
-            level_max: answer.level_max.max(LEVEL_FIRST),
+            level_max: response.level_max.max(LEVEL_MIN),
             agreement: None,
-            up: true,
-            version: answer.version,
-            encryption: answer.encryption,
-            secrets: answer.secrets,
+            is_up: true,
+            version: response.version,
+            encryption: response.encryption,
+            secrets: response.secrets,
         },
         None => NodeState {
-            id: slot_of(id),
-            member_id: id,
+            id: node_number(id),
+            raft_id: id,
             is_voter: false,
             address: member.client_address,
             peer_address,
@@ -246,7 +265,7 @@ async fn ask(transport: &Transport, id: u64, member: Member) -> NodeState {
             applied: 0,
             level_max: 0,
             agreement: None,
-            up: false,
+            is_up: false,
             version: String::new(),
             encryption: String::new(),
             secrets: Vec::new(),
@@ -259,10 +278,10 @@ async fn ask(transport: &Transport, id: u64, member: Member) -> NodeState {
 
 /// A follower for tests, which has applied nothing.
 #[cfg(test)]
-pub(crate) fn node(id: u64, up: bool) -> NodeState {
+pub(crate) fn test_node(id: u64, is_up: bool) -> NodeState {
     NodeState {
         id,
-        member_id: id,
+        raft_id: id,
         is_voter: true,
         address: String::new(),
         peer_address: String::new(),
@@ -270,7 +289,7 @@ pub(crate) fn node(id: u64, up: bool) -> NodeState {
         applied: 0,
         level_max: 1,
         agreement: None,
-        up,
+        is_up,
         version: String::new(),
         encryption: String::new(),
         secrets: Vec::new(),
@@ -285,53 +304,65 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named() {
-        let of = |up: &[bool]| (1..).zip(up).map(|(id, up)| node(id, *up)).collect::<Vec<_>>();
-        let told = |leader, up: &[bool]| trouble(leader, &Standing::Member, &of(up)).unwrap_or_default();
-        assert_eq!(told(Some(1), &[true, false, true]), "");
+    fn problem_describes_missing_quorum_or_leader() {
+        let members = |up: &[bool]| (1..).zip(up).map(|(id, up)| test_node(id, *up)).collect::<Vec<_>>();
+        let problem =
+            |leader, up: &[bool]| describe_problem(leader, &MembershipState::Member, &members(up)).unwrap_or_default();
+        assert_eq!(problem(Some(1), &[true, false, true]), "");
         // Before anything else, the others are to be asked.
-        let silence = |words: &str| format!("{words}. {ASK_OTHERS}");
+        let with_hint = |text: &str| format!("{text}. {CHECK_OTHER_NODES}");
         assert_eq!(
-            told(Some(1), &[true, false, false]),
-            silence("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)")
+            problem(Some(1), &[true, false, false]),
+            with_hint("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)")
         );
-        let half = silence("no majority: 2 of 4 nodes are reachable (unreachable: 3, 4)");
-        assert_eq!(told(None, &[true, true, false, false]), half);
-        assert_eq!(told(None, &[true, true, false]), "no leader has been elected yet");
-        let joined_again = [node(1, true), node(3, false), NodeState { member_id: 70, ..node(2, false) }];
-        assert_eq!(no_majority(&joined_again).unwrap(), "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
-        let forming = trouble(None, &Standing::Founding("unreachable: node 3".to_owned()), &of(&[true])).unwrap();
+        let half = with_hint("no majority: 2 of 4 nodes are reachable (unreachable: 3, 4)");
+        assert_eq!(problem(None, &[true, true, false, false]), half);
+        assert_eq!(problem(None, &[true, true, false]), "no leader has been elected yet");
+        let rejoined = [test_node(1, true), test_node(3, false), NodeState { raft_id: 70, ..test_node(2, false) }];
+        assert_eq!(
+            describe_quorum_loss(&rejoined).unwrap(),
+            "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)"
+        );
+        let forming = describe_problem(
+            None,
+            &MembershipState::Bootstrapping("unreachable: node 3".to_owned()),
+            &members(&[true]),
+        )
+        .unwrap();
         assert_eq!(forming, "cluster not formed yet: unreachable: node 3");
     }
 
     #[test]
-    fn it_is_told_what_loss_is_survived() {
-        let of = |up: &[bool]| (1..).zip(up).map(|(id, up)| node(id, *up)).collect::<Vec<_>>();
-        let told = [&[true][..], &[true; 3], &[true, false, true], &[true, false, false], &[true; 4], &[true; 5]];
-        assert_eq!(told.map(|up| failures_tolerated(&of(up), 0)), [Some(0), Some(1), Some(0), None, Some(1), Some(2)]);
-        let at = |applied: [u64; 3]| applied.map(|applied| NodeState { applied, ..node(applied, true) });
-        let told = [[9, 9, 9], [9, 8, 9], [9, 8, 8]].map(|applied| failures_tolerated(&at(applied), 9));
-        assert_eq!(told, [Some(1), Some(0), Some(0)], "who lags has failed already");
-        assert_eq!(advice(&of(&[true; 3]), false, None), None);
-        let even = advice(&of(&[true; 4]), false, None).unwrap();
+    fn failures_tolerated_counts_only_healthy_voters() {
+        let members = |up: &[bool]| (1..).zip(up).map(|(id, up)| test_node(id, *up)).collect::<Vec<_>>();
+        let cases = [&[true][..], &[true; 3], &[true, false, true], &[true, false, false], &[true; 4], &[true; 5]];
+        assert_eq!(
+            cases.map(|up| failures_tolerated(&members(up), 0)),
+            [Some(0), Some(1), Some(0), None, Some(1), Some(2)]
+        );
+        let at = |applied: [u64; 3]| applied.map(|applied| NodeState { applied, ..test_node(applied, true) });
+        let cases = [[9, 9, 9], [9, 8, 9], [9, 8, 8]].map(|applied| failures_tolerated(&at(applied), 9));
+        assert_eq!(cases, [Some(1), Some(0), Some(0)], "who lags has failed already");
+        assert_eq!(advice(&members(&[true; 3]), false, None), None);
+        let even = advice(&members(&[true; 4]), false, None).unwrap();
         assert!(even.contains("4 nodes tolerate no more failures than 3"), "{even}");
     }
 
     #[test]
-    fn nodes_that_take_plaintext_are_named_once_callers_need_a_token() {
-        let node = |id, up, encryption: &str| NodeState { encryption: encryption.to_owned(), ..node(id, up) };
+    fn advice_lists_plaintext_nodes_when_tokens_are_required() {
+        let node = |id, up, encryption: &str| NodeState { encryption: encryption.to_owned(), ..test_node(id, up) };
         let nodes = [node(1, true, "required"), node(2, true, "optional"), node(3, false, "")];
         assert_eq!(advice(&nodes, false, None), None);
-        let told = advice(&nodes, true, None).unwrap();
-        assert!(told.contains("accept plaintext (IDs: 2)") && told.contains("--plaintext deny"), "{told}");
+        let message = advice(&nodes, true, None).unwrap();
+        assert!(message.contains("accept plaintext (IDs: 2)") && message.contains("--plaintext deny"), "{message}");
         assert_eq!(advice(&nodes[..1], true, None), None);
     }
 
     #[test]
-    fn a_node_that_joins_again_has_one_row() {
-        let new = NodeState { member_id: 70, is_voter: false, applied: 81, ..node(3, true) };
-        let rows = by_node(vec![node(1, true), node(3, false), new]);
-        let told: Vec<_> = rows.iter().map(|row| (row.id, row.member_id, row.catching_up(100))).collect();
-        assert_eq!(told, [(1, 1, None), (3, 70, Some(81))]);
+    fn rejoining_node_is_listed_once() {
+        let new = NodeState { raft_id: 70, is_voter: false, applied: 81, ..test_node(3, true) };
+        let rows = dedup_by_node(vec![test_node(1, true), test_node(3, false), new]);
+        let summary: Vec<_> = rows.iter().map(|row| (row.id, row.raft_id, row.catch_up_percent(100))).collect();
+        assert_eq!(summary, [(1, 1, None), (3, 70, Some(81))]);
     }
 }

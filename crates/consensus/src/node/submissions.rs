@@ -16,16 +16,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 
 use super::submit::NextStep;
-use super::{Node, Submitted};
-use crate::leader::queue::{Fate, Fates, Reply, Sender};
+use super::{Node, SubmitOutcome};
+use crate::leader::queue::{ProposalResult, Reply, ResultChannel, ResultSender};
 use crate::types::SubmitError;
 use crate::types::clock::{deadline_after, time_until};
 
 /// The most fates that are taken in at once.
-const HEARD_MAX: usize = 1_024;
+const RESULT_BATCH_MAX: usize = 1_024;
 
 /// The name that the caller gave to an operation, and what became of it.
-pub type Settled<T> = (T, Result<Submitted, SubmitError>);
+pub type Completion<T> = (T, Result<SubmitOutcome, SubmitError>);
 
 /// The operations of one caller that are under way. `T` is the name that the caller gives to an operation, and gets
 /// back with the answer.
@@ -34,19 +34,19 @@ pub type Settled<T> = (T, Result<Submitted, SubmitError>);
 pub struct Submissions<T> {
     node: Node,
     leader: watch::Receiver<Option<u64>>,
-    sent: Window<T>,
-    sender: Arc<Fates>,
-    fates: mpsc::UnboundedReceiver<(u64, Fate)>,
-    heard: Vec<(u64, Fate)>,
+    in_flight: SendWindow<T>,
+    channel: Arc<ResultChannel>,
+    results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
+    result_buffer: Vec<(u64, ProposalResult)>,
     /// Operations that need more than their first send.
-    others: FuturesUnordered<Pin<Box<dyn Future<Output = Settled<T>> + Send>>>,
+    slow_path: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
     /// Fires no later than the earliest deadline.
-    overdue: Pin<Box<Sleep>>,
+    deadline_timer: Pin<Box<Sleep>>,
 }
 
 /// An operation that was sent to the leader.
-struct Sent<T> {
-    name: T,
+struct SentCommand<T> {
+    tag: T,
     command: Bytes,
     deadline: Instant,
     leader: u64,
@@ -56,16 +56,16 @@ impl Node {
     /// Returns an empty set of operations, for a caller that has many under way.
     #[must_use]
     pub fn submissions<T: Send + 'static>(&self) -> Submissions<T> {
-        let (sender, fates) = Fates::new();
+        let (channel, results) = ResultChannel::new();
         Submissions {
             node: self.clone(),
-            leader: self.parts().leadership.known(),
-            sent: Window::default(),
-            sender,
-            fates,
-            heard: Vec::new(),
-            others: FuturesUnordered::new(),
-            overdue: Box::pin(tokio::time::sleep_until(deadline_after(Duration::ZERO))),
+            leader: self.instance().leadership.known_leader(),
+            in_flight: SendWindow::default(),
+            channel,
+            results,
+            result_buffer: Vec::new(),
+            slow_path: FuturesUnordered::new(),
+            deadline_timer: Box::pin(tokio::time::sleep_until(deadline_after(Duration::ZERO))),
         }
     }
 }
@@ -74,7 +74,7 @@ impl<T: Send + 'static> Submissions<T> {
     /// How many operations are under way.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.sent.open + self.others.len()
+        self.in_flight.len + self.slow_path.len()
     }
 
     /// Whether no operation is under way.
@@ -83,136 +83,137 @@ impl<T: Send + 'static> Submissions<T> {
         self.len() == 0
     }
 
-    /// Submits an operation, as [`Node::submit_for`] does.
-    pub fn submit(&mut self, name: T, caller: Option<Principal>, operation: Operation, deadline: Instant) {
-        let parts = self.node.parts();
+    /// Submits an operation, as [`Node::submit_as`] does.
+    pub fn submit(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
+        let instance = self.node.instance();
         let leader = *self.leader.borrow();
-        let is_allowed = operation.level() <= parts.published.level_in_force()
-            && self.node.state().check_submission(caller.as_ref(), &operation).is_ok();
+        let is_allowed = operation.level() <= instance.published.current_level()
+            && self.node.state().check_submission(principal.as_ref(), &operation).is_ok();
         let (Some(leader), true) = (leader, is_allowed) else {
-            return self.submit_alone(name, caller, operation, deadline);
+            return self.submit_slow_path(tag, principal, operation, deadline);
         };
-        let command = match parts.encode(caller, operation, deadline) {
+        let command = match instance.encode(principal, operation, deadline) {
             Ok(command) => command,
-            Err(error) => return self.others.push(Box::pin(std::future::ready((name, Err(error))))),
+            Err(error) => return self.slow_path.push(Box::pin(std::future::ready((tag, Err(error))))),
         };
-        let number = self.sent.put(Sent { name, command: command.clone(), deadline, leader });
-        let reply = || Reply::Gathered(Sender::new(number, Arc::clone(&self.sender)));
-        if !parts.send(leader, &command, reply) {
-            let sent = self.take(number).expect("it was put there just now");
-            return self.go_on(sent, false, true);
+        let sequence = self.in_flight.push(SentCommand { tag, command: command.clone(), deadline, leader });
+        let reply = || Reply::Pipelined(ResultSender::new(sequence, Arc::clone(&self.channel)));
+        if !instance.send(leader, &command, reply) {
+            let sent = self.take(sequence).expect("it was put there just now");
+            return self.resend(sent, false, true);
         }
-        if self.sent.open == 1 || deadline < self.overdue.deadline() {
-            self.overdue.as_mut().reset(deadline);
+        if self.in_flight.len == 1 || deadline < self.deadline_timer.deadline() {
+            self.deadline_timer.as_mut().reset(deadline);
         }
     }
 
-    fn take(&mut self, number: u64) -> Option<Sent<T>> {
-        let sent = self.sent.take(number);
+    fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
+        let sent = self.in_flight.take(sequence);
         // Commands below this number that still wait for an entry are no longer needed.
-        self.sender.done_below.store(self.sent.first, Ordering::Relaxed);
+        self.channel.done_below.store(self.in_flight.first_sequence, Ordering::Relaxed);
         sent
     }
 
-    fn take_all(&mut self, which: impl Fn(&Sent<T>) -> bool) -> Vec<Sent<T>> {
-        let numbers: Vec<u64> = self.sent.all().filter(|(_, sent)| which(sent)).map(|(number, _)| number).collect();
-        numbers.into_iter().filter_map(|number| self.take(number)).collect()
+    fn take_matching(&mut self, predicate: impl Fn(&SentCommand<T>) -> bool) -> Vec<SentCommand<T>> {
+        let sequences: Vec<u64> =
+            self.in_flight.iter().filter(|(_, sent)| predicate(sent)).map(|(sequence, _)| sequence).collect();
+        sequences.into_iter().filter_map(|sequence| self.take(sequence)).collect()
     }
 
     /// Submits an operation that has to wait for something before it can be sent.
-    fn submit_alone(&mut self, name: T, caller: Option<Principal>, operation: Operation, deadline: Instant) {
+    fn submit_slow_path(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let node = self.node.clone();
-        self.others.push(Box::pin(async move { (name, node.submit_for(caller, operation, deadline).await) }));
+        self.slow_path.push(Box::pin(async move { (tag, node.submit_as(principal, operation, deadline).await) }));
     }
 
     /// Sends an operation again, after a pause or at once.
-    fn go_on(&mut self, sent: Sent<T>, maybe_sent: bool, pause: bool) {
-        let parts = Arc::clone(self.node.parts());
-        self.others.push(Box::pin(async move {
-            let Sent { name, command, deadline, .. } = sent;
-            (name, parts.submit_again(&command, deadline, maybe_sent, pause).await)
+    fn resend(&mut self, sent: SentCommand<T>, maybe_applied: bool, pause: bool) {
+        let instance = Arc::clone(self.node.instance());
+        self.slow_path.push(Box::pin(async move {
+            let SentCommand { tag, command, deadline, .. } = sent;
+            (tag, instance.submit_encoded(&command, deadline, maybe_applied, pause).await)
         }));
     }
 
     /// Waits until the answers to some operations are known, and adds all of these to `settled`. It is safe to drop the
     /// future. While no operation is under way, it waits for ever.
-    pub async fn settle(&mut self, settled: &mut Vec<Settled<T>>) {
-        while settled.is_empty() {
+    pub async fn wait_for_completions(&mut self, completions: &mut Vec<Completion<T>>) {
+        while completions.is_empty() {
             tokio::select! {
                 biased;
-                _ = self.fates.recv_many(&mut self.heard, HEARD_MAX) => self.hear(settled),
-                Some(other) = self.others.next(), if !self.others.is_empty() => settled.push(other),
+                _ = self.results.recv_many(&mut self.result_buffer, RESULT_BATCH_MAX) => self.handle_results(completions),
+                Some(other) = self.slow_path.next(), if !self.slow_path.is_empty() => completions.push(other),
                 // This channel closes when this node stops. Before that, it tells that there is no leader.
-                Ok(()) = self.leader.changed() => self.follow_leader(),
-                () = &mut self.overdue, if self.sent.open > 0 => self.give_up_overdue(settled),
+                Ok(()) = self.leader.changed() => self.handle_leader_change(),
+                () = &mut self.deadline_timer, if self.in_flight.len > 0 => self.fail_overdue(completions),
             }
         }
     }
 
-    fn hear(&mut self, settled: &mut Vec<Settled<T>>) {
-        let mut heard = std::mem::take(&mut self.heard);
-        for (number, fate) in heard.drain(..) {
+    fn handle_results(&mut self, completions: &mut Vec<Completion<T>>) {
+        let mut buffer = std::mem::take(&mut self.result_buffer);
+        for (sequence, result) in buffer.drain(..) {
             // An operation that is no longer here went on without this answer.
-            let Some(sent) = self.take(number) else { continue };
-            match self.node.parts().next_step(&sent.command, fate, sent.deadline, false) {
-                NextStep::Answer(answer) => settled.push((sent.name, answer)),
-                NextStep::SendAgain { in_doubt } => self.go_on(sent, in_doubt, true),
+            let Some(sent) = self.take(sequence) else { continue };
+            match self.node.instance().next_step(&sent.command, result, sent.deadline, false) {
+                NextStep::Respond(response) => completions.push((sent.tag, response)),
+                NextStep::Resend { in_doubt } => self.resend(sent, in_doubt, true),
             }
         }
-        self.heard = heard;
+        self.result_buffer = buffer;
     }
 
     /// Sends again what went to a former leader. It may be in the log of that leader, and its answer may never come.
-    fn follow_leader(&mut self) {
+    fn handle_leader_change(&mut self) {
         let leader = *self.leader.borrow_and_update();
-        for sent in self.take_all(|sent| Some(sent.leader) != leader) {
-            self.go_on(sent, true, false);
+        for sent in self.take_matching(|sent| Some(sent.leader) != leader) {
+            self.resend(sent, true, false);
         }
     }
 
-    fn give_up_overdue(&mut self, settled: &mut Vec<Settled<T>>) {
-        let overdue = self.take_all(|sent| time_until(sent.deadline).is_zero());
-        settled.extend(overdue.into_iter().map(|sent| (sent.name, Err(SubmitError::FateUnknown))));
-        if let Some(next) = self.sent.all().map(|(_, sent)| sent.deadline).min() {
-            self.overdue.as_mut().reset(next);
+    fn fail_overdue(&mut self, completions: &mut Vec<Completion<T>>) {
+        let overdue = self.take_matching(|sent| time_until(sent.deadline).is_zero());
+        completions.extend(overdue.into_iter().map(|sent| (sent.tag, Err(SubmitError::OutcomeUnknown))));
+        if let Some(next) = self.in_flight.iter().map(|(_, sent)| sent.deadline).min() {
+            self.deadline_timer.as_mut().reset(next);
         }
     }
 }
 
 /// Operations that were sent, by number, from the first one that is still under way.
-struct Window<T> {
-    first: u64,
-    slots: VecDeque<Option<Sent<T>>>,
-    open: usize,
+struct SendWindow<T> {
+    first_sequence: u64,
+    slots: VecDeque<Option<SentCommand<T>>>,
+    len: usize,
 }
 
-impl<T> Default for Window<T> {
+impl<T> Default for SendWindow<T> {
     fn default() -> Self {
-        Self { first: 0, slots: VecDeque::new(), open: 0 }
+        Self { first_sequence: 0, slots: VecDeque::new(), len: 0 }
     }
 }
 
-impl<T> Window<T> {
-    fn put(&mut self, sent: Sent<T>) -> u64 {
+impl<T> SendWindow<T> {
+    fn push(&mut self, sent: SentCommand<T>) -> u64 {
         self.slots.push_back(Some(sent));
-        self.open += 1;
-        self.first + self.slots.len() as u64 - 1
+        self.len += 1;
+        self.first_sequence + self.slots.len() as u64 - 1
     }
 
     /// None if the operation was taken out before.
-    fn take(&mut self, number: u64) -> Option<Sent<T>> {
-        let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        let sent = self.slots.get_mut(at)?.take()?;
-        self.open -= 1;
+    fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
+        let index = usize::try_from(sequence.checked_sub(self.first_sequence)?).ok()?;
+        let sent = self.slots.get_mut(index)?.take()?;
+        self.len -= 1;
         while let Some(None) = self.slots.front() {
             self.slots.pop_front();
-            self.first += 1;
+            self.first_sequence += 1;
         }
         Some(sent)
     }
 
-    fn all(&self) -> impl Iterator<Item = (u64, &Sent<T>)> {
-        (self.first..).zip(&self.slots).filter_map(|(number, sent)| Some((number, sent.as_ref()?)))
+    fn iter(&self) -> impl Iterator<Item = (u64, &SentCommand<T>)> {
+        (self.first_sequence..).zip(&self.slots).filter_map(|(sequence, sent)| Some((sequence, sent.as_ref()?)))
     }
 }
 
@@ -221,18 +222,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_comes_late_finds_nothing() {
-        let sent = |name| Sent { name, command: Bytes::new(), deadline: deadline_after(Duration::ZERO), leader: 1 };
-        let mut window = Window::default();
-        let numbers = ['a', 'b', 'c', 'd'].map(|name| window.put(sent(name)));
-        assert_eq!(window.take(numbers[1]).map(|sent| sent.name), Some('b'));
-        assert_eq!((window.first, window.open), (numbers[0], 3), "an earlier one is under way");
-        assert!(window.take(numbers[1]).is_none());
-        assert_eq!(window.take(numbers[0]).map(|sent| sent.name), Some('a'));
-        assert_eq!((window.first, window.open), (numbers[2], 2));
-        assert!(window.take(numbers[0]).is_none());
-        let fifth = window.put(sent('e'));
-        assert!(!numbers.contains(&fifth), "no number is used twice");
-        assert_eq!(window.all().map(|(_, sent)| sent.name).collect::<String>(), "cde");
+    fn window_returns_each_command_only_once() {
+        let sent =
+            |tag| SentCommand { tag, command: Bytes::new(), deadline: deadline_after(Duration::ZERO), leader: 1 };
+        let mut window = SendWindow::default();
+        let sequences = ['a', 'b', 'c', 'd'].map(|tag| window.push(sent(tag)));
+        assert_eq!(window.take(sequences[1]).map(|sent| sent.tag), Some('b'));
+        assert_eq!((window.first_sequence, window.len), (sequences[0], 3), "an earlier one is under way");
+        assert!(window.take(sequences[1]).is_none());
+        assert_eq!(window.take(sequences[0]).map(|sent| sent.tag), Some('a'));
+        assert_eq!((window.first_sequence, window.len), (sequences[2], 2));
+        assert!(window.take(sequences[0]).is_none());
+        let fifth = window.push(sent('e'));
+        assert!(!sequences.contains(&fifth), "no number is used twice");
+        assert_eq!(window.iter().map(|(_, sent)| sent.tag).collect::<String>(), "cde");
     }
 }

@@ -5,22 +5,22 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use leasehold_state_machine::{
-    CALL_MS_MAX, Command, Denied, LogTime, Operation, Outcome, Principal, Refusal, STEP_MS_MAX, codec,
+    CALL_MS_MAX, Command, DenialReason, LOG_TIME_STEP_MS_MAX, LogTime, Operation, Outcome, Principal, Rejection, codec,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::{Node, Parts, RETRY, Submitted};
-use crate::leader::queue::{COMMAND_BYTES_MAX, Fate, PENDING_MAX, Proposal, Reply};
+use super::{Node, RETRY_INTERVAL, RaftInstance, SubmitOutcome};
+use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalResult, Reply};
 use crate::types::clock::{deadline_after, time_until};
 use crate::types::{Member, ReadError, SubmitError};
 
 /// What follows for a caller from the fate of its command.
 pub(super) enum NextStep {
     /// The call is over.
-    Answer(Result<Submitted, SubmitError>),
+    Respond(Result<SubmitOutcome, SubmitError>),
     /// The command is sent again, after a pause.
-    SendAgain {
+    Resend {
         /// This send may still take effect.
         in_doubt: bool,
     },
@@ -36,51 +36,51 @@ impl Node {
         operation: Operation,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + '_ {
-        self.submit_for(None, operation, deadline).map(|submitted| submitted?.certain())
+        self.submit_as(None, operation, deadline).map(|submitted| submitted?.into_certain())
     }
 
     /// As [`Node::submit`], for a client. An ambiguous outcome is left to the caller.
     ///
     /// `caller` is what the client has proved to be. None: nothing, so it has no more rights than anybody. An
     /// operation that the client is not allowed costs no log entry.
-    pub fn submit_for(
+    pub fn submit_as(
         &self,
-        caller: Option<Principal>,
+        principal: Option<Principal>,
         operation: Operation,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Submitted, SubmitError>> + Send + '_ {
-        let needed = operation.level();
-        let may_be_denied = self.state().check_submission(caller.as_ref(), &operation).is_err();
+    ) -> impl Future<Output = Result<SubmitOutcome, SubmitError>> + Send + '_ {
+        let required_level = operation.level();
+        let may_be_denied = self.state().check_submission(principal.as_ref(), &operation).is_err();
         // The command is encoded before the first poll. There are very many of these futures, and they are smaller
         // without the operation.
-        let command = self.parts.encode(caller, operation, deadline);
+        let command = self.instance.encode(principal, operation, deadline);
         async move {
-            if needed > self.parts.published.level_in_force()
-                && let Some(refused) = Box::pin(self.check_level(needed, deadline)).await?
+            if required_level > self.instance.published.current_level()
+                && let Some(rejection) = Box::pin(self.check_level(required_level, deadline)).await?
             {
-                return Ok(Submitted::Certain(Outcome::Refused(refused)));
+                return Ok(SubmitOutcome::Certain(Outcome::Refused(rejection)));
             }
             let command = command?;
             if may_be_denied {
                 Box::pin(self.check_permission(&command, deadline)).await?;
             }
-            self.parts().submit_again(&command, deadline, false, false).await
+            self.instance().submit_encoded(&command, deadline, false, false).await
         }
     }
 
     /// Refuses an operation that needs a higher format level than the cluster has. This node may not know yet that the
     /// level was raised, so it catches up before it refuses.
-    async fn check_level(&self, needed: u32, deadline: Instant) -> Result<Option<Refusal>, SubmitError> {
-        let published = &self.parts.published;
+    async fn check_level(&self, required_level: u32, deadline: Instant) -> Result<Option<Rejection>, SubmitError> {
+        let published = &self.instance.published;
         self.catch_up(deadline).await?;
-        let level = published.level_in_force();
-        if needed <= level {
+        let level = published.current_level();
+        if required_level <= level {
             Ok(None)
         } else if self.state().cluster().is_none() {
             // The level is known once the cluster is founded.
-            Ok(Some(Refusal::NotFounded))
+            Ok(Some(Rejection::NotFounded))
         } else {
-            Err(SubmitError::Level { needed, level })
+            Err(SubmitError::LevelTooLow { needed: required_level, level })
         }
     }
 
@@ -90,41 +90,47 @@ impl Node {
         self.catch_up(deadline).await?;
         let (principal, operation) = decode(command);
         let checked = self.state().check_submission(principal.as_ref(), &operation);
-        checked.map_err(|why| self.parts.denied(principal, &operation, why))
+        checked.map_err(|why| self.instance.denial_error(principal, &operation, why))
     }
 
     async fn catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
         self.read_barrier(deadline).await.map(drop).map_err(|error| match error {
-            ReadError::NoLeader { retry_after, why } => SubmitError::NoLeader { retry_after, why },
-            ReadError::NotReady { why } => SubmitError::NotReady { why },
+            ReadError::NoLeader { retry_after, reason } => SubmitError::NoLeader { retry_after, reason },
+            ReadError::NotReady { reason } => SubmitError::NotReady { reason },
             ReadError::Stopping => SubmitError::Stopping,
         })
     }
 }
 
-/// Reverses [`Parts::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
+/// Reverses [`RaftInstance::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
 fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
     let command = codec::decode_command(command).expect("this node has encoded the command");
     (command.principal.as_deref().and_then(Principal::from_text), command.operation)
 }
 
-impl Parts {
-    fn denied(&self, principal: Option<Principal>, operation: &Operation, why: Denied) -> SubmitError {
+impl RaftInstance {
+    fn denial_error(&self, principal: Option<Principal>, operation: &Operation, why: DenialReason) -> SubmitError {
         SubmitError::Denied(Box::new(self.published.state.read().operation_denial(principal.as_ref(), why, operation)))
     }
 
     /// Decides what follows from `fate`, for a caller that waits until `deadline`. `maybe_sent` says whether an earlier
     /// send may have taken effect.
-    pub(super) fn next_step(&self, command: &Bytes, fate: Fate, deadline: Instant, maybe_sent: bool) -> NextStep {
-        match fate {
-            Fate::Outcome(outcome) => {
-                NextStep::Answer(self.judge(command, Submitted::new(outcome, maybe_sent), deadline))
+    pub(super) fn next_step(
+        &self,
+        command: &Bytes,
+        result: ProposalResult,
+        deadline: Instant,
+        maybe_applied: bool,
+    ) -> NextStep {
+        match result {
+            ProposalResult::Applied(outcome) => {
+                NextStep::Respond(self.interpret_outcome(command, SubmitOutcome::new(outcome, maybe_applied), deadline))
             }
-            Fate::Busy => NextStep::Answer(Err(SubmitError::Busy { pending: PENDING_MAX })),
+            ProposalResult::Busy => NextStep::Respond(Err(SubmitError::Busy { pending: PENDING_MAX })),
             // The command is in no log. If the level was too low there, this node has applied the entry that raised it,
             // and the leader soon will.
-            Fate::NotLeader | Fate::AboveLevel => NextStep::SendAgain { in_doubt: false },
-            Fate::Unknown => NextStep::SendAgain { in_doubt: true },
+            ProposalResult::NotLeader | ProposalResult::LevelTooLow => NextStep::Resend { in_doubt: false },
+            ProposalResult::Unknown => NextStep::Resend { in_doubt: true },
         }
     }
 
@@ -133,20 +139,27 @@ impl Parts {
     /// A command can come too late although its caller still has time. Then this node counted from a moment that was
     /// long past for the other nodes, as after a partition. It must not give the command more time by itself: it may
     /// have been suspended since it took the call, and the caller may have gone on elsewhere.
-    fn judge(&self, command: &Bytes, submitted: Submitted, deadline: Instant) -> Result<Submitted, SubmitError> {
-        if let Submitted::Certain(outcome) | Submitted::Ambiguous(outcome) = &submitted
-            && let Outcome::Refused(Refusal::TooLate { now, .. }) = outcome
+    fn interpret_outcome(
+        &self,
+        command: &Bytes,
+        submitted: SubmitOutcome,
+        deadline: Instant,
+    ) -> Result<SubmitOutcome, SubmitError> {
+        if let SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome) = &submitted
+            && let Outcome::Refused(Rejection::TooLate { now, .. }) = outcome
         {
             self.reported_time.fetch_max(now.0, Ordering::AcqRel);
         }
         match submitted {
-            Submitted::Ambiguous(Outcome::Refused(_)) => Err(SubmitError::FateUnknown),
-            Submitted::Certain(Outcome::Refused(Refusal::TooLate { .. })) if time_until(deadline) > RETRY => {
-                Err(SubmitError::Behind)
+            SubmitOutcome::Ambiguous(Outcome::Refused(_)) => Err(SubmitError::OutcomeUnknown),
+            SubmitOutcome::Certain(Outcome::Refused(Rejection::TooLate { .. }))
+                if time_until(deadline) > RETRY_INTERVAL =>
+            {
+                Err(SubmitError::StaleDeadline)
             }
-            Submitted::Certain(Outcome::Refused(Refusal::Denied(why))) => {
+            SubmitOutcome::Certain(Outcome::Refused(Rejection::Denied(why))) => {
                 let (principal, operation) = decode(command);
-                Err(self.denied(principal, &operation, why))
+                Err(self.denial_error(principal, &operation, why))
             }
             submitted => Ok(submitted),
         }
@@ -162,7 +175,7 @@ impl Parts {
         let now = self.published.now().max(LogTime(self.reported_time.load(Ordering::Acquire)));
         let not_after = match operation {
             Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
-            _ => Some(now.plus_ms(STEP_MS_MAX + remaining_ms)),
+            _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
         };
         let principal = caller.map(|caller| caller.to_text());
         let command = codec::encode_command(&Command { principal, not_after, operation });
@@ -174,61 +187,61 @@ impl Parts {
 
     /// Submits an encoded command. `maybe_sent` says that an earlier send may have taken effect. With `pause` it waits
     /// first, because the leader was not ready for the earlier send.
-    pub(super) async fn submit_again(
+    pub(super) async fn submit_encoded(
         &self,
         command: &Bytes,
         deadline: Instant,
-        mut maybe_sent: bool,
+        mut maybe_applied: bool,
         pause: bool,
-    ) -> Result<Submitted, SubmitError> {
+    ) -> Result<SubmitOutcome, SubmitError> {
         let submitted = async {
             if pause {
-                Box::pin(self.pause(deadline)).await?;
+                Box::pin(self.sleep_before_retry(deadline)).await?;
             }
-            self.submit(command, deadline, &mut maybe_sent).await
+            self.submit_with_retries(command, deadline, &mut maybe_applied).await
         };
         match submitted.await {
-            Err(_) if maybe_sent => Err(SubmitError::FateUnknown),
+            Err(_) if maybe_applied => Err(SubmitError::OutcomeUnknown),
             result => result,
         }
     }
 
     /// Tries one leader after the other until an outcome comes back. Every command names what it acts on (request id,
     /// token, lease), so it does no harm to send it again.
-    async fn submit(
+    async fn submit_with_retries(
         &self,
         command: &Bytes,
         deadline: Instant,
-        maybe_sent: &mut bool,
-    ) -> Result<Submitted, SubmitError> {
-        let mut known = self.leadership.known();
+        maybe_applied: &mut bool,
+    ) -> Result<SubmitOutcome, SubmitError> {
+        let mut known = self.leadership.known_leader();
         loop {
             let now = *known.borrow_and_update();
             let leader = match now {
                 Some(leader) => leader,
                 None => Box::pin(self.wait_for_leader(&mut known, deadline)).await?,
             };
-            let (reply, fate) = oneshot::channel();
+            let (reply, result) = oneshot::channel();
             if !self.send(leader, command, || Reply::Local(reply)) {
-                Box::pin(self.pause(deadline)).await?;
+                Box::pin(self.sleep_before_retry(deadline)).await?;
                 continue;
             }
             // Once this node stops it knows no leader, so this wait ends then, too.
-            let elsewhere = async { known.wait_for(|known| *known != Some(leader)).await.map(drop) };
+            let leader_changed = async { known.wait_for(|known| *known != Some(leader)).await.map(drop) };
             tokio::select! {
                 biased;
                 // A reply that was dropped says nothing about the command.
-                fate = fate => match self.next_step(command, fate.unwrap_or(Fate::Unknown), deadline, *maybe_sent) {
-                    NextStep::Answer(answer) => return answer,
-                    NextStep::SendAgain { in_doubt } => {
-                        *maybe_sent |= in_doubt;
-                        Box::pin(self.pause(deadline)).await?;
+                result = result => match self.next_step(command, result.unwrap_or(ProposalResult::Unknown), deadline, *maybe_applied) {
+                    NextStep::Respond(answer) => return answer,
+                    NextStep::Resend { in_doubt } => {
+                        *maybe_applied |= in_doubt;
+                        Box::pin(self.sleep_before_retry(deadline)).await?;
                     }
                 },
-                _ = elsewhere => *maybe_sent = true,
+                _ = leader_changed => *maybe_applied = true,
                 () = tokio::time::sleep_until(deadline) => {
-                    *maybe_sent = true;
-                    return Err(SubmitError::FateUnknown);
+                    *maybe_applied = true;
+                    return Err(SubmitError::OutcomeUnknown);
                 }
             }
             if self.stop.is_cancelled() {
@@ -246,7 +259,7 @@ impl Parts {
         let forward = |target: u64, member: &Member| {
             (target == leader).then(|| self.forwarder.forward(target, member, command.clone(), reply()))
         };
-        self.leadership.with_target(forward).flatten().is_some()
+        self.leadership.with_current_leader(forward).flatten().is_some()
     }
 
     async fn wait_for_leader(
@@ -254,24 +267,24 @@ impl Parts {
         known: &mut watch::Receiver<Option<u64>>,
         deadline: Instant,
     ) -> Result<u64, SubmitError> {
-        if let Some(why) = self.joining() {
-            return Err(SubmitError::NotReady { why });
+        if let Some(reason) = self.joining_reason() {
+            return Err(SubmitError::NotReady { reason });
         }
-        let patience = deadline_after(self.options.tuning.leader_wait_max);
+        let leader_deadline = deadline_after(self.options.tuning.leader_wait_max);
         let known = async { known.wait_for(Option::is_some).await.ok().and_then(|leader| *leader) };
         tokio::select! {
-            leader = tokio::time::timeout_at(deadline.min(patience), known) => {
-                leader.ok().flatten().ok_or_else(|| self.no_leader())
+            leader = tokio::time::timeout_at(deadline.min(leader_deadline), known) => {
+                leader.ok().flatten().ok_or_else(|| self.no_leader_submit_error())
             }
             () = self.stop.cancelled() => Err(SubmitError::Stopping),
         }
     }
 
-    async fn pause(&self, deadline: Instant) -> Result<(), SubmitError> {
-        if time_until(deadline) <= RETRY {
-            return Err(self.no_leader());
+    async fn sleep_before_retry(&self, deadline: Instant) -> Result<(), SubmitError> {
+        if time_until(deadline) <= RETRY_INTERVAL {
+            return Err(self.no_leader_submit_error());
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 }
@@ -282,7 +295,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::testing::{self, SOON};
+    use crate::testing::{self, TEST_TIMEOUT};
 
     fn open(session: u128) -> Operation {
         let (namespace, owner, metadata) = ("default".to_owned(), "o".to_owned(), String::new());
@@ -297,46 +310,53 @@ mod tests {
 
     /// Its node had not heard of anything for longer than the call may take, so its clock stood.
     #[tokio::test]
-    async fn a_command_that_was_late_from_the_start_is_its_callers_to_send_again() {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
+    async fn command_with_stale_deadline_is_not_retried_by_node() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
         // With a lease time goes on.
-        node.submit(open(1), deadline_after(SOON)).await.unwrap();
+        node.submit(open(1), deadline_after(TEST_TIMEOUT)).await.unwrap();
         let mut applied = node.applied();
-        let goes_on = applied.wait_for(|_| node.state().now() > LogTime(0));
-        tokio::time::timeout(SOON, goes_on).await.expect("time goes on").unwrap();
+        let time_advanced = applied.wait_for(|_| node.state().now() > LogTime(0));
+        tokio::time::timeout(TEST_TIMEOUT, time_advanced).await.expect("time goes on").unwrap();
         let late = codec::encode_command(&Command { principal: None, not_after: Some(LogTime(0)), operation: open(2) });
-        let told = |maybe_sent| node.parts.submit_again(&late, deadline_after(SOON), maybe_sent, false);
-        assert_eq!(told(false).await, Err(SubmitError::Behind));
-        assert_eq!(told(true).await, Err(SubmitError::FateUnknown), "an earlier send may have been in time");
+        let result_for =
+            |maybe_applied| node.instance.submit_encoded(&late, deadline_after(TEST_TIMEOUT), maybe_applied, false);
+        assert_eq!(result_for(false).await, Err(SubmitError::StaleDeadline));
+        assert_eq!(result_for(true).await, Err(SubmitError::OutcomeUnknown), "an earlier send may have been in time");
         assert!(node.state().session(LeaseId(2 << 64 | 1)).is_none(), "nothing was done");
         node.shutdown().await;
     }
 
     /// Seed 746 of the simulation: a release took effect, and its caller was told that its token is unknown.
     #[tokio::test]
-    async fn a_denial_of_a_second_send_says_nothing_of_the_first() {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
-        let denied = Outcome::Refused(Refusal::Denied(Denied::Unknown));
-        let now = deadline_after(SOON);
-        let command = node.parts.encode(None, open(1), now).unwrap();
-        let told = |maybe_sent| node.parts.judge(&command, Submitted::new(denied.clone(), maybe_sent), now);
-        assert!(matches!(told(false), Err(SubmitError::Denied(_))));
-        assert_eq!(told(true), Err(SubmitError::FateUnknown));
+    async fn denial_after_resend_is_unknown_outcome() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
+        let denied = Outcome::Refused(Rejection::Denied(DenialReason::Unknown));
+        let now = deadline_after(TEST_TIMEOUT);
+        let command = node.instance.encode(None, open(1), now).unwrap();
+        let result_for = |maybe_applied| {
+            node.instance.interpret_outcome(&command, SubmitOutcome::new(denied.clone(), maybe_applied), now)
+        };
+        assert!(matches!(result_for(false), Err(SubmitError::Denied(_))));
+        assert_eq!(result_for(true), Err(SubmitError::OutcomeUnknown));
         node.shutdown().await;
     }
 
     #[tokio::test]
-    async fn calls_count_from_the_latest_time_that_is_known() {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
-        let refused = Outcome::Refused(Refusal::TooLate { not_after: LogTime(0), now: LogTime(70_000) });
+    async fn not_after_is_based_on_latest_reported_log_time() {
+        let dir = TempDir::new().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
+        let rejection = Outcome::Refused(Rejection::TooLate { not_after: LogTime(0), now: LogTime(70_000) });
         let now = deadline_after(std::time::Duration::ZERO);
-        let refused = Submitted::Certain(refused);
-        assert_eq!(node.parts.judge(&Bytes::new(), refused.clone(), now), Ok(refused), "its call is over");
-        let command = codec::decode_command(&node.parts.encode(None, open(1), now).unwrap()).unwrap();
-        assert_eq!(command.not_after, Some(LogTime(70_000 + STEP_MS_MAX)));
+        let rejection = SubmitOutcome::Certain(rejection);
+        assert_eq!(
+            node.instance.interpret_outcome(&Bytes::new(), rejection.clone(), now),
+            Ok(rejection),
+            "its call is over"
+        );
+        let command = codec::decode_command(&node.instance.encode(None, open(1), now).unwrap()).unwrap();
+        assert_eq!(command.not_after, Some(LogTime(70_000 + LOG_TIME_STEP_MS_MAX)));
         node.shutdown().await;
     }
 }

@@ -7,82 +7,82 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::Parts;
+use super::RaftInstance;
 use crate::cluster::admission::Admission;
-use crate::cluster::bootstrap::{End, Formation};
-use crate::cluster::opening::Opening;
-use crate::cluster::removal_watch::Removal;
-use crate::cluster::remove::Departure;
-use crate::integrity::divergence::Detector;
-use crate::integrity::foreign_cluster::Lookout;
-use crate::integrity::log_conflict::Contradictions;
+use crate::cluster::bootstrap::{Bootstrap, BootstrapOutcome};
+use crate::cluster::grace_period::GracePeriodMonitor;
+use crate::cluster::removal_watch::RemovalWatcher;
+use crate::cluster::remove::NodeRemover;
+use crate::integrity::divergence::DivergenceDetector;
+use crate::integrity::foreign_cluster::ForeignClusterDetector;
+use crate::integrity::log_conflict::LogConflictDetector;
 use crate::integrity::retirement;
-use crate::integrity::rollback::Recall;
-use crate::leader::failover::{LeaderLoss, Watch};
+use crate::integrity::rollback::RollbackCheck;
+use crate::leader::failover::{FailoverHandle, LeaderMonitor};
 use crate::leader::priority;
 use crate::leader::probe::Prober;
 use crate::node::peer_service::PeerService;
 use crate::raft::membership;
-use crate::storage::marker::{self, Mark};
+use crate::storage::stop_marker::{self, StopMarker};
 use crate::types::StopReason;
 use crate::types::runtime::{spawn, spawn_blocking};
 
-impl Parts {
+impl RaftInstance {
     /// Answers peers for as long as the node runs.
     pub(super) fn serve_peers(self: &Arc<Self>, listener: Listener) {
-        let parts = Arc::downgrade(self);
-        let serving = self.peer_port.clone().serve(listener, self.life.clone());
+        let instance = Arc::downgrade(self);
+        let serving = self.peer_listener.clone().serve(listener, self.shutdown.clone());
         spawn(async move {
             if let Err(error) = serving.await
-                && let Some(parts) = parts.upgrade()
+                && let Some(instance) = instance.upgrade()
             {
-                parts.stop_with(StopReason::Fatal(format!("the peer server stopped: {error}")));
+                instance.stop_with(StopReason::Fatal(format!("the peer server stopped: {error}")));
             }
         });
     }
 
-    pub(super) fn departure(&self) -> Departure {
-        Departure { changes: Arc::clone(&self.changes), transport: Arc::clone(&self.transport) }
+    pub(super) fn node_remover(&self) -> NodeRemover {
+        NodeRemover { changes: Arc::clone(&self.membership_changer), transport: Arc::clone(&self.transport) }
     }
 
     /// What answers peers under the present Raft id.
     pub(super) fn peer_service(&self) -> PeerService {
-        let watch = Watch {
+        let monitor = LeaderMonitor {
             raft: self.raft.clone(),
             leadership: Arc::clone(&self.leadership),
             transport: Arc::clone(&self.transport),
-            heartbeat: self.options.tuning.heartbeat,
+            heartbeat_interval: self.options.tuning.heartbeat,
         };
         let admission = Admission {
-            changes: Arc::clone(&self.changes),
+            changes: Arc::clone(&self.membership_changer),
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
         };
-        let departure = self.departure();
+        let remover = self.node_remover();
         PeerService {
             raft: self.raft.clone(),
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             leadership: Arc::clone(&self.leadership),
-            quorum: Arc::clone(&self.quorum),
-            leader_loss: LeaderLoss::start(watch, self.stop.clone()),
+            quorum_checker: Arc::clone(&self.quorum_checker),
+            failover: FailoverHandle::start(monitor, self.stop.clone()),
             proposer: self.proposer.clone(),
             admission,
-            departure,
+            remover,
             transport: Arc::clone(&self.transport),
             network: Arc::clone(&self.network),
             snapshots: Arc::clone(&self.snapshots),
-            receiving: Arc::default(),
-            retired: self.retired.clone(),
+            snapshot_lock: Arc::default(),
+            replaced_reason: self.replaced_reason.clone(),
             log: self.log.clone(),
-            debt: Arc::clone(&self.debt),
-            contradictions: Contradictions::new(
+            rollback_guard: Arc::clone(&self.rollback_guard),
+            log_conflicts: LogConflictDetector::new(
                 self.raft.clone(),
                 Arc::clone(&self.published),
                 self.log.clone(),
                 Arc::clone(&self.transport),
-                self.outrun.clone(),
+                self.conflict_reason.clone(),
             ),
             client_address: self.options.client_address.clone(),
             leader_priority: self.options.leader_priority,
@@ -92,100 +92,118 @@ impl Parts {
 
     /// Starts the tasks that find the cluster and its changes, write checkpoints and snapshots, bound the log, compare
     /// tables, and notice when openraft has stopped.
-    pub(super) fn watch_over(self: &Arc<Self>) {
-        let links = [self.probe_peers(), self.follow_leader_priorities()];
-        let parts = Arc::clone(self);
-        let fatal = move |error| parts.stop_with(StopReason::Fatal(error));
+    pub(super) fn spawn_tasks(self: &Arc<Self>) {
+        let links = [self.spawn_prober(), self.spawn_leader_priority_task()];
+        let instance = Arc::clone(self);
+        let fatal = move |error| instance.stop_with(StopReason::Fatal(error));
         let checkpoints = self.checkpointer.run(self.options.tuning.checkpoint_interval, self.stop.clone(), fatal);
 
-        let formation = Formation {
+        let bootstrap = Bootstrap {
             raft: self.raft.clone(),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
             options: self.options.clone(),
-            founding: self.founding.clone(),
+            bootstrap_command: self.bootstrap_command.clone(),
             published: Arc::clone(&self.published),
-            since: self.options.clock.monotonic(),
-            standing: Arc::clone(&self.standing),
+            started_at: self.options.clock.monotonic(),
+            membership_state: Arc::clone(&self.membership_state),
         };
-        let parts = Arc::clone(self);
-        let forming = spawn(async move {
-            match formation.run(parts.stop.clone()).await {
-                End::Member => {}
-                End::Refused(reason) => parts.stop_with(reason),
-                End::OtherId => {
-                    if let Err(error) = Box::pin(parts.succeed()).await {
-                        parts.stop_with(StopReason::Fatal(error.to_string()));
+        let instance = Arc::clone(self);
+        let bootstrap_task = spawn(async move {
+            match bootstrap.run(instance.stop.clone()).await {
+                BootstrapOutcome::Member => {}
+                BootstrapOutcome::Rejected(reason) => instance.stop_with(reason),
+                BootstrapOutcome::RaftIdChanged => {
+                    if let Err(error) = Box::pin(instance.restart_with_new_id()).await {
+                        instance.stop_with(StopReason::Fatal(error.to_string()));
                     }
                 }
             }
         });
 
-        let removal = Removal {
+        let removal = RemovalWatcher {
             raft: self.raft.clone(),
             leadership: Arc::clone(&self.leadership),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
             clock: self.options.clock.clone(),
         };
-        let parts = Arc::clone(self);
-        let noticing = spawn(async move {
-            if let Some(why) = removal.run(parts.stop.clone()).await {
-                parts.stop_with(StopReason::Identity(why));
+        let instance = Arc::clone(self);
+        let removal_task = spawn(async move {
+            if let Some(message) = removal.run(instance.stop.clone()).await {
+                instance.stop_with(StopReason::Identity(message));
             }
         });
-        let parts = Arc::clone(self);
-        let searching = self.spawn_until_stopped(async move {
-            parts.transport.book.search(|| membership::peers(&parts.raft), &parts.transport).await
+        let instance = Arc::clone(self);
+        let address_search_task = self.spawn_until_stopped(async move {
+            instance.transport.address_book.search(|| membership::peers(&instance.raft), &instance.transport).await
         });
-        let parts = Arc::clone(self);
-        let tending = self.spawn_until_stopped(async move { parts.changes.tend().await });
+        let instance = Arc::clone(self);
+        let membership_task = self.spawn_until_stopped(async move { instance.membership_changer.run().await });
 
-        let parts = Arc::clone(self);
-        let explaining = self.spawn_until_stopped(async move { parts.note_silence().await });
+        let instance = Arc::clone(self);
+        let quorum_loss_task = self.spawn_until_stopped(async move { instance.monitor_quorum_loss().await });
 
-        let parts = Arc::clone(self);
-        let watching = spawn(async move {
+        let instance = Arc::clone(self);
+        let raft_exit_task = spawn(async move {
             // These metrics end with openraft, as all do, and they change seldom. Those that tell why it stopped change
             // with every entry.
-            let mut raft = parts.raft.server_metrics();
+            let mut raft = instance.raft.server_metrics();
             loop {
                 tokio::select! {
                     biased;
-                    () = parts.stop.cancelled() => return,
+                    () = instance.stop.cancelled() => return,
                     changed = raft.changed() => if changed.is_err() { break },
                 }
             }
-            let failed = parts.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+            let failed = instance.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
             let fatal =
                 || StopReason::Fatal(format!("raft has stopped: {}", failed.as_deref().unwrap_or("it panicked")));
-            let above = parts.published.level.refused().map(|refused| StopReason::Level(refused.to_string()));
-            parts.stop_with(above.unwrap_or_else(fatal));
+            let level_error = instance
+                .published
+                .level_guard
+                .first_rejection()
+                .map(|rejected| StopReason::UnsupportedLevel(rejected.to_string()));
+            instance.stop_with(level_error.unwrap_or_else(fatal));
         });
 
-        let parts = Arc::clone(self);
-        let renewing = spawn(async move {
-            let wanted = || parts.stop.run_until_cancelled(parts.snapshots.wanted.notified());
+        let instance = Arc::clone(self);
+        let snapshot_task = spawn(async move {
+            let wanted = || instance.stop.run_until_cancelled(instance.snapshots.requested.notified());
             while wanted().await.is_some() {
                 // This fails only once openraft has stopped.
-                let _ = parts.raft.trigger().snapshot().await;
+                let _ = instance.raft.trigger().snapshot().await;
             }
         });
-        let parts = Arc::clone(self);
-        let shortening = self.spawn_until_stopped(async move { parts.bound_log().await });
-        let opening = Opening {
+        let instance = Arc::clone(self);
+        let compaction_task = self.spawn_until_stopped(async move { instance.run_log_compaction().await });
+        let grace_period_task = GracePeriodMonitor {
             raft: self.raft.clone(),
             published: Arc::clone(&self.published),
-            changes: Arc::clone(&self.changes),
+            changes: Arc::clone(&self.membership_changer),
             proposer: self.proposer.clone(),
             transport: Arc::clone(&self.transport),
         };
-        let opening = self.spawn_until_stopped(opening.run());
-        let telling = retirement::tell(Arc::clone(&self.published), Arc::clone(&self.transport));
-        let telling = self.spawn_until_stopped(telling);
-        let cluster = [forming, noticing, searching, tending, explaining, opening, telling];
-        let others = [self.look_for_strangers(), self.heed_successor(), self.heed_majority(), self.recall()];
-        let data = [checkpoints, watching, renewing, shortening, self.compare_states()];
+        let grace_period_task = self.spawn_until_stopped(grace_period_task.run());
+        let retirement_task =
+            retirement::notify_replaced_clusters(Arc::clone(&self.published), Arc::clone(&self.transport));
+        let retirement_task = self.spawn_until_stopped(retirement_task);
+        let cluster = [
+            bootstrap_task,
+            removal_task,
+            address_search_task,
+            membership_task,
+            quorum_loss_task,
+            grace_period_task,
+            retirement_task,
+        ];
+        let others = [
+            self.spawn_foreign_cluster_detector(),
+            self.stop_on_cluster_replaced(),
+            self.stop_on_log_conflict(),
+            self.spawn_rollback_check(),
+        ];
+        let data = [checkpoints, raft_exit_task, snapshot_task, compaction_task, self.spawn_divergence_detector()];
         self.tasks.lock().extend(links.into_iter().chain(cluster).chain(others).chain(data));
     }
 
@@ -197,7 +215,7 @@ impl Parts {
         })
     }
 
-    fn probe_peers(&self) -> JoinHandle<()> {
+    fn spawn_prober(&self) -> JoinHandle<()> {
         let prober = Prober {
             raft: self.raft.clone(),
             published: Arc::clone(&self.published),
@@ -208,83 +226,84 @@ impl Parts {
         self.spawn_until_stopped(async move { prober.run().await })
     }
 
-    fn follow_leader_priorities(&self) -> JoinHandle<()> {
+    fn spawn_leader_priority_task(&self) -> JoinHandle<()> {
         self.spawn_until_stopped(priority::run(Arc::clone(&self.leadership), self.options.leader_priority))
     }
 
     /// Finds nodes of other clusters where this one is expected, or the cluster that took its place.
-    fn look_for_strangers(&self) -> JoinHandle<()> {
-        let lookout = Lookout {
+    fn spawn_foreign_cluster_detector(&self) -> JoinHandle<()> {
+        let detector = ForeignClusterDetector {
             raft: self.raft.clone(),
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
             data_dir: self.options.data_dir.clone(),
-            strangers: Arc::clone(&self.strangers),
-            retired: self.retired.clone(),
+            foreign_nodes: Arc::clone(&self.foreign_nodes),
+            replaced_reason: self.replaced_reason.clone(),
         };
-        self.spawn_until_stopped(lookout.run())
+        self.spawn_until_stopped(detector.run())
     }
 
     /// Compares the tables of this node with those of its peers, and stops this node if its own are wrong.
-    fn compare_states(self: &Arc<Self>) -> JoinHandle<()> {
+    fn spawn_divergence_detector(self: &Arc<Self>) -> JoinHandle<()> {
         let (raft, published) = (self.raft.clone(), Arc::clone(&self.published));
-        let detector = Detector::new(raft, published, Arc::clone(&self.transport), Arc::clone(&self.comparisons));
-        let parts = Arc::clone(self);
+        let detector =
+            DivergenceDetector::new(raft, published, Arc::clone(&self.transport), Arc::clone(&self.divergence_stats));
+        let instance = Arc::clone(self);
         spawn(async move {
-            let Some(why) = detector.run(parts.stop.clone()).await else { return };
-            tracing::error!(node_id = parts.options.node_id, "{why}");
-            parts.give_up(Mark::Diverged, &why).await;
-            parts.stop_with(StopReason::Diverged(why));
+            let Some(message) = detector.run(instance.stop.clone()).await else { return };
+            tracing::error!(node_id = instance.options.node_id, "{message}");
+            instance.mark_unusable(StopMarker::Diverged, &message).await;
+            instance.stop_with(StopReason::Diverged(message));
         })
     }
 
     /// Stops this node once a node of another cluster says that it took the place of this one's.
-    fn heed_successor(self: &Arc<Self>) -> JoinHandle<()> {
-        self.heed(self.retired.subscribe(), Mark::Retired, StopReason::Identity)
+    fn stop_on_cluster_replaced(self: &Arc<Self>) -> JoinHandle<()> {
+        self.stop_on_signal(self.replaced_reason.subscribe(), StopMarker::Retired, StopReason::Identity)
     }
 
     /// Stops this node once the cluster has gone on without the last entries that it has applied.
-    fn heed_majority(self: &Arc<Self>) -> JoinHandle<()> {
-        self.heed(self.outrun.subscribe(), Mark::Outrun, StopReason::Outrun)
+    fn stop_on_log_conflict(self: &Arc<Self>) -> JoinHandle<()> {
+        self.stop_on_signal(self.conflict_reason.subscribe(), StopMarker::LogConflict, StopReason::LogConflict)
     }
 
     /// Marks the data folder and stops this node once `cause` is set.
-    fn heed(
+    fn stop_on_signal(
         self: &Arc<Self>,
         mut cause: watch::Receiver<Option<String>>,
-        mark: Mark,
+        stop_marker: StopMarker,
         reason: fn(String) -> StopReason,
     ) -> JoinHandle<()> {
-        let parts = Arc::clone(self);
+        let instance = Arc::clone(self);
         spawn(async move {
-            let why = match parts.stop.run_until_cancelled(cause.wait_for(Option::is_some)).await {
-                Some(Ok(why)) => why.clone().unwrap_or_default(),
+            let message = match instance.stop.run_until_cancelled(cause.wait_for(Option::is_some)).await {
+                Some(Ok(message)) => message.clone().unwrap_or_default(),
                 _ => return,
             };
-            parts.give_up(mark, &why).await;
-            parts.stop_with(reason(why));
+            instance.mark_unusable(stop_marker, &message).await;
+            instance.stop_with(reason(message));
         })
     }
 
     /// Finds out whether this node has forgotten what it promised to others.
-    fn recall(&self) -> JoinHandle<()> {
-        let recall = Recall {
+    fn spawn_rollback_check(&self) -> JoinHandle<()> {
+        let check = RollbackCheck {
             raft: self.raft.clone(),
             log: self.log.clone(),
             leadership: Arc::clone(&self.leadership),
             transport: Arc::clone(&self.transport),
-            debt: Arc::clone(&self.debt),
+            rollback_guard: Arc::clone(&self.rollback_guard),
         };
-        self.spawn_until_stopped(recall.run())
+        self.spawn_until_stopped(check.run())
     }
 
     /// Marks the data folder. This node answers nothing from here on. The process may end as soon as it hears the
     /// reason, so the mark comes before that.
-    async fn give_up(&self, mark: Mark, why: &str) {
-        self.life.cancel();
-        let (data_dir, text) = (self.options.data_dir.clone(), why.to_owned());
-        let error = match spawn_blocking(move || marker::leave(&data_dir, mark, &text)).await {
+    async fn mark_unusable(&self, stop_marker: StopMarker, message: &str) {
+        self.shutdown.cancel();
+        let (data_dir, text) = (self.options.data_dir.clone(), message.to_owned());
+        let error = match spawn_blocking(move || stop_marker::write(&data_dir, stop_marker, &text)).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),

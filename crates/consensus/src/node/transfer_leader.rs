@@ -4,30 +4,30 @@ use leasehold_proto::peer as pb;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Node, Parts};
-use crate::leader::transfer::{Initiator, hand_over_to};
-use crate::node::status::{NodeState, by_node};
-use crate::transport::Purpose;
-use crate::types::{Member, NodeId, ReadError, named, slot_of};
+use super::{Node, RaftInstance};
+use crate::leader::transfer::{TransferInitiator, transfer_leadership};
+use crate::node::status::{NodeState, dedup_by_node};
+use crate::transport::ConnectionPurpose;
+use crate::types::{Member, RaftId, ReadError, format_nodes, node_number};
 
 /// The most entries that the next leader may lack. While it takes them, nothing new is written.
-const LAG_MAX: u64 = 1_000;
+const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// What became of the leadership. Nodes are named by their numbers, as everywhere here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TransferredLeader {
+pub struct LeaderChange {
     /// The leader now.
     pub leader: u64,
     /// The leader before. It may be the same.
-    pub before: u64,
+    pub previous: u64,
 }
 
 /// Why the leadership was not transferred.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferLeaderError {
     /// No node has this number.
-    #[error("the cluster has no node {node}; its members are {}", named(.members))]
-    Unknown {
+    #[error("the cluster has no node {node}; its members are {}", format_nodes(.members))]
+    UnknownNode {
         /// The number that was asked for.
         node: u64,
         /// The numbers that there are.
@@ -35,22 +35,24 @@ pub enum TransferLeaderError {
     },
     /// There is no other member.
     #[error("the cluster has no other node that could become the leader")]
-    Single,
+    SingleNode,
     /// The node does not answer.
     #[error("node {node} is unreachable, so it cannot become the leader")]
-    Silent {
+    Unreachable {
         /// Its id.
         node: u64,
     },
     /// The node has no vote.
     #[error("node {node} is not a voter, so it cannot become the leader")]
-    NoVote {
+    NotVoter {
         /// Its id.
         node: u64,
     },
     /// The node has not caught up.
-    #[error("node {node} is {behind} entries behind the leader (maximum: {LAG_MAX}): wait until it has caught up")]
-    Behind {
+    #[error(
+        "node {node} is {behind} entries behind the leader (maximum: {LAG_ENTRIES_MAX}): wait until it has caught up"
+    )]
+    Lagging {
         /// Its id.
         node: u64,
         /// How many entries it lacks.
@@ -66,7 +68,7 @@ pub enum TransferLeaderError {
         leader: u64,
     },
     /// The node did not become the leader in time.
-    #[error("node {node} did not take over in time; {}", leading(*.leader))]
+    #[error("node {node} did not take over in time; {}", describe_leader(*.leader))]
     Failed {
         /// The node that was to lead.
         node: u64,
@@ -78,7 +80,7 @@ pub enum TransferLeaderError {
     Read(#[from] ReadError),
 }
 
-fn leading(leader: Option<u64>) -> String {
+fn describe_leader(leader: Option<u64>) -> String {
     leader.map_or_else(
         || "there is currently no known leader".to_owned(),
         |leader| format!("node {leader} is the leader"),
@@ -86,29 +88,29 @@ fn leading(leader: Option<u64>) -> String {
 }
 
 /// Chooses the next leader: `asked`, or the follower that has applied most.
-fn target(asked: Option<u64>, leader: u64, members: &[NodeState]) -> Result<u64, TransferLeaderError> {
-    if asked == Some(leader) {
+fn choose_successor(requested: Option<u64>, leader: u64, members: &[NodeState]) -> Result<u64, TransferLeaderError> {
+    if requested == Some(leader) {
         return Ok(leader);
     }
     let applied = members.iter().find(|member| member.id == leader).map_or(0, |leader| leader.applied);
-    let fits = |member: &NodeState| {
+    let check_eligible = |member: &NodeState| {
         let (node, behind) = (member.id, applied.saturating_sub(member.applied));
         match member {
-            _ if !member.up => Err(TransferLeaderError::Silent { node }),
-            _ if !member.is_voter => Err(TransferLeaderError::NoVote { node }),
-            _ if behind > LAG_MAX => Err(TransferLeaderError::Behind { node, behind }),
+            _ if !member.is_up => Err(TransferLeaderError::Unreachable { node }),
+            _ if !member.is_voter => Err(TransferLeaderError::NotVoter { node }),
+            _ if behind > LAG_ENTRIES_MAX => Err(TransferLeaderError::Lagging { node, behind }),
             _ => Ok(node),
         }
     };
-    if let Some(node) = asked {
+    if let Some(node) = requested {
         let unknown =
-            || TransferLeaderError::Unknown { node, members: members.iter().map(|member| member.id).collect() };
-        return fits(members.iter().find(|member| member.id == node).ok_or_else(unknown)?);
+            || TransferLeaderError::UnknownNode { node, members: members.iter().map(|member| member.id).collect() };
+        return check_eligible(members.iter().find(|member| member.id == node).ok_or_else(unknown)?);
     }
     // If none can lead, the error is about the one that is nearest to it.
     let followers = members.iter().filter(|member| member.id != leader);
-    let best = followers.max_by_key(|member| (member.up && member.is_voter, member.applied));
-    fits(best.ok_or(TransferLeaderError::Single)?)
+    let best = followers.max_by_key(|member| (member.is_up && member.is_voter, member.applied));
+    check_eligible(best.ok_or(TransferLeaderError::SingleNode)?)
 }
 
 impl Node {
@@ -118,46 +120,49 @@ impl Node {
         &self,
         to: Option<u64>,
         deadline: Instant,
-    ) -> Result<TransferredLeader, TransferLeaderError> {
+    ) -> Result<LeaderChange, TransferLeaderError> {
         // After this, the leader that this node knows does lead.
         self.read_barrier(deadline).await?;
-        let parts = self.parts();
-        let Some((leading, member)) = parts.leadership.target() else {
-            return Err(parts.unconfirmed().into());
+        let instance = self.instance();
+        let Some((leader_id, member)) = instance.leadership.current_leader() else {
+            return Err(instance.no_leader_read_error().into());
         };
-        let before = slot_of(leading);
-        let members = by_node(parts.ask_members().await);
-        let node = target(to, before, &members)?;
-        let successor = members.iter().find(|member| member.id == node).map(|member| member.member_id);
-        let Some(successor) = successor.filter(|_| node != before) else {
-            return Ok(TransferredLeader { leader: node, before });
+        let previous = node_number(leader_id);
+        let members = dedup_by_node(instance.query_members().await);
+        let node = choose_successor(to, previous, &members)?;
+        let successor = members.iter().find(|member| member.id == node).map(|member| member.raft_id);
+        let Some(successor) = successor.filter(|_| node != previous) else {
+            return Ok(LeaderChange { leader: node, previous });
         };
-        let asked = tokio::time::timeout_at(deadline, parts.ask_to_hand_over(leading, &member, successor)).await;
-        let leader = asked.unwrap_or(Ok(None))?.or_else(|| *parts.leadership.known().borrow()).map(slot_of);
+        let result = tokio::time::timeout_at(deadline, instance.request_transfer(leader_id, &member, successor)).await;
+        let leader =
+            result.unwrap_or(Ok(None))?.or_else(|| *instance.leadership.known_leader().borrow()).map(node_number);
         if leader == Some(node) {
-            tracing::info!(leader, before, "transferred leadership on request");
-            return Ok(TransferredLeader { leader: node, before });
+            tracing::info!(leader, before = previous, "transferred leadership on request");
+            return Ok(LeaderChange { leader: node, previous });
         }
         Err(TransferLeaderError::Failed { node, leader })
     }
 }
 
-impl Parts {
+impl RaftInstance {
     /// Tells `leader` to make `to` the leader. Returns who leads then, if that is known.
-    async fn ask_to_hand_over(
+    async fn request_transfer(
         &self,
-        leader: NodeId,
+        leader: RaftId,
         member: &Member,
-        to: NodeId,
-    ) -> Result<Option<NodeId>, TransferLeaderError> {
+        to: RaftId,
+    ) -> Result<Option<RaftId>, TransferLeaderError> {
         if leader == *self.raft.node_id() {
-            return Ok(hand_over_to(&self.leadership, Some(to), Initiator::Operator).await);
+            return Ok(transfer_leadership(&self.leadership, Some(to), TransferInitiator::Operator).await);
         }
-        let Ok(mut client) = self.transport.client_of(leader, member, Purpose::Control) else { return Ok(None) };
+        let Ok(mut client) = self.transport.member_client(leader, member, ConnectionPurpose::Control) else {
+            return Ok(None);
+        };
         let request = self.transport.request(leader, member, pb::HandOverRequest { to });
-        let leader = slot_of(leader);
+        let leader = node_number(leader);
         match client.hand_over(request).await {
-            Ok(answer) => Ok(answer.into_inner().leader),
+            Ok(response) => Ok(response.into_inner().leader),
             Err(status) if status.code() == Code::Unimplemented => Err(TransferLeaderError::Unsupported { leader }),
             Err(status) => {
                 tracing::warn!(leader, %status, "the leadership transfer request to the leader failed");
@@ -169,49 +174,52 @@ impl Parts {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{CancelAcquire, Cancelled, Operation, Outcome, RequestId};
+    use leasehold_state_machine::{CancelAcquire, CancelOutcome, Operation, Outcome, RequestId};
 
     use super::*;
-    use crate::node::status::node;
-    use crate::testing::{self, SOON};
+    use crate::node::status::test_node;
+    use crate::testing::{self, TEST_TIMEOUT};
     use crate::types::clock::deadline_after;
 
     fn member(id: u64, applied: u64) -> NodeState {
-        NodeState { applied, ..node(id, applied > 0) }
+        NodeState { applied, ..test_node(id, applied > 0) }
     }
 
     #[test]
-    fn the_best_follower_leads_next_unless_another_one_is_named() {
+    fn successor_defaults_to_most_up_to_date_follower() {
         let members = [member(1, 5_000), member(2, 4_800), member(3, 4_900)];
-        assert_eq!(target(None, 1, &members), Ok(3));
-        assert_eq!(target(Some(2), 1, &members), Ok(2));
-        assert_eq!(target(Some(1), 1, &members), Ok(1), "it leads already");
-        assert_eq!(target(Some(1), 1, &members[..1]), Ok(1));
+        assert_eq!(choose_successor(None, 1, &members), Ok(3));
+        assert_eq!(choose_successor(Some(2), 1, &members), Ok(2));
+        assert_eq!(choose_successor(Some(1), 1, &members), Ok(1), "it leads already");
+        assert_eq!(choose_successor(Some(1), 1, &members[..1]), Ok(1));
     }
 
     /// openraft takes no more entries once a transfer has begun, so this one must not begin.
     #[tokio::test]
-    async fn a_leader_whose_successor_does_not_take_the_last_entry_goes_on() {
-        let folder = tempfile::tempdir().unwrap();
-        let (node, _) = testing::start(folder.path()).await;
-        assert_eq!(hand_over_to(&node.parts.leadership, Some(2), Initiator::Operator).await, Some(1));
+    async fn leader_keeps_serving_if_successor_does_not_catch_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, _) = testing::start(dir.path()).await;
+        assert_eq!(transfer_leadership(&node.instance.leadership, Some(2), TransferInitiator::Operator).await, Some(1));
         let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
-        let outcome = node.submit(Operation::CancelAcquire(cancel), deadline_after(SOON)).await;
-        assert_eq!(outcome, Ok(Outcome::Cancelled(Cancelled::NotFound)));
+        let outcome = node.submit(Operation::CancelAcquire(cancel), deadline_after(TEST_TIMEOUT)).await;
+        assert_eq!(outcome, Ok(Outcome::Cancelled(CancelOutcome::NotFound)));
         node.shutdown().await;
     }
 
     #[test]
-    fn a_node_that_cannot_lead_is_refused_with_the_reason() {
+    fn ineligible_successor_is_rejected_with_reason() {
         let learner = NodeState { is_voter: false, ..member(4, 5_000) };
         let members = [member(1, 5_000), member(2, 0), member(3, 3_999), learner];
-        assert_eq!(target(Some(2), 1, &members), Err(TransferLeaderError::Silent { node: 2 }));
-        assert_eq!(target(Some(3), 1, &members), Err(TransferLeaderError::Behind { node: 3, behind: 1_001 }));
-        assert_eq!(target(Some(4), 1, &members), Err(TransferLeaderError::NoVote { node: 4 }));
-        assert_eq!(target(None, 1, &members), Err(TransferLeaderError::Behind { node: 3, behind: 1_001 }));
-        assert_eq!(target(None, 1, &members[..2]), Err(TransferLeaderError::Silent { node: 2 }));
-        assert_eq!(target(None, 1, &members[..1]), Err(TransferLeaderError::Single));
-        let unknown = target(Some(9), 1, &members[..2]).unwrap_err();
+        assert_eq!(choose_successor(Some(2), 1, &members), Err(TransferLeaderError::Unreachable { node: 2 }));
+        assert_eq!(
+            choose_successor(Some(3), 1, &members),
+            Err(TransferLeaderError::Lagging { node: 3, behind: 1_001 })
+        );
+        assert_eq!(choose_successor(Some(4), 1, &members), Err(TransferLeaderError::NotVoter { node: 4 }));
+        assert_eq!(choose_successor(None, 1, &members), Err(TransferLeaderError::Lagging { node: 3, behind: 1_001 }));
+        assert_eq!(choose_successor(None, 1, &members[..2]), Err(TransferLeaderError::Unreachable { node: 2 }));
+        assert_eq!(choose_successor(None, 1, &members[..1]), Err(TransferLeaderError::SingleNode));
+        let unknown = choose_successor(Some(9), 1, &members[..2]).unwrap_err();
         assert!(unknown.to_string().ends_with("has no node 9; its members are node 1, node 2"), "{unknown}");
     }
 }

@@ -16,9 +16,9 @@ const PURGE_BATCH: u64 = 256;
 /// How many commands may wait for the applier. Nearly all of them say to apply a range of entries. When the queue is
 /// full, openraft's core waits for room and answers neither votes nor heartbeats. So a follower that is behind with
 /// applying must never find it full.
-const APPLIES_QUEUED_MAX: u64 = 1 << 20;
+const APPLY_QUEUE_CAPACITY: u64 = 1 << 20;
 
-pub(crate) fn config(tuning: &Tuning) -> Result<Arc<Config>, StartError> {
+pub(crate) fn build_config(tuning: &Tuning) -> Result<Arc<Config>, StartError> {
     let election_max = millis(tuning.election_max);
     let config = Config {
         cluster_name: "leasehold".into(),
@@ -31,7 +31,7 @@ pub(crate) fn config(tuning: &Tuning) -> Result<Arc<Config>, StartError> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_entries),
         max_in_snapshot_log_to_keep: tuning.keep_entries,
         purge_batch_size: PURGE_BATCH,
-        state_machine_channel_size: Some(APPLIES_QUEUED_MAX),
+        state_machine_channel_size: Some(APPLY_QUEUE_CAPACITY),
         enable_pre_vote: Some(true),
         // With `true`, a restarted leader would go on under its old leader id, with a log time that it no longer knows.
         enable_leader_restore: Some(false),

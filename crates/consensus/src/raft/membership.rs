@@ -6,22 +6,22 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver as _;
 
 use crate::raft::Raft;
-use crate::types::{Member, NodeId, StoredMembership, slot_of};
+use crate::types::{Member, RaftId, StoredMembership, node_number};
 
 pub(crate) fn latest(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.server_metrics().borrow_watched().membership_config)
 }
 
 /// All voters and learners, including this node.
-pub(crate) fn members(raft: &Raft) -> Vec<(NodeId, Member)> {
+pub(crate) fn members(raft: &Raft) -> Vec<(RaftId, Member)> {
     latest(raft).nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
-pub(crate) fn voter_slots(raft: &Raft) -> BTreeSet<u64> {
-    latest(raft).voter_ids().map(slot_of).collect()
+pub(crate) fn voter_node_numbers(raft: &Raft) -> BTreeSet<u64> {
+    latest(raft).voter_ids().map(node_number).collect()
 }
 
 /// All voters and learners except this node.
-pub(crate) fn peers(raft: &Raft) -> Vec<(NodeId, Member)> {
+pub(crate) fn peers(raft: &Raft) -> Vec<(RaftId, Member)> {
     members(raft).into_iter().filter(|(id, _)| id != raft.node_id()).collect()
 }

@@ -10,28 +10,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// What this node says of its own memory, and what it knows of that of the others.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryStatus {
     is_full: AtomicBool,
     /// The number of a voter without memory for more locks. 0: none is known.
-    voter_without: AtomicU64,
+    out_of_memory_voter: AtomicU64,
 }
 
-impl Memory {
+impl MemoryStatus {
     /// Whether this node has no memory for more locks.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_own(&self, is_full: bool) {
+    pub(crate) fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    pub(crate) fn voter_without(&self) -> u64 {
-        self.voter_without.load(Ordering::Relaxed)
+    pub(crate) fn out_of_memory_voter(&self) -> u64 {
+        self.out_of_memory_voter.load(Ordering::Relaxed)
     }
 
     /// Notes what the leader has told, or what this node has found as the leader.
-    pub(crate) fn note_voter_without(&self, number: u64) {
-        self.voter_without.store(number, Ordering::Relaxed);
+    pub(crate) fn set_out_of_memory_voter(&self, node_number: u64) {
+        self.out_of_memory_voter.store(node_number, Ordering::Relaxed);
     }
 }

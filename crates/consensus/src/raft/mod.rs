@@ -7,7 +7,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod network;
-pub(crate) mod peer_times;
+pub(crate) mod peer_stats;
 
 use crate::apply::applier::Applier;
 use crate::types::TypeConfig;

@@ -34,19 +34,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::apply::commit_notices::Awaited;
-use crate::apply::snapshots::Snapshots;
-use crate::raft::acknowledgements::{Promise, Promises};
+use crate::apply::commit_notices::UrgentCommit;
+use crate::apply::snapshots::SnapshotStore;
+use crate::raft::acknowledgements::{Acknowledged, PeerAcks};
 use crate::raft::compat::late_ack::AckFences;
 use crate::raft::compat::open_backoff;
 use crate::raft::compat::open_backoff::OpenBackoff;
-use crate::raft::compat::stream_end::{AppendExchange, STORE_TIMEOUT};
-use crate::raft::heartbeats::Heartbeats;
-use crate::raft::memory::Memory;
-use crate::raft::peer_times::{LeaderTimes, PeerTimes};
-use crate::transport::{Client, HEARTBEATS_HEADER, Purpose, Transport, convert};
+use crate::raft::compat::stream_end::{AppendTracker, STORE_TIMEOUT};
+use crate::raft::heartbeats::HeartbeatStream;
+use crate::raft::memory::MemoryStatus;
+use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
+use crate::transport::{Client, ConnectionPurpose, HEARTBEATS_HEADER, Transport, convert};
 use crate::types::runtime::spawn_blocking;
-use crate::types::{Member, TypeConfig, Vote, slot_of};
+use crate::types::{Member, TypeConfig, Vote, node_number};
 
 /// The longest silence of a peer that owes answers, unless it still answers heartbeats. The disk of a busy follower is
 /// slower than a heartbeat.
@@ -59,49 +59,49 @@ const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// How many answers a stream gives before it may be cut off because its peer lags. So the peer makes some progress,
 /// even if the log is then no longer kept for it.
-const ANSWERS_BEFORE_CUT: u64 = 1_000;
+const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Creates the links that openraft requests, and holds the state that they share.
 pub(crate) struct Network {
     pub(crate) transport: Arc<Transport>,
-    pub(crate) snapshots: Arc<Snapshots>,
-    pub(crate) times: LeaderTimes,
-    pub(crate) memory: Memory,
-    pub(crate) promises: Promises,
+    pub(crate) snapshots: Arc<SnapshotStore>,
+    pub(crate) peer_stats: PeerStatsMap,
+    pub(crate) memory: MemoryStatus,
+    pub(crate) acks: PeerAcks,
     /// Sent with appends: this node is the leader, but has lost contact with a quorum.
-    pub(crate) is_alone: AtomicBool,
+    pub(crate) has_lost_quorum: AtomicBool,
     /// Sent with a leadership transfer: an operator requested it.
     pub(crate) is_manual_transfer: AtomicBool,
     ack_fences: AckFences,
-    awaited: Awaited,
-    heartbeat: Duration,
+    urgent_commit: UrgentCommit,
+    heartbeat_interval: Duration,
 }
 
 impl Network {
     pub(crate) fn new(
         transport: Arc<Transport>,
-        snapshots: Arc<Snapshots>,
-        awaited: Awaited,
-        heartbeat: Duration,
+        snapshots: Arc<SnapshotStore>,
+        urgent_commit: UrgentCommit,
+        heartbeat_interval: Duration,
     ) -> Arc<Self> {
-        let (times, memory, promises, is_alone, is_manual_transfer, ack_fences) = Default::default();
+        let (peer_stats, memory, acks, has_lost_quorum, is_manual_transfer, ack_fences) = Default::default();
         Arc::new(Self {
             transport,
             snapshots,
-            times,
+            peer_stats,
             memory,
-            promises,
-            is_alone,
+            acks,
+            has_lost_quorum,
             is_manual_transfer,
             ack_fences,
-            awaited,
-            heartbeat,
+            urgent_commit,
+            heartbeat_interval,
         })
     }
 
-    pub(crate) fn link(self: &Arc<Self>, target: u64, member: &Member, purpose: Purpose) -> PeerLink {
+    pub(crate) fn link(self: &Arc<Self>, target: u64, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, transport) = (Arc::clone(self), Arc::clone(&self.transport));
         PeerLink {
             network,
@@ -119,15 +119,15 @@ impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
     type Network = PeerLink;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Append)
+        self.link(target, node, ConnectionPurpose::Append)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Control)
+        self.link(target, node, ConnectionPurpose::Control)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Snapshot)
+        self.link(target, node, ConnectionPurpose::Snapshot)
     }
 }
 
@@ -137,76 +137,76 @@ pub(crate) struct PeerLink {
     transport: Arc<Transport>,
     target: u64,
     member: Member,
-    purpose: Purpose,
+    purpose: ConnectionPurpose,
     backoff: OpenBackoff,
-    heartbeats: Option<Heartbeats>,
+    heartbeats: Option<HeartbeatStream>,
 }
 
-pub(crate) fn unreachable(status: &Status) -> RPCError<TypeConfig> {
+pub(crate) fn unreachable_error(status: &Status) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(status))
 }
 
-pub(crate) fn broken(text: impl ToString) -> RPCError<TypeConfig> {
+pub(crate) fn network_error(text: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(text))
 }
 
 impl PeerLink {
-    pub(crate) fn times(&self) -> Arc<PeerTimes> {
-        self.network.times.of_peer(self.target)
+    pub(crate) fn stats(&self) -> Arc<PeerStats> {
+        self.network.peer_stats.for_peer(self.target)
     }
 
     /// Checks a snapshot file in which a peer found damage. If the damage is on this disk, and did not happen on the
     /// way, every peer would find it until the next snapshot.
-    async fn look_for_damage(&self, path: PathBuf) {
-        let looked = spawn_blocking(move || SnapshotFile::open(&path)).await;
-        let Ok(Err(error)) = looked else { return };
-        let is_damaged = match &error {
-            SnapshotError::Damaged { .. } => true,
+    async fn verify_snapshot(&self, path: PathBuf) {
+        let opened = spawn_blocking(move || SnapshotFile::open(&path)).await;
+        let Ok(Err(error)) = opened else { return };
+        let is_corrupt = match &error {
+            SnapshotError::Corrupt { .. } => true,
             SnapshotError::Io { source, .. } => Errno::from_io_error(source) == Some(Errno::IO),
             _ => false,
         };
-        if is_damaged {
+        if is_corrupt {
             tracing::error!(%error, "cannot send the local snapshot because it is corrupt: writing a new one");
-            self.network.snapshots.wanted.notify_one();
+            self.network.snapshots.requested.notify_one();
         }
     }
 
     fn client(&self) -> Result<Client, Status> {
-        self.transport.client_of(self.target, &self.member, self.purpose)
+        self.transport.member_client(self.target, &self.member, self.purpose)
     }
 
     /// Drops a connection that stopped answering.
-    fn forget(&self) {
-        self.transport.forget(&self.transport.book.address(self.target, &self.member), self.purpose);
-        self.transport.book.doubt(self.target);
+    fn drop_connection(&self) {
+        self.transport.drop_connection(&self.transport.address_book.address(self.target, &self.member), self.purpose);
+        self.transport.address_book.mark_suspect(self.target);
     }
 
-    fn refused(&self, status: &Status) -> RPCError<TypeConfig> {
-        if self.purpose == Purpose::Append {
+    fn handle_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
+        if self.purpose == ConnectionPurpose::Append {
             // After a stale name lookup, this connection may lead to another node. The search for the peer would not
             // notice, because it uses the control connection.
-            self.forget();
+            self.drop_connection();
         } else {
-            self.transport.book.doubt(self.target);
+            self.transport.address_book.mark_suspect(self.target);
         }
-        unreachable(status)
+        unreachable_error(status)
     }
 
     pub(crate) async fn open_append<S>(&self, requests: S) -> Rpc<tonic::Streaming<pb::AppendResponse>>
     where
         S: Stream<Item = pb::AppendRequest> + Send + 'static,
     {
-        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
         let mut request = self.transport.request(self.target, &self.member, requests);
-        if self.purpose == Purpose::Control {
+        if self.purpose == ConnectionPurpose::Control {
             request.metadata_mut().insert(HEARTBEATS_HEADER, MetadataValue::from_static("1"));
         }
         match tokio::time::timeout(self.transport.timing.call_timeout(APPEND_TIMEOUT), client.append(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.refused(&status)),
+            Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
-                self.forget();
-                Err(broken(format!("node {} did not open an append stream in time", slot_of(self.target))))
+                self.drop_connection();
+                Err(network_error(format!("node {} did not open an append stream in time", node_number(self.target))))
             }
         }
     }
@@ -223,18 +223,18 @@ impl PeerLink {
                     let sent = open.send(heartbeat).await;
                     (open, sent)
                 }
-                None => (Heartbeats::open(self, heartbeat).await?, Ok(())),
+                None => (HeartbeatStream::open(self, heartbeat).await?, Ok(())),
             };
             let result = match sent {
-                Ok(()) => heartbeats.answer().await,
+                Ok(()) => heartbeats.next_response().await,
                 Err(error) => Err(error),
             };
             if matches!(result, Err(RPCError::Network(_))) {
-                self.forget();
+                self.drop_connection();
             }
-            let go_on = matches!(result, Ok(Ok(_)));
+            let should_continue = matches!(result, Ok(Ok(_)));
             results.push(result);
-            if !go_on {
+            if !should_continue {
                 break;
             }
             self.heartbeats = Some(heartbeats);
@@ -252,29 +252,34 @@ impl PeerLink {
         pre_vote: bool,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
         let message = convert::vote_request_to_pb(&request, pre_vote);
         let message = self.transport.request(self.target, &self.member, message);
-        let within = self.vote_timeout(&option);
+        let timeout = self.vote_timeout(&option);
         failpoint!("peer_vote::send::before", pass);
-        match tokio::time::timeout(within, client.vote(message)).await {
+        match tokio::time::timeout(timeout, client.vote(message)).await {
             Ok(Ok(response)) => {
                 failpoint!("peer_vote::answer::after", pass);
                 let response = response.into_inner();
                 self.transport.clocks.record(self.target, response.unix_ms);
                 if response.granted && pre_vote {
                     // openraft chooses the term as soon as it has this response.
-                    self.transport.clocks.settle().await;
+                    self.transport.clocks.wait_for_readings().await;
                 }
                 if response.granted && !pre_vote {
-                    self.network.promises.note(self.target, Promise { to: request.vote.leader_id, last: None });
+                    self.network
+                        .acks
+                        .record(self.target, Acknowledged { leader_id: request.vote.leader_id, last_log_id: None });
                 }
-                convert::vote_response_from_pb(response).map_err(broken)
+                convert::vote_response_from_pb(response).map_err(network_error)
             }
-            Ok(Err(status)) => Err(self.refused(&status)),
+            Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
-                self.forget();
-                Err(broken(format!("node {} did not respond to a vote request in time", slot_of(self.target))))
+                self.drop_connection();
+                Err(network_error(format!(
+                    "node {} did not respond to a vote request in time",
+                    node_number(self.target)
+                )))
             }
         }
     }
@@ -289,8 +294,8 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
     {
-        let fence = self.network.ack_fences.of(self.target);
-        if self.purpose == Purpose::Control {
+        let fence = self.network.ack_fences.for_peer(self.target);
+        if self.purpose == ConnectionPurpose::Control {
             return Box::pin(async move {
                 let results = self.send_heartbeats(input).await?;
                 fence.observe(&results).await;
@@ -300,34 +305,38 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
         }
         Box::pin(async move {
             self.backoff.wait().await;
-            let acks = fence.filter().await;
-            let exchange = AppendExchange::new(self.times(), STORE_TIMEOUT);
+            let acks = fence.into_filter().await;
+            let tracker = AppendTracker::new(self.stats(), STORE_TIMEOUT);
             let input = Arc::clone(&self.transport.timing).scope_stream(input);
-            let requests = self.network.awaited.gather(input, self.network.heartbeat);
-            let opened = self.open_append(exchange.requests(requests, Arc::clone(&self.network))).await;
+            let requests = self.network.urgent_commit.coalesce(input, self.network.heartbeat_interval);
+            let opened = self.open_append(tracker.track_requests(requests, Arc::clone(&self.network))).await;
             self.backoff.record(opened.is_ok());
-            let answers = opened?;
+            let responses = opened?;
             let this: &'s Self = self;
-            let results = stream::unfold(Some((answers, exchange, 0)), move |open| async move {
-                let (mut answers, exchange, answered) = open?;
-                let mut result = exchange.next(&mut answers).await?;
+            let results = stream::unfold(Some((responses, tracker, 0)), move |open| async move {
+                let (mut responses, tracker, response_count) = open?;
+                let mut result = tracker.next_response(&mut responses).await?;
                 if matches!(result, Err(RPCError::Network(_))) {
-                    this.forget();
+                    this.drop_connection();
                 }
                 if let Ok(Ok(Some(matching))) = &result {
-                    if let Some(to) = exchange.leader() {
-                        this.network.promises.note(this.target, Promise { to, last: Some(*matching) });
+                    if let Some(leader_id) = tracker.leader() {
+                        this.network.acks.record(this.target, Acknowledged { leader_id, last_log_id: Some(*matching) });
                     }
                     let transfers = &this.network.snapshots.transfers;
-                    transfers.note_matching(this.target, matching.index);
-                    if answered >= ANSWERS_BEFORE_CUT && transfers.is_left_behind(this.target, matching.index) {
-                        let text =
-                            format!("node {} cannot keep up with the log: it needs a snapshot", slot_of(this.target));
-                        result = Err(broken(text));
+                    transfers.record_matching(this.target, matching.index);
+                    if response_count >= RESPONSES_BEFORE_ABORT_MIN
+                        && transfers.needs_snapshot(this.target, matching.index)
+                    {
+                        let text = format!(
+                            "node {} cannot keep up with the log: it needs a snapshot",
+                            node_number(this.target)
+                        );
+                        result = Err(network_error(text));
                     }
                 }
-                let go_on = matches!(result, Ok(Ok(_)));
-                Some((result, go_on.then_some((answers, exchange, answered + 1))))
+                let should_continue = matches!(result, Ok(Ok(_)));
+                Some((result, should_continue.then_some((responses, tracker, response_count + 1))))
             });
             let results: BoxStream<'s, _> = Box::pin(acks.apply(results));
             Ok(results)
@@ -357,7 +366,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
         let message = pb::TransferLeaderRequest {
             from: Some(convert::vote_to_pb(*request.from_leader())),
             to: *request.to_node_id(),
@@ -367,8 +376,11 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         let message = self.transport.request(self.target, &self.member, message);
         match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
-            Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(broken(format!("leadership transfer request to node {} timed out", slot_of(self.target)))),
+            Ok(Err(status)) => Err(unreachable_error(&status)),
+            Err(_) => Err(network_error(format!(
+                "leadership transfer request to node {} timed out",
+                node_number(self.target)
+            ))),
         }
     }
 }
@@ -383,24 +395,24 @@ impl NetSnapshot<TypeConfig> for PeerLink {
         cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client().map_err(|status| unreachable(&status))?;
+        let mut client = self.client().map_err(|status| unreachable_error(&status))?;
         let file = snapshot.snapshot;
         let path = file.path.clone();
-        let last = file.head.last.map_or(0, |id| id.index);
+        let last = file.header.last_entry.map_or(0, |id| id.index);
         failpoint!("peer_snapshot::send::before", pass);
-        let head = pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote)) };
-        let (send, receive) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let request = self.transport.request(self.target, &self.member, ReceiverStream::new(receive));
+        let header = pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote)) };
+        let (sender, receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
+        let request = self.transport.request(self.target, &self.member, ReceiverStream::new(receiver));
         let install = async {
-            let sending = send_chunks(file, head, send);
+            let sending = send_chunks(file, header, sender);
             let (sent, answer) = tokio::join!(sending, client.install_snapshot(request));
             if answer.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
-                self.look_for_damage(path).await;
+                self.verify_snapshot(path).await;
             }
-            let response = answer.map_err(|status| unreachable(&status))?.into_inner();
+            let response = answer.map_err(|status| unreachable_error(&status))?.into_inner();
             sent?;
             failpoint!("peer_snapshot::answer::after", pass);
-            let vote = convert::vote_from_pb(response.vote).map_err(broken)?;
+            let vote = convert::vote_from_pb(response.vote).map_err(network_error)?;
             Ok(SnapshotResponse::new(vote))
         };
         let transfer = self.network.snapshots.transfers.begin();
@@ -408,38 +420,38 @@ impl NetSnapshot<TypeConfig> for PeerLink {
         let result = tokio::select! {
             result = tokio::time::timeout(option.hard_ttl(), install) => match result {
                 Ok(result) => result.map_err(|error: RPCError<TypeConfig>| error.into()),
-                Err(_) => Err(broken("the snapshot was not installed in time").into()),
+                Err(_) => Err(network_error("the snapshot was not installed in time").into()),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
         };
         if result.is_ok() {
-            transfer.arrived(self.target, last);
+            transfer.complete(self.target, last);
         }
         result
     }
 }
 
-type Chunks = mpsc::Sender<pb::SnapshotChunk>;
+type ChunkSender = mpsc::Sender<pb::SnapshotChunk>;
 
 /// Reads the file in chunks, a few ahead, never the whole of it in memory.
-async fn send_chunks(file: SnapshotFile, head: pb::SnapshotHead, send: Chunks) -> Rpc<()> {
+async fn send_chunks(file: SnapshotFile, header: pb::SnapshotHead, sender: ChunkSender) -> Rpc<()> {
     let part = |part| pb::SnapshotChunk { part: Some(part) };
-    let closed = |_| broken("the peer closed the snapshot stream");
-    send.send(part(pb::snapshot_chunk::Part::Head(head))).await.map_err(closed)?;
-    let mut source = spawn_blocking(move || file.reader()).await.map_err(broken)?.map_err(broken)?;
+    let closed = |_| network_error("the peer closed the snapshot stream");
+    sender.send(part(pb::snapshot_chunk::Part::Head(header))).await.map_err(closed)?;
+    let mut source = spawn_blocking(move || file.open_reader()).await.map_err(network_error)?.map_err(network_error)?;
     loop {
         let read = spawn_blocking(move || {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             let read = source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
             read.map(|_| (source, chunk))
         });
-        let (rest, chunk) = read.await.map_err(broken)?.map_err(broken)?;
+        let (rest, chunk) = read.await.map_err(network_error)?.map_err(network_error)?;
         source = rest;
         if chunk.is_empty() {
             return Ok(());
         }
         failpoint!("peer_snapshot::chunk::before", pass);
-        let sending = send.send(part(pb::snapshot_chunk::Part::Data(Bytes::from(chunk))));
-        tokio::time::timeout(CHUNK_TIMEOUT, sending).await.map_err(broken)?.map_err(closed)?;
+        let sending = sender.send(part(pb::snapshot_chunk::Part::Data(Bytes::from(chunk))));
+        tokio::time::timeout(CHUNK_TIMEOUT, sending).await.map_err(network_error)?.map_err(closed)?;
     }
 }

@@ -6,20 +6,20 @@ use std::{fmt, io};
 
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 
-use crate::storage::log::{MarkBytes, Wal, open_mark, open_wal};
+use crate::storage::log::{MarkerStorage, Wal, open_mark, open_wal};
 
 /// Opens what log and checkpoint are kept on. Everything in it blocks.
 pub trait Backend: Send + Sync + 'static {
     /// Opens the write-ahead log in this folder, or makes an empty one.
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>>;
     /// Opens the mark, or makes an empty one.
-    fn open_mark(&self, path: &Path) -> io::Result<Box<dyn MarkBytes>>;
+    fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>>;
     /// Opens the checkpoint in this folder, or makes an empty one.
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError>;
     /// Removes a checkpoint that cannot be used.
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()>;
     /// Forgets what it keeps outside of the data folder, because the node begins anew.
-    fn set_aside(&self) -> io::Result<()> {
+    fn move_aside(&self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -32,7 +32,7 @@ impl Storage {
     /// Files of the operating system.
     #[must_use]
     pub fn files() -> Self {
-        Self(Arc::new(Files))
+        Self(Arc::new(FileBackend))
     }
 
     /// Another backend.
@@ -54,14 +54,14 @@ impl fmt::Debug for Storage {
     }
 }
 
-struct Files;
+struct FileBackend;
 
-impl Backend for Files {
+impl Backend for FileBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
         open_wal(dir)
     }
 
-    fn open_mark(&self, path: &Path) -> io::Result<Box<dyn MarkBytes>> {
+    fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
         open_mark(path)
     }
 

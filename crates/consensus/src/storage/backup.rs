@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, Replaced, Role, StateMachine, TokenHash,
+    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, StateMachine, TokenHash,
 };
 use serde::{Deserialize, Serialize};
 
 /// What every backup begins with.
-const HEAD: &str = "# Backup of a Leasehold cluster";
-const CHECKSUM: &str = "\n# Checksum ";
+const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
+const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// Raise it with each new section, because an older build would leave that out.
 const FORMAT: u32 = 1;
 
@@ -38,9 +38,9 @@ pub struct Backup {
     /// The limits that all namespaces share.
     pub limits: Limits,
     /// The limits that namespaces do not share.
-    pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
+    pub limit_overrides: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The clusters whose place it took.
-    pub replaced: Vec<Replaced>,
+    pub replaced: Vec<ReplacedCluster>,
     /// Who may do what. The times of the entries are not saved, and neither are passwords of config files.
     pub access: Vec<AccessEntry>,
     /// Whether nobody may do anything without a token.
@@ -55,19 +55,19 @@ pub enum BackupError {
     Empty,
     /// It is another file.
     #[error("not a Leasehold backup: create one with `leasehold cluster backup`")]
-    Foreign,
+    NotABackup,
     /// Its end is missing.
     #[error("this backup is truncated: use another copy")]
-    Cut,
+    Truncated,
     /// It is not as it was written.
     #[error("this backup was modified or is corrupt (checksum mismatch): use another copy")]
-    Damaged,
+    ChecksumMismatch,
     /// This build does not know its format.
     #[error(
         "this backup has format version {found}, but this build supports only versions up to {FORMAT}: restore it with \
          the Leasehold release that created it"
     )]
-    Newer {
+    UnsupportedVersion {
         /// Its format.
         found: u32,
     },
@@ -79,7 +79,7 @@ pub enum BackupError {
 /// The text without its first and its last line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Content {
+struct BackupFile {
     format: u32,
     cluster: String,
     /// For people.
@@ -96,15 +96,15 @@ struct Content {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     namespaces: BTreeMap<String, BTreeMap<String, u64>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    replaced: Vec<Lost>,
+    replaced: Vec<SavedReplacedCluster>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    access: Vec<Caller>,
+    access: Vec<SavedPrincipal>,
 }
 
 /// An entry of [`Backup::access`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Caller {
+struct SavedPrincipal {
     name: String,
     role: Role,
     namespaces: Vec<String>,
@@ -118,21 +118,21 @@ struct Caller {
 /// A cluster of [`Backup::replaced`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Lost {
+struct SavedReplacedCluster {
     cluster: String,
     addresses: Vec<String>,
 }
 
 /// What is read first, because a newer format may have more.
 #[derive(Deserialize)]
-struct Format {
+struct VersionProbe {
     format: u32,
 }
 
 impl Backup {
     /// What is to be saved of these tables, whose longest lease is known. `addresses` are all that nodes have had. None
     /// before the cluster is founded.
-    pub(crate) fn of(
+    pub(crate) fn from_state(
         state: &StateMachine,
         longest_lease_ms: u64,
         time: Duration,
@@ -140,7 +140,7 @@ impl Backup {
         addresses: Vec<String>,
     ) -> Option<Self> {
         // In its quiet time the cluster has no leases, but those of the cluster before it may still count.
-        let longest_lease_ms = longest_lease_ms.max(state.quiet_left_ms().unwrap_or(0));
+        let longest_lease_ms = longest_lease_ms.max(state.grace_period_left_ms().unwrap_or(0));
         let is_other = |address: &String| !members.values().any(|member| member == address);
         // A password could be guessed from its hash, and each node registers its passwords again when it starts.
         let saved = state.access_entries().filter(|entry| entry.password_hash().is_none() || entry.tokens.len() > 1);
@@ -149,34 +149,36 @@ impl Backup {
             cluster: state.cluster()?,
             time: time.as_secs(),
             level: state.level(),
-            next_number: state.next_number(),
+            next_number: state.highest_counter(),
             longest_lease_ms,
             members,
             limits: state.cluster_limits().clone(),
-            own_limits: state.all_own_limits(),
-            replaced: state.replaced().to_vec(),
+            limit_overrides: state.all_limit_overrides(),
+            replaced: state.replaced_clusters().to_vec(),
             access: saved.map(|entry| AccessEntry { since: LogTime(0), ..entry.clone() }).collect(),
-            access_required: state.access_required(),
+            access_required: state.is_token_required(),
         })
     }
 
     /// When it was saved, for people.
     #[must_use]
-    pub fn made(&self) -> String {
+    pub fn created_at(&self) -> String {
         humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(self.time)).to_string()
     }
 
     /// The longest time that a lease may last without a renewal.
     #[must_use]
     pub fn ttl_max(&self) -> Duration {
-        let own = self.own_limits.values().filter_map(|own| own.get(&Limit::TtlMsMax)).copied();
-        Duration::from_millis(own.chain([self.limits.ttl_ms_max, self.longest_lease_ms]).max().unwrap_or_default())
+        let overrides = self.limit_overrides.values().filter_map(|overrides| overrides.get(&Limit::TtlMsMax)).copied();
+        Duration::from_millis(
+            overrides.chain([self.limits.ttl_ms_max, self.longest_lease_ms]).max().unwrap_or_default(),
+        )
     }
 
     /// The clusters that a successor takes the place of, this one last.
     #[must_use]
-    pub fn lost(&self) -> Vec<Replaced> {
-        let this = Replaced { cluster: self.cluster, addresses: self.addresses().cloned().collect() };
+    pub fn lost_clusters(&self) -> Vec<ReplacedCluster> {
+        let this = ReplacedCluster { cluster: self.cluster, addresses: self.addresses().cloned().collect() };
         self.replaced.iter().cloned().chain([this]).collect()
     }
 
@@ -191,32 +193,35 @@ impl Backup {
         // Before there was `ChangeLimits`, a limit could have any value.
         let value = |limit: Limit, value: u64| value.clamp(limit.range().lowest, limit.range().highest);
         let named = |(limit, set): (Limit, u64)| (limit.name().to_owned(), value(limit, set));
-        let limits = Limit::ALL.into_iter().map(|limit| (limit, limit.of(&self.limits)));
-        let own = |(namespace, own): (&String, &BTreeMap<Limit, u64>)| {
-            (namespace.clone(), own.iter().map(|(limit, value)| named((*limit, *value))).collect())
+        let limits = Limit::ALL.into_iter().map(|limit| (limit, limit.get(&self.limits)));
+        let namespace_overrides = |(namespace, namespace_overrides): (&String, &BTreeMap<Limit, u64>)| {
+            (namespace.clone(), namespace_overrides.iter().map(|(limit, value)| named((*limit, *value))).collect())
         };
-        let lost = |one: &Replaced| Lost { cluster: one.cluster.to_string(), addresses: one.addresses.clone() };
+        let lost = |cluster_entry: &ReplacedCluster| SavedReplacedCluster {
+            cluster: cluster_entry.cluster.to_string(),
+            addresses: cluster_entry.addresses.clone(),
+        };
         // Builds that know only `members` look for the nodes of this cluster there, too.
-        let elsewhere = Replaced { cluster: self.cluster, addresses: self.other_addresses.clone() };
+        let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
-        let content = Content {
+        let content = BackupFile {
             format: FORMAT,
             cluster: self.cluster.to_string(),
-            made: self.made(),
+            made: self.created_at(),
             time: self.time,
             level: self.level,
             next_number: self.next_number,
             longest_lease_ms: self.longest_lease_ms,
             members: self.members.iter().map(|(node, address)| (node.to_string(), address.clone())).collect(),
             limits: limits.map(named).collect(),
-            namespaces: self.own_limits.iter().map(own).collect(),
+            namespaces: self.limit_overrides.iter().map(namespace_overrides).collect(),
             replaced: self.replaced.iter().chain(&elsewhere).map(lost).collect(),
-            access: self.access.iter().cloned().map(Caller::of).collect(),
+            access: self.access.iter().cloned().map(SavedPrincipal::from_entry).collect(),
             access_required: self.access_required,
         };
         let content = toml::to_string(&content).expect("numbers below 2^63, texts and maps of them are TOML");
-        let text = format!("{HEAD}: contains limits and principals, but no locks\n\n{}", content.trim_end());
-        format!("{text}{CHECKSUM}{:08x}\n", crc32fast::hash(text.as_bytes()))
+        let text = format!("{HEADER_PREFIX}: contains limits and principals, but no locks\n\n{}", content.trim_end());
+        format!("{text}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(text.as_bytes()))
     }
 
     /// Reads the text of a file.
@@ -226,58 +231,64 @@ impl Backup {
         if text.trim().is_empty() {
             return Err(BackupError::Empty);
         }
-        if !text.starts_with(HEAD) {
-            return Err(BackupError::Foreign);
+        if !text.starts_with(HEADER_PREFIX) {
+            return Err(BackupError::NotABackup);
         }
-        let (content, checksum) = text.trim_end().rsplit_once(CHECKSUM).ok_or(BackupError::Cut)?;
+        let (content, checksum) = text.trim_end().rsplit_once(CHECKSUM_PREFIX).ok_or(BackupError::Truncated)?;
         if checksum.len() < 8 {
-            return Err(BackupError::Cut);
+            return Err(BackupError::Truncated);
         }
         if u32::from_str_radix(checksum, 16) != Ok(crc32fast::hash(content.as_bytes())) {
-            return Err(BackupError::Damaged);
+            return Err(BackupError::ChecksumMismatch);
         }
         let malformed = |error: toml::de::Error| BackupError::Malformed(error.message().to_owned());
-        let Format { format } = toml::from_str(content).map_err(malformed)?;
+        let VersionProbe { format } = toml::from_str(content).map_err(malformed)?;
         if format > FORMAT {
-            return Err(BackupError::Newer { found: format });
+            return Err(BackupError::UnsupportedVersion { found: format });
         }
-        toml::from_str::<Content>(content).map_err(malformed)?.check().map_err(BackupError::Malformed)
+        toml::from_str::<BackupFile>(content).map_err(malformed)?.into_backup().map_err(BackupError::Malformed)
     }
 }
 
-impl Content {
-    fn check(self) -> Result<Backup, String> {
-        let limits_of =
-            |named: BTreeMap<String, u64>| named.into_iter().map(limit).collect::<Result<BTreeMap<_, _>, _>>();
+impl BackupFile {
+    fn into_backup(self) -> Result<Backup, String> {
+        let parse_limits =
+            |named: BTreeMap<String, u64>| named.into_iter().map(parse_limit).collect::<Result<BTreeMap<_, _>, _>>();
         let mut limits = Limits::default();
-        limits_of(self.limits)?.into_iter().for_each(|(limit, value)| limit.put(&mut limits, value));
-        let of_namespace = |(namespace, own)| Ok((namespace, limits_of(own)?));
+        parse_limits(self.limits)?.into_iter().for_each(|(limit, value)| limit.set(&mut limits, value));
+        let parse_namespace = |(namespace, own_cluster)| Ok((namespace, parse_limits(own_cluster)?));
         let member = |(node, address): (String, String)| {
             node.parse().map(|node| (node, address)).map_err(|_| format!("{node:?} is not a node ID"))
         };
-        let lost = |one: Lost| Ok(Replaced { cluster: cluster(&one.cluster)?, addresses: one.addresses });
-        let own = cluster(&self.cluster)?;
-        let replaced: Vec<Replaced> = self.replaced.into_iter().map(lost).collect::<Result<_, String>>()?;
-        let (elsewhere, replaced): (Vec<_>, Vec<_>) = replaced.into_iter().partition(|one| one.cluster == own);
+        let lost = |cluster_entry: SavedReplacedCluster| {
+            Ok(ReplacedCluster {
+                cluster: parse_cluster_id(&cluster_entry.cluster)?,
+                addresses: cluster_entry.addresses,
+            })
+        };
+        let own_cluster = parse_cluster_id(&self.cluster)?;
+        let replaced: Vec<ReplacedCluster> = self.replaced.into_iter().map(lost).collect::<Result<_, String>>()?;
+        let (elsewhere, replaced): (Vec<_>, Vec<_>) =
+            replaced.into_iter().partition(|cluster_entry| cluster_entry.cluster == own_cluster);
         Ok(Backup {
-            cluster: own,
-            other_addresses: elsewhere.into_iter().flat_map(|one| one.addresses).collect(),
+            cluster: own_cluster,
+            other_addresses: elsewhere.into_iter().flat_map(|cluster_entry| cluster_entry.addresses).collect(),
             time: self.time,
             level: self.level,
             next_number: self.next_number,
             longest_lease_ms: self.longest_lease_ms,
             members: self.members.into_iter().map(member).collect::<Result<_, _>>()?,
             limits,
-            own_limits: self.namespaces.into_iter().map(of_namespace).collect::<Result<_, String>>()?,
+            limit_overrides: self.namespaces.into_iter().map(parse_namespace).collect::<Result<_, String>>()?,
             replaced,
-            access: self.access.into_iter().map(Caller::into_entry).collect(),
+            access: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
             access_required: self.access_required,
         })
     }
 }
 
-impl Caller {
-    fn of(entry: AccessEntry) -> Self {
+impl SavedPrincipal {
+    fn from_entry(entry: AccessEntry) -> Self {
         let AccessEntry { name, role, namespaces, tokens, configured, since: _ } = entry;
         Self { name, role, namespaces, tokens, configured }
     }
@@ -288,11 +299,11 @@ impl Caller {
     }
 }
 
-fn cluster(text: &str) -> Result<ClusterId, String> {
+fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     u128::from_str_radix(text, 16).map(ClusterId).map_err(|_| format!("{text:?} is not a cluster ID"))
 }
 
-fn limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
+fn parse_limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
     let limit = Limit::ALL.into_iter().find(|limit| limit.name() == name);
     let limit = limit.ok_or_else(|| format!("unknown limit {name}"))?;
     let LimitRange { lowest, highest, .. } = limit.range();
@@ -311,7 +322,7 @@ mod tests {
             name: name.to_owned(),
             role: Role::Use,
             namespaces: vec!["billing*".to_owned()],
-            tokens: tokens.iter().map(|token| TokenHash::of(token)).collect(),
+            tokens: tokens.iter().map(|token| TokenHash::from_token(token)).collect(),
             configured: tokens.is_empty(),
             since: LogTime(0),
         }
@@ -327,29 +338,29 @@ mod tests {
             members: BTreeMap::from([(1, "10.0.0.1:7401".to_owned()), (12, "[::1]:7401".to_owned())]),
             other_addresses: vec!["10.0.0.9:7401".to_owned()],
             limits: Limits { leases_max: 77, ..Limits::default() },
-            own_limits: BTreeMap::from([(
+            limit_overrides: BTreeMap::from([(
                 "billing \"EU\"".to_owned(),
                 BTreeMap::from([(Limit::TtlMsMax, 172_800_000)]),
             )]),
-            replaced: vec![Replaced { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
+            replaced: vec![ReplacedCluster { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
             access: vec![entry("billing", &[b"new", b"old"]), entry("a revoked password", &[])],
             access_required: true,
         }
     }
 
     #[test]
-    fn it_is_read_as_it_was_written_and_people_can_read_it() {
+    fn backup_round_trips_as_readable_toml() {
         let text = backup().to_text();
         assert_eq!(Backup::parse(&text), Ok(backup()), "{text}");
         assert_eq!(Backup::parse(&text.replace('\n', "\r\n")), Ok(backup()));
-        for told in [
+        for expected in [
             "role = \"use\"",
             "access-required = true",
             "leases_max = 77",
             "1 = \"10.0.0.1:7401\"",
             "made = \"2026-12-22T13:43:20Z\"",
         ] {
-            assert!(text.contains(told), "{told} in {text}");
+            assert!(text.contains(expected), "{expected} in {text}");
         }
         assert_eq!(backup().ttl_max(), Duration::from_secs(172_800), "of the namespace");
         let older = Backup { longest_lease_ms: 259_200_000, ..backup() };
@@ -358,26 +369,26 @@ mod tests {
         let none = Backup { access: Vec::new(), access_required: false, ..backup() };
         assert!(!none.to_text().contains("access"));
         assert_eq!(Backup::parse(&none.to_text()), Ok(none));
-        let lost = backup().lost();
+        let lost = backup().lost_clusters();
         assert_eq!(lost.iter().map(|one| one.cluster.0).collect::<Vec<_>>(), [9, 0x5f]);
         assert_eq!(lost[1].addresses, ["10.0.0.1:7401", "[::1]:7401", "10.0.0.9:7401"], "wherever its nodes went");
     }
 
     #[test]
-    fn what_is_no_whole_backup_is_refused_by_cause() {
+    fn invalid_backup_is_rejected_with_specific_error() {
         let text = backup().to_text();
-        for length in HEAD.len()..text.len() - 1 {
-            assert_eq!(Backup::parse(&text[..length]), Err(BackupError::Cut), "{length} bytes");
+        for length in HEADER_PREFIX.len()..text.len() - 1 {
+            assert_eq!(Backup::parse(&text[..length]), Err(BackupError::Truncated), "{length} bytes");
         }
         let other = |text: &str| Backup::parse(text).unwrap_err();
-        assert_eq!(other(&text.replace("leases_max = 77", "leases_max = 78")), BackupError::Damaged);
-        assert_eq!((other("\n"), other("node-id = 1\n")), (BackupError::Empty, BackupError::Foreign));
+        assert_eq!(other(&text.replace("leases_max = 77", "leases_max = 78")), BackupError::ChecksumMismatch);
+        assert_eq!((other("\n"), other("node-id = 1\n")), (BackupError::Empty, BackupError::NotABackup));
         let signed = |content: String| {
-            let content = content.rsplit_once(CHECKSUM).unwrap().0.to_owned();
-            format!("{content}{CHECKSUM}{:08x}\n", crc32fast::hash(content.as_bytes()))
+            let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
+            format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
         let newer = signed(text.replace("format = 1", "format = 2\nmore = []"));
-        assert_eq!(other(&newer), BackupError::Newer { found: 2 });
+        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 2 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));
     }

@@ -31,15 +31,15 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Makes the folder if needed and locks it.
     pub(crate) fn lock(root: &Path) -> Result<Self, StartError> {
-        let refuse = |error: &dyn std::fmt::Display| {
+        let data_error = |error: &dyn std::fmt::Display| {
             StartError::Data(format!("data directory {} cannot be used: {error}", root.display()))
         };
-        std::fs::create_dir_all(root).map_err(|error| refuse(&error))?;
+        std::fs::create_dir_all(root).map_err(|error| data_error(&error))?;
         let lock = File::options().create(true).truncate(false).write(true).open(root.join("lock"));
-        let lock = lock.map_err(|error| refuse(&error))?;
+        let lock = lock.map_err(|error| data_error(&error))?;
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| refuse(&"it is in use by another process; stop that process first"))?;
-        failpoint!("recovery::lock::after").map_err(|error| refuse(&error))?;
+            .map_err(|_| data_error(&"it is in use by another process; stop that process first"))?;
+        failpoint!("recovery::lock::after").map_err(|error| data_error(&error))?;
         Ok(Self { root: root.to_path_buf(), _lock: lock })
     }
 

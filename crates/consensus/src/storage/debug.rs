@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::SystemTime;
 
-use leasehold_platform::settings::shown_path;
+use leasehold_platform::settings::display_path;
 use leasehold_state_machine::storage::SnapshotFile;
 use leasehold_state_machine::{
     AccessEntry, Batch, ChangeAccess, Command, EntryId, LEVEL_MAX, LeaderStamp, Operation, Outcome, StateMachine,
@@ -20,14 +20,14 @@ use crate::storage::format_level::LevelGuard;
 use crate::storage::log::LogStore;
 use crate::storage::{Storage, past_addresses};
 use crate::types::clock::Clock;
-use crate::types::{Entry, Term, entry_id, slot_of, stored_membership};
+use crate::types::{Entry, Term, entry_id, node_number, stored_membership};
 
 /// Why a log was not dumped, or not all of it.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     /// The folder is not that of a node, or its node is running.
     #[error("{0}")]
-    Folder(String),
+    Directory(String),
     /// What is in it is damaged, or of another build.
     #[error("{0}")]
     Data(String),
@@ -40,13 +40,13 @@ const READ_BYTES: usize = 4 << 20;
 
 /// How many elections there were by the one with this term, as people count them.
 #[must_use]
-pub fn elections(term: u64) -> u64 {
-    Term(term).count()
+pub fn election_count(term: u64) -> u64 {
+    Term(term).election_count()
 }
 
 /// One line of the dump.
 #[derive(Serialize)]
-struct Line {
+struct DumpLine {
     index: u64,
     term: u64,
     leader: u64,
@@ -68,9 +68,9 @@ struct Line {
 /// The hashes of config-file passwords, with their names. A password could be guessed from its hash, so a dump shows the
 /// hash of the name instead.
 #[derive(Default)]
-struct Passwords(BTreeMap<TokenHash, String>);
+struct PasswordRedactor(BTreeMap<TokenHash, String>);
 
-impl Passwords {
+impl PasswordRedactor {
     fn add_entry(&mut self, entry: &AccessEntry) {
         self.0.extend(entry.password_hash().map(|hash| (hash, entry.name.clone())));
     }
@@ -86,8 +86,8 @@ impl Passwords {
     }
 
     fn redact(&self, line: String) -> String {
-        let stand_in = |name: &String| TokenHash::of(name.as_bytes()).to_string();
-        self.0.iter().fold(line, |line, (hash, name)| line.replace(&hash.to_string(), &stand_in(name)))
+        let placeholder = |name: &String| TokenHash::from_token(name.as_bytes()).to_string();
+        self.0.iter().fold(line, |line, (hash, name)| line.replace(&hash.to_string(), &placeholder(name)))
     }
 }
 
@@ -99,15 +99,15 @@ impl Passwords {
 ///
 /// The node must not be running. This blocks, and must be called within the async runtime.
 pub fn dump_log(data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
-    dump_log_on(&Storage::files(), data_dir, out)
+    dump_log_with_storage(&Storage::files(), data_dir, out)
 }
 
 /// As [`dump_log`], for a node that keeps its log on other storage.
-pub fn dump_log_on(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
-    let Stopped { _dir, log, mut state } = Stopped::open(storage, data_dir)?;
-    let mut passwords = Passwords::default();
+pub fn dump_log_with_storage(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
+    let StoppedNode { _dir, log, mut state } = StoppedNode::open(storage, data_dir)?;
+    let mut passwords = PasswordRedactor::default();
     state.access_entries().for_each(|entry| passwords.add_entry(entry));
-    let mut write = |line: &Line| -> Result<(), DumpError> {
+    let mut write = |line: &DumpLine| -> Result<(), DumpError> {
         line.commands.iter().for_each(|command| passwords.add_from(&command.operation));
         let text = serde_json::to_string(line).map_err(std::io::Error::from)?;
         Ok(writeln!(out, "{}", passwords.redact(text))?)
@@ -122,57 +122,57 @@ pub fn dump_log_on(storage: &Storage, data_dir: &Path, out: &mut dyn Write) -> R
 /// did not know to be committed may have been acknowledged.
 ///
 /// This blocks, and must be called within the async runtime.
-pub fn backup_of(data_dir: &Path) -> Result<Backup, DumpError> {
+pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
     // The cluster may have gone on without this node, and its tokens with it.
     let last_written = std::fs::metadata(data_dir.join("log").join("mark")).and_then(|mark| mark.modified()).ok();
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-    let Stopped { _dir, log, mut state } = Stopped::open(&Storage::files(), data_dir)?;
+    let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::files(), data_dir)?;
     replay(&log, &mut state, |_| Ok(()))?;
-    let none = || {
-        DumpError::Folder(format!(
+    let no_cluster_error = || {
+        DumpError::Directory(format!(
             "{} does not belong to a cluster yet: there is nothing to back up",
-            shown_path(data_dir)
+            display_path(data_dir)
         ))
     };
     let membership = stored_membership(state.membership())?;
     let membership = membership.membership();
-    let voters = membership.voter_ids().filter_map(|id| Some((slot_of(id), membership.get_node(&id)?)));
+    let voters = membership.voter_ids().filter_map(|id| Some((node_number(id), membership.get_node(&id)?)));
     let members = voters.map(|(node, member)| (node, member.peer_address.clone())).collect();
     let time = last_written.unwrap_or_else(|| Clock::system().unix());
-    Backup::of(&state, state.longest_lease_ms(), time, members, past_addresses::read(data_dir).addresses)
-        .ok_or_else(none)
+    Backup::from_state(&state, state.longest_lease_ms(), time, members, past_addresses::read(data_dir).addresses)
+        .ok_or_else(no_cluster_error)
 }
 
 /// The log of a stopped node, and the tables that its entries are to be applied to.
-struct Stopped {
+struct StoppedNode {
     /// Locked.
     _dir: DataDir,
     log: LogStore,
     state: StateMachine,
 }
 
-impl Stopped {
+impl StoppedNode {
     fn open(storage: &Storage, data_dir: &Path) -> Result<Self, DumpError> {
-        let failed = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
+        let data_error = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
         if !data_dir.join("log").exists() {
-            return Err(DumpError::Folder(format!(
+            return Err(DumpError::Directory(format!(
                 "{} is not a node's data directory: it has no log",
-                shown_path(data_dir)
+                display_path(data_dir)
             )));
         }
-        let dir = DataDir::lock(data_dir).map_err(|error| DumpError::Folder(error.to_string()))?;
-        let log = LogStore::open(&dir.log(), storage).map_err(|error| failed(&error))?;
+        let dir = DataDir::lock(data_dir).map_err(|error| DumpError::Directory(error.to_string()))?;
+        let log = LogStore::open(&dir.log(), storage).map_err(|error| data_error(&error))?;
         let purged = log.purged().map(|id| id.index);
         let state = match purged {
             None => StateMachine::new(),
             Some(_) => {
-                let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(|error| failed(&error))?;
+                let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(|error| data_error(&error))?;
                 let snapshot =
                     snapshot.ok_or_else(|| DumpError::Data("the log was purged and there is no snapshot".into()))?;
-                let head = snapshot.state_head().map_err(|error| failed(&error))?;
+                let head = snapshot.state_header().map_err(|error| data_error(&error))?;
                 let level = LevelGuard::new(LEVEL_MAX);
-                level.check_tables("snapshot", &snapshot.path, head.level).map_err(|error| failed(&error))?;
-                snapshot.load().map_err(|error| failed(&error))?
+                level.check_state("snapshot", &snapshot.path, head.level).map_err(|error| data_error(&error))?;
+                snapshot.load().map_err(|error| data_error(&error))?
             }
         };
         Ok(Self { _dir: dir, log, state })
@@ -183,14 +183,14 @@ impl Stopped {
 fn replay(
     log: &LogStore,
     state: &mut StateMachine,
-    mut tell: impl FnMut(&Line) -> Result<(), DumpError>,
+    mut on_line: impl FnMut(&DumpLine) -> Result<(), DumpError>,
 ) -> Result<(), DumpError> {
-    let failed = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
+    let data_error = |error: &dyn std::fmt::Display| DumpError::Data(error.to_string());
     let purged = log.purged().map(|id| id.index);
     let committed = log.committed().map_or(0, |id| id.index);
     let (mut next, end) = (purged.map_or(0, |index| index + 1), log.last().map_or(0, |id| id.index + 1));
     while next < end {
-        let entries = log.read(next, end, READ_BYTES).map_err(|error| failed(&error))?;
+        let entries = log.read(next, end, READ_BYTES).map_err(|error| data_error(&error))?;
         if entries.is_empty() {
             return Err(DumpError::Data(format!(
                 "log entry {next} is missing, although the log ends at entry {}",
@@ -199,15 +199,15 @@ fn replay(
         }
         for entry in entries {
             next = entry.log_id.index + 1;
-            tell(&line(state, entry, committed)?)?;
+            on_line(&replay_entry(state, entry, committed)?)?;
         }
     }
     Ok(())
 }
 
 /// What the replay begins with.
-fn snapshot_line(state: &mut StateMachine, last: EntryId) -> Line {
-    Line {
+fn snapshot_line(state: &mut StateMachine, last: EntryId) -> DumpLine {
+    DumpLine {
         index: last.index,
         term: last.leader.term,
         leader: last.leader.node,
@@ -222,9 +222,9 @@ fn snapshot_line(state: &mut StateMachine, last: EntryId) -> Line {
     }
 }
 
-fn line(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<Line, DumpError> {
+fn replay_entry(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<DumpLine, DumpError> {
     let id = entry_id(entry.log_id);
-    let applies = state.applied().is_none_or(|applied| applied.index < id.index);
+    let should_apply = state.applied().is_none_or(|applied| applied.index < id.index);
     let (kind, batch): (_, Option<Batch>) = match &entry.payload {
         EntryPayload::Blank => ("blank", None),
         EntryPayload::Membership(_) => ("membership", None),
@@ -233,11 +233,11 @@ fn line(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<Line, 
             ("normal", Some(batch.map_err(|error| DumpError::Data(format!("log entry {}: {error}", id.index)))?))
         }
     };
-    if let Some(batch) = batch.as_ref().filter(|_| applies) {
+    if let Some(batch) = batch.as_ref().filter(|_| should_apply) {
         let level = LevelGuard::new(LEVEL_MAX);
         level.check_batch(id.index, batch, state).map_err(|error| DumpError::Data(error.to_string()))?;
     }
-    let outcomes = applies.then(|| match (&entry.payload, &batch) {
+    let outcomes = should_apply.then(|| match (&entry.payload, &batch) {
         (EntryPayload::Membership(membership), _) => {
             state.apply_membership(id, codec::encode(membership));
             Vec::new()
@@ -249,7 +249,7 @@ fn line(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<Line, 
         }
     });
     let (at, stamped) = batch.as_ref().map(|batch| (batch.at.0, batch.stamped_by)).unzip();
-    Ok(Line {
+    Ok(DumpLine {
         index: id.index,
         term: id.leader.term,
         leader: id.leader.node,
@@ -259,7 +259,7 @@ fn line(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<Line, 
         committed: id.index <= committed,
         commands: batch.map(|batch| batch.commands).unwrap_or_default(),
         outcomes,
-        now: applies.then(|| state.now().0),
-        hash: applies.then(|| format!("{:032x}", state.state_hash())),
+        now: should_apply.then(|| state.now().0),
+        hash: should_apply.then(|| format!("{:032x}", state.state_hash())),
     })
 }

@@ -6,21 +6,21 @@
 
 use std::path::Path;
 
-use leasehold_state_machine::{Batch, LEVEL_FIRST, LEVEL_MAX, Operation, StateMachine};
+use leasehold_state_machine::{Batch, LEVEL_MAX, LEVEL_MIN, Operation, StateMachine};
 use parking_lot::Mutex;
 
 /// Something needs a format level that this node does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} needs format level {needed}, but this node supports level {level_max}, so it cannot replicate from the \
+    "{subject} needs format level {needed}, but this node supports level {level_max}, so it cannot replicate from the \
      cluster: restart it on the same data directory with a Leasehold release that supports level {needed} (this build \
-     supports up to level {built})"
+     supports up to level {build_level_max})"
 )]
-pub(crate) struct AboveLevel {
-    pub(crate) what: String,
+pub(crate) struct UnsupportedLevel {
+    pub(crate) subject: String,
     pub(crate) needed: u32,
     pub(crate) level_max: u32,
-    pub(crate) built: u32,
+    pub(crate) build_level_max: u32,
 }
 
 /// The highest format level that this node applies, and what went beyond it.
@@ -28,12 +28,12 @@ pub(crate) struct AboveLevel {
 pub(crate) struct LevelGuard {
     level_max: u32,
     /// The first refusal, which is why the node stops. openraft passes errors on only as text.
-    refused: Mutex<Option<AboveLevel>>,
+    first_rejection: Mutex<Option<UnsupportedLevel>>,
 }
 
 impl LevelGuard {
     pub(crate) fn new(level_max: u32) -> Self {
-        Self { level_max, refused: Mutex::default() }
+        Self { level_max, first_rejection: Mutex::default() }
     }
 
     pub(crate) fn level_max(&self) -> u32 {
@@ -41,40 +41,41 @@ impl LevelGuard {
     }
 
     /// Refuses an entry that this node must not apply to `state`.
-    pub(crate) fn check_batch(&self, index: u64, batch: &Batch, state: &StateMachine) -> Result<(), AboveLevel> {
-        let founded = state.cluster().is_some();
-        let needed = batch.commands.iter().map(|command| needed_to_apply(&command.operation, founded)).max();
-        self.check(needed.unwrap_or(LEVEL_FIRST), || format!("log entry {index}"))
+    pub(crate) fn check_batch(&self, index: u64, batch: &Batch, state: &StateMachine) -> Result<(), UnsupportedLevel> {
+        let is_bootstrapped = state.cluster().is_some();
+        let needed = batch.commands.iter().map(|command| required_level(&command.operation, is_bootstrapped)).max();
+        self.check(needed.unwrap_or(LEVEL_MIN), || format!("log entry {index}"))
     }
 
     /// Refuses tables of a level that this node does not support. Call this before they are read.
-    pub(crate) fn check_tables(&self, what: &str, path: &Path, level: u32) -> Result<(), AboveLevel> {
-        self.check(level, || format!("{what} {}", path.display()))
+    pub(crate) fn check_state(&self, subject: &str, path: &Path, level: u32) -> Result<(), UnsupportedLevel> {
+        self.check(level, || format!("{subject} {}", path.display()))
     }
 
     /// What was refused first.
-    pub(crate) fn refused(&self) -> Option<AboveLevel> {
-        self.refused.lock().clone()
+    pub(crate) fn first_rejection(&self) -> Option<UnsupportedLevel> {
+        self.first_rejection.lock().clone()
     }
 
-    fn check(&self, needed: u32, what: impl FnOnce() -> String) -> Result<(), AboveLevel> {
+    fn check(&self, needed: u32, subject: impl FnOnce() -> String) -> Result<(), UnsupportedLevel> {
         if needed <= self.level_max {
             return Ok(());
         }
-        let refusal = AboveLevel { what: what(), needed, level_max: self.level_max, built: LEVEL_MAX };
-        self.refused.lock().get_or_insert_with(|| refusal.clone());
-        Err(refusal)
+        let rejection =
+            UnsupportedLevel { subject: subject(), needed, level_max: self.level_max, build_level_max: LEVEL_MAX };
+        self.first_rejection.lock().get_or_insert_with(|| rejection.clone());
+        Err(rejection)
     }
 }
 
 /// The level that a node must support to apply an operation.
-fn needed_to_apply(operation: &Operation, founded: bool) -> u32 {
+fn required_level(operation: &Operation, is_bootstrapped: bool) -> u32 {
     match operation {
         // Entries of that level may follow this one.
         Operation::SetLevel(set) => set.level,
         // Only the first founding counts.
-        Operation::Found(found) if !founded => found.level,
-        Operation::Refound(refound) if !founded => refound.found.level.max(operation.level()),
+        Operation::Found(bootstrap) if !is_bootstrapped => bootstrap.level,
+        Operation::Refound(restore) if !is_bootstrapped => restore.found.level.max(operation.level()),
         other => other.level(),
     }
 }
@@ -90,7 +91,7 @@ mod tests {
         Batch { at: LogTime(1), stamped_by: LeaderStamp::default(), commands: vec![command] }
     }
 
-    fn open() -> Operation {
+    fn open_session() -> Operation {
         Operation::OpenSession(OpenSession {
             session: leasehold_state_machine::LeaseId(1 << 100),
             namespace: "default".into(),
@@ -101,18 +102,18 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_above_the_supported_level_is_refused_and_remembered() {
+    fn entry_above_supported_level_is_rejected_and_recorded() {
         let guard = LevelGuard::new(1);
         let state = StateMachine::new();
         assert_eq!(guard.check_batch(6, &batch(Operation::Tick), &state), Ok(()));
-        assert_eq!(guard.refused(), None);
-        for operation in [open(), Operation::SetLevel(SetLevel { level: 2 })] {
+        assert_eq!(guard.first_rejection(), None);
+        for operation in [open_session(), Operation::SetLevel(SetLevel { level: 2 })] {
             let error = guard.check_batch(7, &batch(operation), &state).unwrap_err();
             assert_eq!((error.needed, error.level_max), (2, 1));
         }
-        let text = guard.refused().unwrap().to_string();
+        let text = guard.first_rejection().unwrap().to_string();
         assert!(text.starts_with("log entry 7 needs format level 2, but this node supports level 1"), "{text}");
-        let able = LevelGuard::new(2);
-        assert_eq!(able.check_batch(7, &batch(open()), &state), Ok(()));
+        let newer_guard = LevelGuard::new(2);
+        assert_eq!(newer_guard.check_batch(7, &batch(open_session()), &state), Ok(()));
     }
 }

@@ -14,18 +14,18 @@ use rand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::join_date::with_date;
-use crate::storage::remedy::{self, REPLACE};
-use crate::types::{StartError, joined_id, slot_of};
+use crate::storage::remedy::{self, REPLACE_DATA_DIR};
+use crate::types::{StartError, joined_id, node_number};
 
 const FILE: &str = "identity";
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;
 /// This file is there once a folder that joined has had a vote.
-const VOTED: &str = "voted";
+const VOTED_FILE: &str = "voted";
 
 /// Whether a node has its data in this folder.
 #[must_use]
-pub fn is_data_folder(path: &Path) -> bool {
+pub fn is_data_dir(path: &Path) -> bool {
     path.join(FILE).exists()
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct IdentityFile {
     current: Mutex<Identity>,
     has_voted: AtomicBool,
     /// The cluster that this node is about to found alone. Peers must not take the node for a new one.
-    intended: Mutex<Option<ClusterId>>,
+    pending_cluster: Mutex<Option<ClusterId>>,
 }
 
 impl IdentityFile {
@@ -73,28 +73,29 @@ impl IdentityFile {
                 identity
             }
         };
-        let has_voted = AtomicBool::new(data_dir.join(VOTED).exists());
-        Ok(Self { path, current: Mutex::new(identity), has_voted, intended: Mutex::default() })
+        let has_voted = AtomicBool::new(data_dir.join(VOTED_FILE).exists());
+        Ok(Self { path, current: Mutex::new(identity), has_voted, pending_cluster: Mutex::default() })
     }
 
     /// Reads and checks the identity of a data directory. None if the directory is new.
     pub(crate) fn read(data_dir: &Path, node_id: u64) -> Result<Option<Identity>, StartError> {
         let path = data_dir.join(FILE);
-        let data = |text: String| StartError::Data(text);
-        let found = files::read_record(&path, MAGIC, VERSION).map_err(|error| data(remedy::of_record(&error)))?;
+        let data_error = |text: String| StartError::Data(text);
+        let found = files::read_record(&path, MAGIC, VERSION)
+            .map_err(|error| data_error(remedy::describe_record_error(&error)))?;
         let Some(payload) = found else {
             if ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists()) {
-                return Err(data(format!(
+                return Err(data_error(format!(
                     "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
-                     copied. Restore the file if you have a copy. {REPLACE}",
+                     copied. Restore the file if you have a copy. {REPLACE_DATA_DIR}",
                     path.display()
                 )));
             }
             return Ok(None);
         };
-        let identity: Identity =
-            codec::decode(&payload).map_err(|error| data(format!("{}: {error}. {REPLACE}", path.display())))?;
-        let owner = slot_of(identity.node_id);
+        let identity: Identity = codec::decode(&payload)
+            .map_err(|error| data_error(format!("{}: {error}. {REPLACE_DATA_DIR}", path.display())))?;
+        let owner = node_number(identity.node_id);
         if owner != node_id && identity.node_id != node_id {
             return Err(StartError::Identity(format!(
                 "data directory {} belongs to node {owner}, not to node {node_id}. Give node {node_id} its own \
@@ -108,7 +109,7 @@ impl IdentityFile {
     /// An identity without a file or a cluster, which is enough to call `Identify` on other nodes.
     pub(crate) fn detached(node_id: u64) -> Self {
         let current = Mutex::new(Identity { node_id, incarnation: 0, cluster: None });
-        Self { path: PathBuf::new(), current, has_voted: AtomicBool::new(false), intended: Mutex::default() }
+        Self { path: PathBuf::new(), current, has_voted: AtomicBool::new(false), pending_cluster: Mutex::default() }
     }
 
     pub(crate) fn get(&self) -> Identity {
@@ -121,9 +122,9 @@ impl IdentityFile {
     }
 
     /// Notes that this folder has a vote.
-    pub(crate) fn note_vote(&self) {
+    pub(crate) fn record_vote(&self) {
         if !self.has_voted.swap(true, Ordering::AcqRel)
-            && let Err(error) = files::write_record(&self.path.with_file_name(VOTED), MAGIC, VERSION, &[])
+            && let Err(error) = files::write_record(&self.path.with_file_name(VOTED_FILE), MAGIC, VERSION, &[])
         {
             // Its log tells the same, unless the node is removed before its next start.
             tracing::warn!(%error, "failed to record that this data directory belongs to a voter");
@@ -131,27 +132,27 @@ impl IdentityFile {
     }
 
     /// The cluster that this node is about to found alone.
-    pub(crate) fn intended(&self) -> Option<ClusterId> {
-        *self.intended.lock()
+    pub(crate) fn pending_cluster(&self) -> Option<ClusterId> {
+        *self.pending_cluster.lock()
     }
 
     /// Decides that this node founds a cluster alone, as soon as nothing hinders it.
-    pub(crate) fn intend(&self) {
-        let cluster = self.get().cluster.unwrap_or_else(new_cluster);
-        *self.intended.lock() = Some(cluster);
+    pub(crate) fn begin_bootstrap(&self) {
+        let cluster = self.get().cluster.unwrap_or_else(new_cluster_id);
+        *self.pending_cluster.lock() = Some(cluster);
     }
 
     /// The founding is over, or another node has founded the cluster.
-    pub(crate) fn intend_nothing(&self) {
-        *self.intended.lock() = None;
+    pub(crate) fn end_bootstrap(&self) {
+        *self.pending_cluster.lock() = None;
     }
 
     /// Takes the Raft id of a folder that joins a formed cluster, durably, and notes the date. Does nothing once a
     /// cluster has spoken to this node: it has an id then, and may have voted under it.
-    pub(crate) fn take_joined_id(&self, now: Duration) -> Result<(), RecordError> {
+    pub(crate) fn assign_joined_id(&self, now: Duration) -> Result<(), RecordError> {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
-            let node_id = joined_id(slot_of(current.node_id), current.incarnation);
+            let node_id = joined_id(node_number(current.node_id), current.incarnation);
             let renamed = Identity { node_id, incarnation: with_date(current.incarnation, now), ..*current };
             let io = |source| RecordError::Io { path: self.path.clone(), source };
             failpoint!("identity::rename::before").map_err(io)?;
@@ -165,8 +166,8 @@ impl IdentityFile {
     /// Records the cluster durably, unless one is recorded already. Returns the cluster in force.
     pub(crate) fn join(&self, cluster: ClusterId) -> Result<ClusterId, RecordError> {
         let mut current = self.current.lock();
-        if let Some(known) = current.cluster {
-            return Ok(known);
+        if let Some(existing) = current.cluster {
+            return Ok(existing);
         }
         let joined = Identity { cluster: Some(cluster), ..*current };
         let io = |source| RecordError::Io { path: self.path.clone(), source };
@@ -180,7 +181,7 @@ impl IdentityFile {
 }
 
 /// The id of a cluster that is to be founded.
-pub(crate) fn new_cluster() -> ClusterId {
+pub(crate) fn new_cluster_id() -> ClusterId {
     ClusterId(random::rng().random::<u128>().max(1))
 }
 

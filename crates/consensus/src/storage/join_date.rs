@@ -8,22 +8,22 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The low bits of an incarnation. The id of the folder is made of the others.
 const HOUR_BITS: u32 = 22;
-const HOUR: u64 = 60 * 60;
+const SECONDS_PER_HOUR: u64 = 60 * 60;
 /// 2026, in hours since 1970. No folder noted its date before.
-const FIRST: u64 = 56 * 365 * 24;
+const EARLIEST_HOUR: u64 = 56 * 365 * 24;
 
 /// The same incarnation with the hour of `now`, a time since 1970.
 pub(crate) fn with_date(incarnation: u64, now: Duration) -> u64 {
-    let hour = (now.as_secs() / HOUR) & ((1 << HOUR_BITS) - 1);
+    let hour = (now.as_secs() / SECONDS_PER_HOUR) & ((1 << HOUR_BITS) - 1);
     incarnation >> HOUR_BITS << HOUR_BITS | hour
 }
 
 /// The day on which the folder joined. None if its incarnation tells no time that can be true at `now`.
 pub(crate) fn date_of(incarnation: u64, now: Duration) -> Option<String> {
     let hour = incarnation & ((1 << HOUR_BITS) - 1);
-    let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * HOUR)).to_string();
-    let is_possible = (FIRST..=now.as_secs() / HOUR + 24).contains(&hour);
-    text.split('T').next().filter(|_| is_possible).map(ToOwned::to_owned)
+    let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * SECONDS_PER_HOUR)).to_string();
+    let is_plausible = (EARLIEST_HOUR..=now.as_secs() / SECONDS_PER_HOUR + 24).contains(&hour);
+    text.split('T').next().filter(|_| is_plausible).map(ToOwned::to_owned)
 }
 
 #[cfg(test)]
@@ -32,7 +32,7 @@ mod tests {
     use crate::types::joined_id;
 
     #[test]
-    fn a_folder_tells_the_day_on_which_it_joined() {
+    fn incarnation_encodes_join_date() {
         let at = Duration::from_secs(1_800_000_000);
         let random = 0xfedc_ba98_7654_3210;
         let incarnation = with_date(random, at);
@@ -41,9 +41,9 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_without_a_date_tells_none() {
+    fn incarnation_with_implausible_date_returns_none() {
         let now = Duration::from_secs(1_800_000_000);
-        let later = with_date(7, now + Duration::from_secs(48 * HOUR));
+        let later = with_date(7, now + Duration::from_secs(48 * SECONDS_PER_HOUR));
         assert_eq!((date_of(0, now), date_of(u64::MAX, now), date_of(later, now)), (None, None, None));
     }
 }

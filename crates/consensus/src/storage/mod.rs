@@ -9,10 +9,10 @@ pub(crate) mod format_level;
 pub(crate) mod identity;
 pub(crate) mod join_date;
 pub(crate) mod log;
-pub(crate) mod marker;
+pub(crate) mod move_aside;
 pub(crate) mod past_addresses;
 pub(crate) mod remedy;
-pub(crate) mod set_aside;
+pub(crate) mod stop_marker;
 
 pub use backend::{Backend, Storage};
-pub use log::{MarkBytes, StoredLogId, StoredPayload, StoredVote, Synced, Wal, WalState};
+pub use log::{MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState};

@@ -30,7 +30,7 @@ impl PastAddresses {
         Self(Mutex::new(known))
     }
 
-    pub(crate) fn note(&self, address: &str) {
+    pub(crate) fn record(&self, address: &str) {
         let mut all = self.0.lock();
         if !all.iter().any(|known| known == address) {
             all.push(address.to_owned());
@@ -46,7 +46,7 @@ impl PastAddresses {
 
 /// What a node knows of where its peers are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Whereabouts {
+pub(crate) struct PeerLocations {
     /// The addresses at which they have been, newest last.
     pub(crate) addresses: Vec<String>,
     /// Where their names lead.
@@ -54,7 +54,7 @@ pub(crate) struct Whereabouts {
 }
 
 /// Reads this from a data folder. Without it a node works as before, so a damaged file is only logged.
-pub(crate) fn read(data_dir: &Path) -> Whereabouts {
+pub(crate) fn read(data_dir: &Path) -> PeerLocations {
     let lines = |file: &str| match files::read_record(&data_dir.join(file), MAGIC, VERSION) {
         Ok(text) => String::from_utf8_lossy(&text.unwrap_or_default()).lines().map(ToOwned::to_owned).collect(),
         Err(error) => {
@@ -66,11 +66,11 @@ pub(crate) fn read(data_dir: &Path) -> Whereabouts {
         let (name, addresses) = line.split_once(' ')?;
         Some((name.to_owned(), addresses.split(' ').filter_map(|address| address.parse().ok()).collect()))
     };
-    Whereabouts { addresses: lines(FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
+    PeerLocations { addresses: lines(FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
 }
 
 /// Writes what differs from `written`, durably.
-pub(crate) fn write(data_dir: &Path, written: &Whereabouts, known: &Whereabouts) -> Result<(), RecordError> {
+pub(crate) fn write(data_dir: &Path, written: &PeerLocations, known: &PeerLocations) -> Result<(), RecordError> {
     let write = |file: &str, lines: &[String]| {
         files::write_record(&data_dir.join(file), MAGIC, VERSION, lines.join("\n").as_bytes())
     };
@@ -91,18 +91,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_addresses_outlive_the_process() {
-        let folder = tempfile::tempdir().unwrap();
-        let nothing = read(folder.path());
-        assert_eq!(nothing, Whereabouts::default());
-        let past = PastAddresses::new(nothing.addresses.clone());
-        (0..=ADDRESSES_MAX).chain([7]).for_each(|node| past.note(&format!("10.0.0.1:{node}")));
+    fn newest_addresses_are_persisted() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let empty = read(temp_dir.path());
+        assert_eq!(empty, PeerLocations::default());
+        let past = PastAddresses::new(empty.addresses.clone());
+        (0..=ADDRESSES_MAX).chain([7]).for_each(|node| past.record(&format!("10.0.0.1:{node}")));
         let hosts = [("box-1".to_owned(), ["10.0.0.1", "::1"].map(|address| address.parse().unwrap()).into())];
-        write(folder.path(), &nothing, &Whereabouts { addresses: past.all(), hosts: hosts.clone().into() }).unwrap();
-        let known = read(folder.path());
+        write(temp_dir.path(), &empty, &PeerLocations { addresses: past.all(), hosts: hosts.clone().into() }).unwrap();
+        let known = read(temp_dir.path());
         assert_eq!((known.addresses.len(), &*known.addresses[0]), (ADDRESSES_MAX, "10.0.0.1:1"));
         assert_eq!((known.addresses.last(), known.hosts), (past.all().last(), hosts.into()));
-        std::fs::write(folder.path().join(FILE), "garbage").unwrap();
-        assert!(read(folder.path()).addresses.is_empty());
+        std::fs::write(temp_dir.path().join(FILE), "garbage").unwrap();
+        assert!(read(temp_dir.path()).addresses.is_empty());
     }
 }

@@ -9,21 +9,21 @@ use leasehold_state_machine::storage::files::RecordError;
 use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
 /// For a node whose own data are of no use.
-pub(crate) const REPLACE: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
+pub(crate) const REPLACE_DATA_DIR: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
      reports no errors, no locks have been lost: move this data directory aside and restart this node, and it \
      will rejoin. Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in \
      docs/runbook.md";
 
 /// For a node that does not reach a majority.
-pub(crate) const ASK_OTHERS: &str = "Run `leasehold cluster status` against every other node before you change \
+pub(crate) const CHECK_OTHER_NODES: &str = "Run `leasehold cluster status` against every other node before you change \
      anything. If any of them shows a leader and reports no errors, the cluster is available and only this node is cut \
      off. Otherwise see \"Loss of quorum\" in docs/runbook.md";
 
 /// What to do about a file that cannot be used. Only its content can be damaged. A missing permission, too many open
 /// files or a failing disk say nothing about that.
-pub(crate) fn of(error: &Error) -> &'static str {
+pub(crate) fn for_io_error(error: &Error) -> &'static str {
     match error.kind() {
-        ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE,
+        ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE_DATA_DIR,
         ErrorKind::PermissionDenied => {
             "The data is not corrupt: change the owner of the data directory and its contents to the user that runs \
              this node (`chown -R`)"
@@ -36,27 +36,29 @@ pub(crate) fn of(error: &Error) -> &'static str {
 }
 
 /// An error with what to do about it.
-pub(crate) fn of_record(error: &RecordError) -> String {
+pub(crate) fn describe_record_error(error: &RecordError) -> String {
     match error {
-        RecordError::Io { source, .. } => format!("{error}. {}", of(source)),
-        RecordError::Damaged { .. } => format!("{error}. {REPLACE}"),
-        RecordError::NotOurs { .. } | RecordError::Version { .. } => error.to_string(),
+        RecordError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
+        RecordError::Corrupt { .. } => format!("{error}. {REPLACE_DATA_DIR}"),
+        RecordError::BadMagic { .. } | RecordError::Version { .. } => error.to_string(),
     }
 }
 
 /// The same for a snapshot that a node cannot start without.
-pub(crate) fn of_snapshot(error: &SnapshotError) -> String {
+pub(crate) fn describe_snapshot_error(error: &SnapshotError) -> String {
     match error {
-        SnapshotError::Io { source, .. } => format!("{error}. {}", of(source)),
-        SnapshotError::Damaged { .. } => format!("{error}. This node has no other copy of its contents. {REPLACE}"),
-        SnapshotError::Checkpoint(error) => of_checkpoint(error),
-        SnapshotError::Version { .. } | SnapshotError::Cluster { .. } => error.to_string(),
+        SnapshotError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
+        SnapshotError::Corrupt { .. } => {
+            format!("{error}. This node has no other copy of its contents. {REPLACE_DATA_DIR}")
+        }
+        SnapshotError::Checkpoint(error) => describe_checkpoint_error(error),
+        SnapshotError::Version { .. } | SnapshotError::WrongCluster { .. } => error.to_string(),
     }
 }
 
 /// The same for a checkpoint that no snapshot and no log can replace.
-pub(crate) fn of_checkpoint(error: &CheckpointError) -> String {
-    let advice = error.io().map_or(REPLACE, of);
+pub(crate) fn describe_checkpoint_error(error: &CheckpointError) -> String {
+    let advice = error.as_io_error().map_or(REPLACE_DATA_DIR, for_io_error);
     format!("{error}. It cannot be rebuilt from a snapshot or the log, so the directory was left unchanged. {advice}")
 }
 
@@ -65,12 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_damaged_content_makes_a_folder_useless() {
-        let told = |kind: ErrorKind| of(&Error::from(kind));
-        assert_eq!((told(ErrorKind::InvalidData), told(ErrorKind::UnexpectedEof)), (REPLACE, REPLACE));
-        let too_many_files = of(&Error::from_raw_os_error(24));
-        let io_error = of(&Error::from_raw_os_error(5));
-        for intact in [told(ErrorKind::PermissionDenied), too_many_files, io_error] {
+    fn only_corruption_advises_replacing_data_dir() {
+        let advice = |kind: ErrorKind| for_io_error(&Error::from(kind));
+        assert_eq!(
+            (advice(ErrorKind::InvalidData), advice(ErrorKind::UnexpectedEof)),
+            (REPLACE_DATA_DIR, REPLACE_DATA_DIR)
+        );
+        let too_many_files = for_io_error(&Error::from_raw_os_error(24));
+        let io_error = for_io_error(&Error::from_raw_os_error(5));
+        for intact in [advice(ErrorKind::PermissionDenied), too_many_files, io_error] {
             assert!(!intact.contains("move") && !intact.contains("empty"), "{intact}");
         }
     }

@@ -13,181 +13,186 @@ use tokio::sync::{Notify, watch};
 
 use crate::storage::past_addresses::PastAddresses;
 use crate::transport::Transport;
-use crate::types::{Member, NodeId, slot_of};
+use crate::types::{Member, RaftId, node_number};
 
 /// The pause between two searches for a peer, at first and at most.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const SEARCH_BACKOFF_MIN: Duration = Duration::from_millis(100);
+const SEARCH_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// What this node knows of the addresses of its peers.
 pub(crate) struct AddressBook {
     /// Where peers reach this node.
-    pub(crate) own: String,
+    pub(crate) own_address: String,
     /// The peers in this node's settings, by the number of the node.
-    listed: BTreeMap<u64, String>,
-    known: Mutex<BTreeMap<NodeId, Known>>,
-    past: PastAddresses,
+    configured: BTreeMap<u64, String>,
+    peers: Mutex<BTreeMap<RaftId, PeerAddresses>>,
+    past_addresses: PastAddresses,
     /// Where Redis clients reach this node. Empty while it takes none.
-    redis: Mutex<String>,
+    redis_address: Mutex<String>,
     /// A member of a formed cluster that took this node, which has no data, for a member too.
-    seeker: Mutex<Option<String>>,
-    doubted: Notify,
+    contacting_member: Mutex<Option<String>>,
+    search_requested: Notify,
     /// Counts how often a peer was found elsewhere, or again.
-    moves: watch::Sender<u64>,
+    address_changes: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct PeerAddresses {
     /// Where the peer answered last, under its id and with its data folder.
-    worked: Option<String>,
+    verified_address: Option<String>,
     /// Where its clients reach it, as it said there.
     client_address: Option<String>,
     /// Where it says that it is.
-    said: Option<String>,
-    in_doubt: bool,
+    advertised_address: Option<String>,
+    is_suspect: bool,
     /// Why it answered nowhere, as the log has it. None: it answered when it was last searched for.
-    silent: Option<String>,
+    unreachable_reason: Option<String>,
 }
 
 impl AddressBook {
     /// `past` are addresses that nodes are known to have had.
-    pub(crate) fn new(own: String, listed: BTreeMap<u64, String>, past: Vec<String>) -> Self {
-        let past = PastAddresses::new(past);
-        listed.values().chain([&own]).for_each(|address| past.note(address));
+    pub(crate) fn new(own_address: String, configured: BTreeMap<u64, String>, past_addresses: Vec<String>) -> Self {
+        let past_addresses = PastAddresses::new(past_addresses);
+        configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
         Self {
-            past,
-            own,
-            listed,
-            known: Mutex::default(),
-            redis: Mutex::default(),
-            seeker: Mutex::default(),
-            doubted: Notify::new(),
-            moves: watch::Sender::default(),
+            past_addresses,
+            own_address,
+            configured,
+            peers: Mutex::default(),
+            redis_address: Mutex::default(),
+            contacting_member: Mutex::default(),
+            search_requested: Notify::new(),
+            address_changes: watch::Sender::default(),
         }
     }
 
     /// Notes where Redis clients reach this node from now on.
-    pub(crate) fn set_redis(&self, address: String) {
-        *self.redis.lock() = address;
+    pub(crate) fn set_redis_address(&self, address: String) {
+        *self.redis_address.lock() = address;
     }
 
     /// Where Redis clients reach this node. Empty while it takes none.
-    pub(crate) fn redis(&self) -> String {
-        self.redis.lock().clone()
+    pub(crate) fn redis_address(&self) -> String {
+        self.redis_address.lock().clone()
     }
 
     /// The nodes in this node's settings, itself included.
-    pub(crate) fn listed(&self) -> Vec<u64> {
-        self.listed.keys().copied().collect()
+    pub(crate) fn configured(&self) -> Vec<u64> {
+        self.configured.keys().copied().collect()
     }
 
     /// The same, with their addresses.
-    pub(crate) fn listed_addresses(&self) -> &BTreeMap<u64, String> {
-        &self.listed
+    pub(crate) fn configured_addresses(&self) -> &BTreeMap<u64, String> {
+        &self.configured
     }
 
     /// Whether this node's settings have this address.
-    pub(crate) fn lists(&self, address: &str) -> bool {
-        self.listed.values().any(|listed| listed == address)
+    pub(crate) fn is_configured(&self, address: &str) -> bool {
+        self.configured.values().any(|listed| listed == address)
     }
 
     /// All addresses that nodes of this cluster are known to have had.
-    pub(crate) fn past(&self) -> Vec<String> {
-        self.past.all()
+    pub(crate) fn past_addresses(&self) -> Vec<String> {
+        self.past_addresses.all()
     }
 
     /// The addresses at which no member answers this node. A node that nobody misses may be there.
-    pub(crate) fn out_of_touch(&self, members: &[(NodeId, Member)]) -> BTreeSet<String> {
+    pub(crate) fn unreached_addresses(&self, members: &[(RaftId, Member)]) -> BTreeSet<String> {
         let recorded = members.iter().map(|(_, member)| member.peer_address.clone());
-        let mut addresses: BTreeSet<String> = self.past.all().into_iter().chain(recorded).collect();
-        addresses.remove(&self.own);
-        let known = self.known.lock();
-        let settled = members.iter().filter_map(|(id, _)| known.get(id)).filter(|known| !known.in_doubt);
-        let reached: BTreeSet<&String> = settled.filter_map(|known| known.worked.as_ref()).collect();
+        let mut addresses: BTreeSet<String> = self.past_addresses.all().into_iter().chain(recorded).collect();
+        addresses.remove(&self.own_address);
+        let known = self.peers.lock();
+        let verified = members.iter().filter_map(|(id, _)| known.get(id)).filter(|known| !known.is_suspect);
+        let reached: BTreeSet<&String> = verified.filter_map(|known| known.verified_address.as_ref()).collect();
         addresses.retain(|address| !reached.contains(address));
         addresses
     }
 
     /// Changes when a peer was found elsewhere, or again.
-    pub(crate) fn moves(&self) -> watch::Receiver<u64> {
-        self.moves.subscribe()
+    pub(crate) fn address_changes(&self) -> watch::Receiver<u64> {
+        self.address_changes.subscribe()
     }
 
     /// Notes that a member of a formed cluster looks for the data that this node had.
-    pub(crate) fn note_seeker(&self, node: u64, address: &str) {
-        *self.seeker.lock() = Some(format!("{node}={address}"));
+    pub(crate) fn record_contacting_member(&self, node: u64, address: &str) {
+        *self.contacting_member.lock() = Some(format!("{node}={address}"));
     }
 
     /// Such a member, as settings list it.
-    pub(crate) fn seeker(&self) -> Option<String> {
-        self.seeker.lock().clone()
+    pub(crate) fn contacting_member(&self) -> Option<String> {
+        self.contacting_member.lock().clone()
     }
 
     /// The best known address of a peer. Ask for it at every dial.
-    pub(crate) fn address(&self, id: NodeId, member: &Member) -> String {
+    pub(crate) fn address(&self, id: RaftId, member: &Member) -> String {
         // Until it has answered once, nothing is known for sure.
-        if self.known.lock().get(&id).is_none_or(|known| known.in_doubt) {
-            self.doubt(id);
+        if self.peers.lock().get(&id).is_none_or(|known| known.is_suspect) {
+            self.mark_suspect(id);
         }
         self.candidates(id, member).swap_remove(0)
     }
 
     /// Where a peer answered last. Only there does a refused connection mean that its process has ended.
-    pub(crate) fn worked(&self, id: NodeId) -> Option<String> {
-        self.known.lock().get(&id)?.worked.clone()
+    pub(crate) fn verified_address(&self, id: RaftId) -> Option<String> {
+        self.peers.lock().get(&id)?.verified_address.clone()
     }
 
     /// Where clients of a member reach it.
-    pub(crate) fn client_address(&self, id: NodeId, member: &Member) -> String {
-        let known = self.known.lock().get(&id).and_then(|known| known.client_address.clone());
+    pub(crate) fn client_address(&self, id: RaftId, member: &Member) -> String {
+        let known = self.peers.lock().get(&id).and_then(|known| known.client_address.clone());
         known.unwrap_or_else(|| member.client_address.clone())
     }
 
     /// Notes that a message came from this member, and where that says that it is.
-    pub(crate) fn note_said(&self, id: NodeId, address: Option<&str>) {
-        let mut known = self.known.lock();
+    pub(crate) fn record_advertised(&self, id: RaftId, address: Option<&str>) {
+        let mut known = self.peers.lock();
         let is_new = match known.get(&id) {
-            Some(known) => address.is_some() && known.said.as_deref() != address,
+            Some(known) => address.is_some() && known.advertised_address.as_deref() != address,
             None => true,
         };
         if is_new {
-            known.entry(id).or_default().said = address.map(ToOwned::to_owned);
+            known.entry(id).or_default().advertised_address = address.map(ToOwned::to_owned);
             drop(known);
-            self.doubt(id);
+            self.mark_suspect(id);
         }
     }
 
     /// Notes that a peer did not answer as expected. It is searched for at all its addresses.
-    pub(crate) fn doubt(&self, id: NodeId) {
-        self.known.lock().entry(id).or_default().in_doubt = true;
-        self.doubted.notify_one();
+    pub(crate) fn mark_suspect(&self, id: RaftId) {
+        self.peers.lock().entry(id).or_default().is_suspect = true;
+        self.search_requested.notify_one();
     }
 
-    fn is_in_doubt(&self, id: NodeId) -> bool {
-        self.known.lock().get(&id).is_some_and(|known| known.in_doubt)
+    fn is_suspect(&self, id: RaftId) -> bool {
+        self.peers.lock().get(&id).is_some_and(|known| known.is_suspect)
     }
 
-    fn note_worked(&self, id: NodeId, address: String, client_address: String) {
-        self.past.note(&address);
-        let mut known = self.known.lock();
+    fn record_verified(&self, id: RaftId, address: String, client_address: String) {
+        self.past_addresses.record(&address);
+        let mut known = self.peers.lock();
         let known = known.entry(id).or_default();
-        if known.worked.as_ref().is_some_and(|before| *before != address) {
-            tracing::info!(node = slot_of(id), address, "peer address changed");
-            self.moves.send_modify(|count| *count += 1);
+        if known.verified_address.as_ref().is_some_and(|before| *before != address) {
+            tracing::info!(node = node_number(id), address, "peer address changed");
+            self.address_changes.send_modify(|count| *count += 1);
         }
-        (known.worked, known.client_address) = (Some(address), Some(client_address));
-        known.in_doubt = false;
+        (known.verified_address, known.client_address) = (Some(address), Some(client_address));
+        known.is_suspect = false;
     }
 
     /// All addresses that a peer may have, the most likely one first. There is at least one.
-    fn candidates(&self, id: NodeId, member: &Member) -> Vec<String> {
-        let (worked, said) = {
-            let known = self.known.lock();
-            known.get(&id).map(|known| (known.worked.clone(), known.said.clone())).unwrap_or_default()
+    fn candidates(&self, id: RaftId, member: &Member) -> Vec<String> {
+        let (verified_address, advertised_address) = {
+            let known = self.peers.lock();
+            known
+                .get(&id)
+                .map(|known| (known.verified_address.clone(), known.advertised_address.clone()))
+                .unwrap_or_default()
         };
-        let listed = self.listed.get(&slot_of(id)).cloned();
+        let listed = self.configured.get(&node_number(id)).cloned();
         let mut addresses: Vec<String> = Vec::new();
-        for address in [worked, listed, said, Some(member.peer_address.clone())].into_iter().flatten() {
+        for address in
+            [verified_address, listed, advertised_address, Some(member.peer_address.clone())].into_iter().flatten()
+        {
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
@@ -196,66 +201,72 @@ impl AddressBook {
     }
 
     /// Searches for every peer that is in doubt, until the future is dropped.
-    pub(crate) async fn search(&self, peers: impl Fn() -> Vec<(NodeId, Member)>, transport: &Transport) {
+    pub(crate) async fn search(&self, peers: impl Fn() -> Vec<(RaftId, Member)>, transport: &Transport) {
         loop {
-            self.doubted.notified().await;
-            let mut pause = PAUSE_FIRST;
+            self.search_requested.notified().await;
+            let mut backoff = SEARCH_BACKOFF_MIN;
             loop {
                 let mut members = peers();
-                members.retain(|(id, _)| self.is_in_doubt(*id));
+                members.retain(|(id, _)| self.is_suspect(*id));
                 if members.is_empty() {
                     break;
                 }
-                let found = join_all(members.iter().map(|(id, member)| self.look_for(*id, member, transport))).await;
-                members.iter().zip(found).for_each(|((id, _), found)| self.tell(*id, found.err()));
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                let found = join_all(members.iter().map(|(id, member)| self.try_find(*id, member, transport))).await;
+                members.iter().zip(found).for_each(|((id, _), found)| self.update_reachability(*id, found.err()));
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(SEARCH_BACKOFF_MAX);
             }
         }
     }
 
     /// Logs it when a peer falls silent, when the reason changes, and when the peer is back.
-    fn tell(&self, id: NodeId, silent: Option<String>) {
-        let mut known = self.known.lock();
+    fn update_reachability(&self, id: RaftId, unreachable_reason: Option<String>) {
+        let mut known = self.peers.lock();
         let known = known.entry(id).or_default();
-        if known.silent != silent {
-            match &silent {
-                Some(why) => tracing::warn!(node = slot_of(id), why, "peer unreachable"),
+        if known.unreachable_reason != unreachable_reason {
+            match &unreachable_reason {
+                Some(why) => tracing::warn!(node = node_number(id), why, "peer unreachable"),
                 None => {
-                    tracing::info!(node = slot_of(id), address = known.worked.as_deref(), "peer reachable again");
-                    self.moves.send_modify(|count| *count += 1);
+                    tracing::info!(
+                        node = node_number(id),
+                        address = known.verified_address.as_deref(),
+                        "peer reachable again"
+                    );
+                    self.address_changes.send_modify(|count| *count += 1);
                 }
             }
-            known.silent = silent;
+            known.unreachable_reason = unreachable_reason;
         }
     }
 
     /// Why peers answer nowhere, in words for people. Leaves out those that do not matter any more.
-    pub(crate) fn why_silent(&self, gone: impl Fn(NodeId) -> bool) -> Vec<String> {
-        let known = self.known.lock();
-        let why = |(id, known): (&NodeId, &Known)| Some(format!("node {} at {}", slot_of(*id), known.silent.as_ref()?));
-        known.iter().filter(|(id, _)| !gone(**id)).filter_map(why).collect()
+    pub(crate) fn unreachable_reasons(&self, is_removed: impl Fn(RaftId) -> bool) -> Vec<String> {
+        let known = self.peers.lock();
+        let why = |(id, known): (&RaftId, &PeerAddresses)| {
+            Some(format!("node {} at {}", node_number(*id), known.unreachable_reason.as_ref()?))
+        };
+        known.iter().filter(|(id, _)| !is_removed(**id)).filter_map(why).collect()
     }
 
     /// Looks for a peer at all its addresses. Returns where it answers now.
-    pub(crate) async fn find(&self, id: NodeId, member: &Member, transport: &Transport) -> Option<String> {
-        self.look_for(id, member, transport).await.ok()
+    pub(crate) async fn find(&self, id: RaftId, member: &Member, transport: &Transport) -> Option<String> {
+        self.try_find(id, member, transport).await.ok()
     }
 
     /// The same, with the reason if it answers nowhere.
-    async fn look_for(&self, id: NodeId, member: &Member, transport: &Transport) -> Result<String, String> {
+    async fn try_find(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
         let candidates = self.candidates(id, member);
-        let looked = candidates.into_iter().map(|address| async move {
-            match transport.look_at(&address, id, member).await {
+        let probed = candidates.into_iter().map(|address| async move {
+            match transport.verify_member_at(&address, id, member).await {
                 Ok(client_address) => Ok((address, client_address)),
                 Err(why) => Err(format!("{address}: {why}")),
             }
         });
         let mut reasons = Vec::new();
-        for looked in join_all(looked).await {
-            match looked {
+        for probed in join_all(probed).await {
+            match probed {
                 Ok((address, client_address)) => {
-                    self.note_worked(id, address.clone(), client_address);
+                    self.record_verified(id, address.clone(), client_address);
                     return Ok(address);
                 }
                 Err(why) => reasons.push(why),
@@ -270,30 +281,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_worked_comes_first_and_the_membership_last() {
+    fn candidates_order_verified_address_first_and_membership_last() {
         let book = AddressBook::new("here:1".to_owned(), BTreeMap::from([(3, "listed:1".to_owned())]), Vec::new());
         let member = Member { peer_address: "recorded:1".to_owned(), ..Member::default() };
         let joined = crate::types::joined_id(3, 1 << 40);
         assert_eq!(book.address(joined, &member), "listed:1", "the settings name the node, whatever its folder");
         assert_eq!(book.address(4, &member), "recorded:1");
-        book.note_said(4, Some("said:1"));
-        book.note_said(joined, Some("said:1"));
-        assert_eq!((book.address(4, &member), book.worked(4)), ("said:1".to_owned(), None));
+        book.record_advertised(4, Some("said:1"));
+        book.record_advertised(joined, Some("said:1"));
+        assert_eq!((book.address(4, &member), book.verified_address(4)), ("said:1".to_owned(), None));
         assert_eq!(book.candidates(joined, &member), ["listed:1", "said:1", "recorded:1"]);
-        assert!(book.is_in_doubt(joined));
-        book.note_worked(joined, "said:1".to_owned(), "clients:1".to_owned());
+        assert!(book.is_suspect(joined));
+        book.record_verified(joined, "said:1".to_owned(), "clients:1".to_owned());
         assert_eq!(book.client_address(joined, &member), "clients:1");
-        assert!(!book.is_in_doubt(joined));
+        assert!(!book.is_suspect(joined));
         assert_eq!(book.candidates(joined, &member), ["said:1", "listed:1", "recorded:1"]);
         let elsewhere = ["listed:1", "recorded:1"].map(str::to_owned);
-        assert_eq!(book.out_of_touch(&[(joined, member)]), BTreeSet::from(elsewhere), "nor at its own");
-        book.tell(joined, Some("said:1: another secret".to_owned()));
-        assert_eq!(book.why_silent(|_| false), ["node 3 at said:1: another secret"]);
-        assert!(book.why_silent(|id| id == joined).is_empty());
-        book.tell(joined, None);
-        assert!(book.why_silent(|_| false).is_empty());
+        assert_eq!(book.unreached_addresses(&[(joined, member)]), BTreeSet::from(elsewhere), "nor at its own");
+        book.update_reachability(joined, Some("said:1: another secret".to_owned()));
+        assert_eq!(book.unreachable_reasons(|_| false), ["node 3 at said:1: another secret"]);
+        assert!(book.unreachable_reasons(|id| id == joined).is_empty());
+        book.update_reachability(joined, None);
+        assert!(book.unreachable_reasons(|_| false).is_empty());
         // It says the same with every message.
-        book.note_said(joined, Some("said:1"));
-        assert!(!book.is_in_doubt(joined));
+        book.record_advertised(joined, Some("said:1"));
+        assert!(!book.is_suspect(joined));
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_platform::net::{self, Dialer, says_refused};
+use leasehold_platform::net::{self, Dialer, is_connection_refused};
 use leasehold_proto::peer as pb;
 use leasehold_proto::peer::peer_client::PeerClient;
 use leasehold_state_machine::ClusterId;
@@ -29,8 +29,8 @@ pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
 const CONNECT_TIMEOUT: Duration = ROUND_TRIP_MAX.saturating_mul(4);
 /// On a fast network, a node that does not respond within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
-const PROBE_PAUSE: Duration = Duration::from_millis(10);
-const PROBE_MAX: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,7 +45,7 @@ pub(crate) const HEARTBEATS_HEADER: &str = "leasehold-heartbeats";
 
 /// What a connection is for. A snapshot must not hold up appends, and neither of them a vote or a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Purpose {
+pub(crate) enum ConnectionPurpose {
     Append,
     /// Heartbeats, votes, read indexes, status.
     Control,
@@ -57,13 +57,13 @@ pub(crate) enum Purpose {
 
 /// One end of a peer message: a node and the name of its data folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PeerName {
+pub(crate) struct PeerId {
     pub(crate) node: u64,
     pub(crate) incarnation: u64,
 }
 
-impl PeerName {
-    pub(crate) fn header(self) -> MetadataValue<Ascii> {
+impl PeerId {
+    pub(crate) fn to_header(self) -> MetadataValue<Ascii> {
         let text = format!("{}-{:016x}", self.node, self.incarnation);
         text.parse().expect("digits and a dash are ASCII")
     }
@@ -76,13 +76,13 @@ impl PeerName {
 
 /// Keeps one connection per peer and purpose.
 pub(crate) struct Transport {
-    pub(crate) book: AddressBook,
+    pub(crate) address_book: AddressBook,
     pub(crate) timing: Arc<Timing>,
     pub(crate) links: Links,
     pub(crate) clocks: PeerClocks,
     identity: Arc<IdentityFile>,
     dialer: Dialer,
-    channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
+    channels: Mutex<BTreeMap<(String, ConnectionPurpose), Channel>>,
 }
 
 pub(crate) type Client = PeerClient<Channel>;
@@ -91,12 +91,12 @@ impl Transport {
     pub(crate) fn new(
         identity: Arc<IdentityFile>,
         dialer: Dialer,
-        book: AddressBook,
+        address_book: AddressBook,
         timing: Timing,
         clock: Clock,
     ) -> Arc<Self> {
         let (timing, links, clocks) = (Arc::new(timing), Links::default(), PeerClocks::new(clock));
-        Arc::new(Self { book, timing, links, clocks, identity, dialer, channels: Mutex::default() })
+        Arc::new(Self { address_book, timing, links, clocks, identity, dialer, channels: Mutex::default() })
     }
 
     /// Whether this node takes TLS: `none`, `optional` or `required`.
@@ -115,12 +115,12 @@ impl Transport {
     }
 
     /// A client of a member, wherever it is now.
-    pub(crate) fn client_of(&self, id: u64, member: &Member, purpose: Purpose) -> Result<Client, Status> {
-        self.client(&self.book.address(id, member), purpose)
+    pub(crate) fn member_client(&self, id: u64, member: &Member, purpose: ConnectionPurpose) -> Result<Client, Status> {
+        self.client(&self.address_book.address(id, member), purpose)
     }
 
     /// A client of the peer at `address`; connects when first used.
-    pub(crate) fn client(&self, address: &str, purpose: Purpose) -> Result<Client, Status> {
+    pub(crate) fn client(&self, address: &str, purpose: ConnectionPurpose) -> Result<Client, Status> {
         let mut channels = self.channels.lock();
         let key = (address.to_owned(), purpose);
         let channel = match channels.get(&key) {
@@ -136,56 +136,56 @@ impl Transport {
     }
 
     /// Drops a connection that stopped answering. The next call then makes a new one instead of waiting for TCP.
-    pub(crate) fn forget(&self, address: &str, purpose: Purpose) {
+    pub(crate) fn drop_connection(&self, address: &str, purpose: ConnectionPurpose) {
         self.channels.lock().remove(&(address.to_owned(), purpose));
     }
 
     /// Drops all connections to an address, because another node than expected answers there. They would last as long
     /// as that node does, even if the name in the address leads to the right one by now.
-    pub(crate) fn leave(&self, address: &str) {
+    pub(crate) fn drop_connections_to(&self, address: &str) {
         self.channels.lock().retain(|(connected, _), _| connected != address);
     }
 
     /// Asks who answers at an address.
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, Status> {
-        let mut client = self.client(address, Purpose::Control)?;
+        let mut client = self.client(address, ConnectionPurpose::Control)?;
         let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
         match tokio::time::timeout(timeout, client.identify(self.with_sender(pb::IdentifyRequest {}))).await {
-            Ok(answer) => Ok(answer?.into_inner()),
+            Ok(response) => Ok(response?.into_inner()),
             Err(_) => {
-                self.forget(address, Purpose::Control);
+                self.drop_connection(address, ConnectionPurpose::Control);
                 Err(Status::deadline_exceeded("timed out waiting for a response"))
             }
         }
     }
 
     /// Whether this member answers at an address, with the data folder by which it is known.
-    pub(crate) async fn is_at(&self, address: &str, id: u64, member: &Member) -> bool {
-        self.look_at(address, id, member).await.is_ok()
+    pub(crate) async fn is_member_at(&self, address: &str, id: u64, member: &Member) -> bool {
+        self.verify_member_at(address, id, member).await.is_ok()
     }
 
     /// The same. Returns where its clients reach it, or why it does not answer.
-    pub(super) async fn look_at(&self, address: &str, id: u64, member: &Member) -> Result<String, String> {
-        let answer = self.identify(address).await.map_err(|status| match status.source() {
+    pub(super) async fn verify_member_at(&self, address: &str, id: u64, member: &Member) -> Result<String, String> {
+        let response = self.identify(address).await.map_err(|status| match status.source() {
             Some(cause) => net::root_cause(cause),
             None => status.message().to_owned(),
         })?;
-        if answer.node_id == id && answer.incarnation == member.incarnation {
-            return Ok(answer.address);
+        if response.node_id == id && response.incarnation == member.incarnation {
+            return Ok(response.address);
         }
-        self.leave(address);
+        self.drop_connections_to(address);
         Err("the peer at this address has a different node ID or data directory than expected".to_owned())
     }
 
     /// Whether the host refuses the connection because no process listens there. Neither silence nor a connection says
     /// anything.
-    pub(crate) async fn is_refused(&self, address: &str, probes_max: u32) -> bool {
+    pub(crate) async fn is_connection_refused(&self, address: &str, probes_max: u32) -> bool {
         let Ok(endpoint) = Endpoint::from_shared(format!("http://{address}")) else { return false };
-        let endpoint = endpoint.connect_timeout(PROBE_MAX + 2 * self.timing.round_trip());
+        let endpoint = endpoint.connect_timeout(PROBE_TIMEOUT + 2 * self.timing.round_trip());
         for _ in 0..probes_max {
             match self.dialer.connect(&endpoint).await {
-                Err(error) if says_refused(&error) => return true,
-                _ => tokio::time::sleep(PROBE_PAUSE).await,
+                Err(error) if is_connection_refused(&error) => return true,
+                _ => tokio::time::sleep(PROBE_INTERVAL).await,
             }
         }
         false
@@ -194,8 +194,8 @@ impl Transport {
     /// A request that names the cluster and both ends.
     pub(crate) fn request<T>(&self, target: u64, member: &Member, message: T) -> Request<T> {
         let mut request = self.with_sender(message);
-        let to = PeerName { node: target, incarnation: member.incarnation };
-        request.metadata_mut().insert(TO_HEADER, to.header());
+        let to = PeerId { node: target, incarnation: member.incarnation };
+        request.metadata_mut().insert(TO_HEADER, to.to_header());
         request
     }
 
@@ -204,10 +204,10 @@ impl Transport {
         let identity = self.identity.get();
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
-        let from = PeerName { node: identity.node_id, incarnation: identity.incarnation };
-        metadata.insert(FROM_HEADER, from.header());
+        let from = PeerId { node: identity.node_id, incarnation: identity.incarnation };
+        metadata.insert(FROM_HEADER, from.to_header());
         // A name that is not ASCII does not fit a header. Peers then know the address from their settings only.
-        if let Ok(address) = self.book.own.parse() {
+        if let Ok(address) = self.address_book.own_address.parse() {
             metadata.insert(ADDRESS_HEADER, address);
         }
         if let Some(cluster) = identity.cluster {
@@ -230,7 +230,7 @@ impl Transport {
 }
 
 /// The cluster that a peer message names.
-pub(crate) fn cluster_of(metadata: &MetadataMap) -> Result<Option<ClusterId>, Status> {
+pub(crate) fn parse_cluster_header(metadata: &MetadataMap) -> Result<Option<ClusterId>, Status> {
     let Some(value) = metadata.get(CLUSTER_HEADER) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
     let id = u128::from_str_radix(text, 16)
@@ -239,7 +239,7 @@ pub(crate) fn cluster_of(metadata: &MetadataMap) -> Result<Option<ClusterId>, St
 }
 
 /// One end that a peer message names.
-pub(crate) fn peer_of(metadata: &MetadataMap, header: &'static str) -> Result<PeerName, Status> {
+pub(crate) fn parse_peer_header(metadata: &MetadataMap, header: &'static str) -> Result<PeerId, Status> {
     let text = metadata.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    PeerName::parse(text).ok_or_else(|| Status::invalid_argument(format!("{header} is missing or malformed")))
+    PeerId::parse(text).ok_or_else(|| Status::invalid_argument(format!("{header} is missing or malformed")))
 }

@@ -11,17 +11,17 @@ use crate::types::{BatchBytes, Entry, LeaderId, LogId, Role, Term, TypeConfig, V
 /// A message from a peer that makes no sense.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed peer message: {0}")]
-pub(crate) struct Malformed(pub(crate) String);
+pub(crate) struct MalformedMessage(pub(crate) String);
 
-fn missing(field: &str) -> Malformed {
-    Malformed(format!("{field} is missing"))
+fn missing(field: &str) -> MalformedMessage {
+    MalformedMessage(format!("{field} is missing"))
 }
 
 pub(crate) fn log_id_to_pb(id: LogId) -> pb::LogId {
     pb::LogId { leader: Some(leader_to_pb(id.leader_id)), index: id.index }
 }
 
-pub(crate) fn log_id_from_pb(id: pb::LogId) -> Result<LogId, Malformed> {
+pub(crate) fn log_id_from_pb(id: pb::LogId) -> Result<LogId, MalformedMessage> {
     Ok(LogId { leader_id: leader_from_pb(id.leader)?, index: id.index })
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn vote_to_pb(vote: Vote) -> pb::Vote {
     pb::Vote { leader: Some(leader_to_pb(vote.leader_id)), committed: vote.committed }
 }
 
-pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
+pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, MalformedMessage> {
     let vote = vote.ok_or_else(|| missing("vote"))?;
     Ok(Vote { leader_id: leader_from_pb(vote.leader)?, committed: vote.committed })
 }
@@ -38,7 +38,7 @@ fn leader_to_pb(id: LeaderId) -> pb::LeaderId {
     pb::LeaderId { term: id.term.0, node: id.node_id }
 }
 
-fn leader_from_pb(id: Option<pb::LeaderId>) -> Result<LeaderId, Malformed> {
+fn leader_from_pb(id: Option<pb::LeaderId>) -> Result<LeaderId, MalformedMessage> {
     let id = id.ok_or_else(|| missing("leader"))?;
     Ok(LeaderId { term: Term(id.term), node_id: id.node })
 }
@@ -52,14 +52,14 @@ fn entry_to_pb(entry: Entry) -> pb::Entry {
     pb::Entry { id: Some(log_id_to_pb(entry.log_id)), payload: Some(payload) }
 }
 
-fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
+fn entry_from_pb(entry: pb::Entry) -> Result<Entry, MalformedMessage> {
     let log_id = log_id_from_pb(entry.id.ok_or_else(|| missing("entry.id"))?)?;
     let payload = match entry.payload.ok_or_else(|| missing("entry.payload"))? {
         pb::entry::Payload::Blank(_) => EntryPayload::Blank,
         pb::entry::Payload::Batch(bytes) => EntryPayload::Normal(BatchBytes(bytes)),
         pb::entry::Payload::Membership(bytes) => {
             let membership = decode_membership(&bytes);
-            EntryPayload::Membership(membership.map_err(|error| Malformed(format!("membership: {error}")))?)
+            EntryPayload::Membership(membership.map_err(|error| MalformedMessage(format!("membership: {error}")))?)
         }
     };
     Ok(Entry { log_id, payload })
@@ -76,7 +76,7 @@ pub(crate) fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> pb::App
     }
 }
 
-pub(crate) fn append_from_pb(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
+pub(crate) fn append_from_pb(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, MalformedMessage> {
     Ok(AppendEntriesRequest {
         vote: vote_from_pb(request.vote)?,
         prev_log_id: request.prev.map(log_id_from_pb).transpose()?,
@@ -98,7 +98,7 @@ pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {
     pb::AppendResponse { result: Some(result), without_memory: false }
 }
 
-pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<AppendResult, Malformed> {
+pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<AppendResult, MalformedMessage> {
     use pb::append_response::Result as R;
     Ok(match response.result.ok_or_else(|| missing("result"))? {
         R::Matched(matched) => Ok(matched.last.map(log_id_from_pb).transpose()?),
@@ -116,7 +116,7 @@ pub(crate) fn vote_request_to_pb(request: &VoteRequest<TypeConfig>, pre_vote: bo
     }
 }
 
-pub(crate) fn vote_request_from_pb(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Malformed> {
+pub(crate) fn vote_request_from_pb(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
     let mut vote = VoteRequest::new(vote_from_pb(request.vote)?, request.last.map(log_id_from_pb).transpose()?);
     vote.leadership_transfer = request.leadership_transfer;
     Ok(vote)
@@ -131,7 +131,7 @@ pub(crate) fn vote_response_to_pb(response: &VoteResponse<TypeConfig>) -> pb::Vo
     }
 }
 
-pub(crate) fn vote_response_from_pb(response: pb::VoteResponse) -> Result<VoteResponse<TypeConfig>, Malformed> {
+pub(crate) fn vote_response_from_pb(response: pb::VoteResponse) -> Result<VoteResponse<TypeConfig>, MalformedMessage> {
     let last = response.last.map(log_id_from_pb).transpose()?;
     Ok(VoteResponse::new(vote_from_pb(response.vote)?, last, response.granted))
 }

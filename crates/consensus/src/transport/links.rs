@@ -6,12 +6,12 @@ use std::time::Duration;
 use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
 
-use crate::types::{NodeId, slot_of};
+use crate::types::{RaftId, node_number};
 
 /// The round trip to a peer is the median of this many samples.
 const SAMPLES: usize = 5;
 /// Variation that a busy machine adds to any sample.
-const NOISE: Duration = Duration::from_millis(5);
+const JITTER_ALLOWANCE: Duration = Duration::from_millis(5);
 
 /// A larger clock skew is reported. The alert in `deploy/monitoring` has the same threshold.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ pub struct Measurements {
 }
 
 impl Measurements {
-    pub(crate) fn of(response: &pb::IdentifyResponse) -> Self {
+    pub(crate) fn from_response(response: &pb::IdentifyResponse) -> Self {
         let round_trips = response.round_trips.iter().map(|to| (to.node, Duration::from_micros(to.micros)));
         Self { round_trips: round_trips.collect(), clock_skew_ms: response.clock_skew_ms }
     }
@@ -37,7 +37,7 @@ impl Measurements {
     }
 
     /// The clock skew, if it exceeds [`CLOCK_SKEW_MAX`], as a predicate such as "is 5s ahead of the other nodes".
-    pub(crate) fn wrong_clock(&self) -> Option<String> {
+    pub(crate) fn describe_clock_skew(&self) -> Option<String> {
         let skew_ms = self.clock_skew_ms?;
         let skew = Duration::from_millis(skew_ms.unsigned_abs());
         let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
@@ -48,7 +48,7 @@ impl Measurements {
 
 /// What a member's response to a probe showed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Report {
+pub(crate) struct ProbeReport {
     /// Its wall clock minus this node's. None for a learner, and for a build that does not report its clock.
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) leader_priority: u32,
@@ -58,7 +58,7 @@ pub(crate) struct Report {
 
 /// The links from this node to its peers.
 #[derive(Debug, Default)]
-pub(crate) struct Links(Mutex<BTreeMap<NodeId, Link>>);
+pub(crate) struct Links(Mutex<BTreeMap<RaftId, Link>>);
 
 #[derive(Debug, Default)]
 struct Link {
@@ -66,7 +66,7 @@ struct Link {
     samples: VecDeque<Duration>,
     was_probed: bool,
     /// None if the last probe failed.
-    report: Option<Report>,
+    report: Option<ProbeReport>,
     /// Monotonic time since which every report had `can_lead`.
     can_lead_since: Option<Duration>,
 }
@@ -81,7 +81,7 @@ impl Link {
 
 impl Links {
     /// Adds the peers that are new, and removes all others.
-    pub(crate) fn set_peers(&self, peers: &[NodeId]) {
+    pub(crate) fn set_peers(&self, peers: &[RaftId]) {
         let mut links = self.0.lock();
         links.retain(|id, _| peers.contains(id));
         for id in peers {
@@ -90,12 +90,12 @@ impl Links {
     }
 
     /// Whether a sample is far above the round trip measured so far.
-    pub(crate) fn is_outlier(&self, id: NodeId, sample: Duration) -> bool {
+    pub(crate) fn is_outlier(&self, id: RaftId, sample: Duration) -> bool {
         let known = self.0.lock().get(&id).and_then(Link::round_trip).unwrap_or_default();
-        sample > known + known / 2 + NOISE
+        sample > known + known / 2 + JITTER_ALLOWANCE
     }
 
-    pub(crate) fn add_sample(&self, id: NodeId, sample: Duration) {
+    pub(crate) fn add_sample(&self, id: RaftId, sample: Duration) {
         if let Some(link) = self.0.lock().get_mut(&id) {
             if link.samples.len() == SAMPLES {
                 link.samples.pop_front();
@@ -105,7 +105,7 @@ impl Links {
     }
 
     /// Records the result of a probe. `report` is None if the member did not respond.
-    pub(crate) fn set_report(&self, id: NodeId, report: Option<Report>, now: Duration) {
+    pub(crate) fn set_report(&self, id: RaftId, report: Option<ProbeReport>, now: Duration) {
         if let Some(link) = self.0.lock().get_mut(&id) {
             let can_lead = report.is_some_and(|report| report.can_lead);
             link.can_lead_since = can_lead.then(|| link.can_lead_since.unwrap_or(now));
@@ -123,7 +123,7 @@ impl Links {
     }
 
     /// The priority and id of each peer that has been able to lead since `since` or earlier.
-    pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, NodeId)> {
+    pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, RaftId)> {
         let links = self.0.lock();
         let stable = links.iter().filter(|(_, link)| link.can_lead_since.is_some_and(|from| from <= since));
         stable.filter_map(|(id, link)| Some((link.report?.leader_priority, *id))).collect()
@@ -133,7 +133,7 @@ impl Links {
         let links = self.0.lock();
         let reachable = links.iter().filter(|(_, link)| link.report.is_some());
         Measurements {
-            round_trips: reachable.filter_map(|(id, link)| Some((slot_of(*id), link.round_trip()?))).collect(),
+            round_trips: reachable.filter_map(|(id, link)| Some((node_number(*id), link.round_trip()?))).collect(),
             clock_skew_ms: clock_skew_ms(links.values().filter_map(|link| link.report?.clock_offset_ms).collect()),
         }
     }
@@ -172,8 +172,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_clock_names_the_amount_and_direction() {
-        let text = |ms| Measurements { clock_skew_ms: Some(ms), ..Measurements::default() }.wrong_clock();
+    fn clock_skew_description_has_amount_and_direction() {
+        let text = |ms| Measurements { clock_skew_ms: Some(ms), ..Measurements::default() }.describe_clock_skew();
         assert_eq!(text(-2_000), None);
         assert_eq!(text(59_990).unwrap(), "is 1m ahead of the other nodes");
         assert_eq!(text(-3_000).unwrap(), "is 3s behind the other nodes");
@@ -195,8 +195,8 @@ mod tests {
     fn one_failed_probe_restarts_the_wait_for_leadership() {
         let links = Links::default();
         links.set_peers(&[2]);
-        let healthy = Report { clock_offset_ms: None, leader_priority: 7, can_lead: true };
-        for interruption in [None, Some(Report { can_lead: false, ..healthy })] {
+        let healthy = ProbeReport { clock_offset_ms: None, leader_priority: 7, can_lead: true };
+        for interruption in [None, Some(ProbeReport { can_lead: false, ..healthy })] {
             links.set_report(2, interruption, ms(0));
             assert_eq!(links.leader_candidates(ms(10)), []);
             links.set_report(2, Some(healthy), ms(1));

@@ -1,6 +1,6 @@
 //! Real time: the only module of a server process that reads it.
 
-mod steered;
+mod skewed;
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// 2026-04-14 UTC, since 1970. No build of this is older, so a clock that shows less is wrong. Raise it with a release,
 /// and never above the day of that release.
-pub(crate) const BUILT_AFTER: Duration = Duration::from_secs(1_776_124_800);
+pub(crate) const EARLIEST_VALID_TIME: Duration = Duration::from_secs(1_776_124_800);
 
 /// Where a [`Clock`] gets its time from. Tests and simulation bring their own.
 pub trait TimeSource: Send + Sync + 'static {
@@ -29,7 +29,7 @@ impl Clock {
     /// The clocks of the operating system.
     #[must_use]
     pub fn system() -> Self {
-        Self(Arc::new(SystemTime))
+        Self(Arc::new(SystemTimeSource))
     }
 
     /// The clocks of the operating system, but faster, slower or offset, as a file says. This is for tests of what
@@ -37,8 +37,8 @@ impl Clock {
     ///
     /// The file has one line, `RATE_PPM WALL_OFFSET_S`, with whole numbers within bounds. It is read many times a
     /// second. This fails if the file says something else from the start.
-    pub fn steered(file: &Path) -> std::io::Result<Self> {
-        steered::SteeredTime::follow(file).map(|source| Self(source))
+    pub fn from_control_file(file: &Path) -> std::io::Result<Self> {
+        skewed::SkewedTime::from_file(file).map(|source| Self(source))
     }
 
     /// Another source of time.
@@ -79,9 +79,9 @@ pub fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(deadline_after(Duration::ZERO))
 }
 
-struct SystemTime;
+struct SystemTimeSource;
 
-impl TimeSource for SystemTime {
+impl TimeSource for SystemTimeSource {
     fn monotonic(&self) -> Duration {
         read(rustix::time::ClockId::Monotonic)
     }

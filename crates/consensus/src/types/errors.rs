@@ -9,18 +9,18 @@ use leasehold_state_machine::Denial;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// No leader could be reached in time. The command has had and will have no effect.
-    #[error("no leader{}; nothing was done", because(.why.as_deref()))]
+    #[error("no leader{}; nothing was done", reason_suffix(.reason.as_deref()))]
     NoLeader {
         /// When to try again.
         retry_after: Duration,
         /// What is missing, if this node knows it.
-        why: Option<Arc<str>>,
+        reason: Option<Arc<str>>,
     },
     /// This node is no member of its cluster yet. The command has had and will have no effect.
-    #[error("this node is not ready: {why}; nothing was done")]
+    #[error("this node is not ready: {reason}; nothing was done")]
     NotReady {
         /// What it waits for.
-        why: String,
+        reason: String,
     },
     /// Too many commands already wait. The command has had and will have no effect.
     #[error("too many commands are pending (limit: {pending}), so this request would time out; nothing was done")]
@@ -31,11 +31,11 @@ pub enum SubmitError {
     /// This node was cut off from the others for longer than the call may take. So it counted the call's deadline from
     /// a time that was long past. The command has had and will have no effect.
     #[error("the call timed out because this node was partitioned from the cluster; nothing was done, so try again")]
-    Behind,
+    StaleDeadline,
     /// The command was sent, and no outcome came back in time. It may have taken effect, or may do so later. The same
     /// request may be sent again through any node.
     #[error("timed out; it may have been applied")]
-    FateUnknown,
+    OutcomeUnknown,
     /// The client lacks permission for the command.
     #[error(transparent)]
     Denied(Box<Denial>),
@@ -52,7 +52,7 @@ pub enum SubmitError {
         "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
          raise-level` once every node supports it; nothing was done"
     )]
-    Level {
+    LevelTooLow {
         /// The level that the operation needs.
         needed: u32,
         /// The level in force.
@@ -67,26 +67,26 @@ pub enum SubmitError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed a read index in time.
-    #[error("no leader confirmed the read in time{}", because(.why.as_deref()))]
+    #[error("no leader confirmed the read in time{}", reason_suffix(.reason.as_deref()))]
     NoLeader {
         /// When to try again.
         retry_after: Duration,
         /// What is missing, if this node knows it.
-        why: Option<Arc<str>>,
+        reason: Option<Arc<str>>,
     },
     /// There is a leader, but this node lags behind it, or is no member yet.
-    #[error("this node is not ready: {why}")]
+    #[error("this node is not ready: {reason}")]
     NotReady {
         /// What it waits for.
-        why: String,
+        reason: String,
     },
     /// The node is stopping.
     #[error("this node is stopping")]
     Stopping,
 }
 
-fn because(why: Option<&str>) -> String {
-    why.map_or_else(String::new, |why| format!(": {why}"))
+fn reason_suffix(reason: Option<&str>) -> String {
+    reason.map_or_else(String::new, |reason| format!(": {reason}"))
 }
 
 /// Why a node does not start. The text names the file or the option, and says what to do.
@@ -103,7 +103,7 @@ pub enum StartError {
     Identity(String),
     /// The data folder holds what needs a higher format level than this node supports. Nothing was changed in it.
     #[error("{0}")]
-    Level(String),
+    UnsupportedLevel(String),
     /// The tables in the data folder were found to differ from the cluster's.
     #[error("{0}")]
     Diverged(String),
@@ -122,12 +122,12 @@ pub enum StopReason {
     /// The cluster knows this node id by another data folder.
     Identity(String),
     /// The cluster has a higher format level than this node supports. The node stopped before its tables could differ.
-    Level(String),
+    UnsupportedLevel(String),
     /// The tables of this node differ from those of its cluster. The node must not serve with them again.
     Diverged(String),
     /// An older copy of a data folder was put back, and the cluster has gone on without the last entries of this node.
     /// At its next start, the node sets its data aside and joins anew.
-    Outrun(String),
+    LogConflict(String),
 }
 
 /// An option that a node cannot start with.

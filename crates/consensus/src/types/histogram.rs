@@ -15,52 +15,52 @@ const BOUNDS_MICROS: [u64; 12] =
 
 /// Times in buckets, for a histogram.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Distribution {
+pub struct HistogramSnapshot {
     /// Upper bounds of the buckets, in seconds. Another bucket without a bound follows.
     pub bounds: Vec<f64>,
     /// How many times are in each bucket.
     pub counts: Vec<u64>,
     /// The sum of all times, in seconds.
-    pub seconds: f64,
+    pub sum_seconds: f64,
 }
 
-impl Distribution {
+impl HistogramSnapshot {
     /// Adds the times of another one with the same buckets.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         if self.counts.is_empty() {
             self.clone_from(other);
         } else {
             self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
-            self.seconds += other.seconds;
+            self.sum_seconds += other.sum_seconds;
         }
     }
 }
 
 /// Counts how long one kind of step takes.
 #[derive(Debug, Default)]
-pub(crate) struct Times {
+pub(crate) struct Histogram {
     counts: [AtomicU64; BOUNDS_MICROS.len() + 1],
-    micros: AtomicU64,
+    sum_micros: AtomicU64,
 }
 
-impl Times {
+impl Histogram {
     /// Notes a step that has ended just now.
-    pub(crate) fn note(&self, began: Instant) {
-        self.add(now().saturating_duration_since(began));
+    pub(crate) fn record_since(&self, started_at: Instant) {
+        self.record(now().saturating_duration_since(started_at));
     }
 
-    pub(crate) fn add(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    pub(crate) fn record(&self, duration: Duration) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.counts[BOUNDS_MICROS.partition_point(|bound| *bound < micros)].fetch_add(1, Ordering::Relaxed);
-        self.micros.fetch_add(micros, Ordering::Relaxed);
+        self.sum_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    pub(crate) fn read(&self) -> Distribution {
+    pub(crate) fn snapshot(&self) -> HistogramSnapshot {
         let seconds = |micros: u64| Duration::from_micros(micros).as_secs_f64();
-        Distribution {
+        HistogramSnapshot {
             bounds: BOUNDS_MICROS.into_iter().map(seconds).collect(),
             counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
-            seconds: seconds(self.micros.load(Ordering::Relaxed)),
+            sum_seconds: seconds(self.sum_micros.load(Ordering::Relaxed)),
         }
     }
 }
@@ -73,17 +73,16 @@ pub(crate) fn now() -> Instant {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::joined_id;
 
     #[test]
-    fn a_time_counts_in_the_first_bucket_that_has_room_for_it() {
-        let times = Times::default();
+    fn duration_is_counted_in_smallest_matching_bucket() {
+        let histogram = Histogram::default();
         for micros in [0, 500, 501, 5_000_000, 5_000_001] {
-            times.add(Duration::from_micros(micros));
+            histogram.record(Duration::from_micros(micros));
         }
-        let Distribution { bounds, counts, seconds } = times.read();
+        let HistogramSnapshot { bounds, counts, sum_seconds } = histogram.snapshot();
         assert_eq!((bounds[0], bounds[11], bounds.len()), (0.0005, 5.0, 12));
         assert_eq!(counts, [2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1]);
-        assert!((seconds - 10.001_002).abs() < 1e-9, "{seconds}");
+        assert!((sum_seconds - 10.001_002).abs() < 1e-9, "{sum_seconds}");
     }
 }

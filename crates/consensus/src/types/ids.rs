@@ -4,44 +4,44 @@
 //! had before: 2^52, plus 42 bits of its incarnation, plus the number of the node. So it needs nobody's answer for it,
 //! the id tells the number, and it fits a number of JSON.
 
-use crate::types::NodeId;
+use crate::types::RaftId;
 
 /// The highest number of a node whose folder can join a formed cluster.
-pub(crate) const SLOT_MAX: u64 = (1 << SLOT_BITS) - 1;
+pub(crate) const NODE_NUMBER_MAX: u64 = (1 << NODE_NUMBER_BITS) - 1;
 
-const JOINED: u64 = 1 << 52;
-const SLOT_BITS: u32 = 10;
+const JOINED_FLAG: u64 = 1 << 52;
+const NODE_NUMBER_BITS: u32 = 10;
 /// An incarnation has 64 bits, and this many of them fit between the number of the node and 2^52.
 const INCARNATION_BITS: u32 = 42;
 
 /// The Raft id of a folder that joins a formed cluster as this node.
-pub(crate) fn joined_id(slot: u64, incarnation: u64) -> NodeId {
-    assert!((1..=SLOT_MAX).contains(&slot), "node {slot} has no room in an id");
-    JOINED | (incarnation >> (u64::BITS - INCARNATION_BITS)) << SLOT_BITS | slot
+pub(crate) fn joined_id(number: u64, incarnation: u64) -> RaftId {
+    assert!((1..=NODE_NUMBER_MAX).contains(&number), "node {number} has no room in an id");
+    JOINED_FLAG | (incarnation >> (u64::BITS - INCARNATION_BITS)) << NODE_NUMBER_BITS | number
 }
 
 /// Whether a folder took this id when it joined.
-pub(crate) fn is_joined(id: NodeId) -> bool {
-    (JOINED..2 * JOINED).contains(&id)
+pub(crate) fn is_joined_id(id: RaftId) -> bool {
+    (JOINED_FLAG..2 * JOINED_FLAG).contains(&id)
 }
 
 /// Whether this is the id that a folder with this incarnation takes when it joins.
-pub(crate) fn is_id_of(id: NodeId, incarnation: u64) -> bool {
-    is_joined(id) && slot_of(id) > 0 && id == joined_id(slot_of(id), incarnation)
+pub(crate) fn matches_incarnation(id: RaftId, incarnation: u64) -> bool {
+    is_joined_id(id) && node_number(id) > 0 && id == joined_id(node_number(id), incarnation)
 }
 
 /// The number of the node that has this Raft id.
-pub(crate) fn slot_of(id: NodeId) -> u64 {
-    if is_joined(id) { id & SLOT_MAX } else { id }
+pub(crate) fn node_number(id: RaftId) -> u64 {
+    if is_joined_id(id) { id & NODE_NUMBER_MAX } else { id }
 }
 
 /// The numbers of nodes, for people.
-pub(crate) fn list<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
+pub(crate) fn format_numbers<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
     nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// The same in the middle of a sentence: "node 2, node 3".
-pub(crate) fn named(nodes: &[u64]) -> String {
+pub(crate) fn format_nodes(nodes: &[u64]) -> String {
     nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -50,20 +50,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_tells_its_node_and_fits_json() {
-        for slot in [1, 3, SLOT_MAX] {
+    fn joined_id_encodes_node_number_and_fits_json_number() {
+        for number in [1, 3, NODE_NUMBER_MAX] {
             for incarnation in [0, 1 << 22, 0x1234_5678_9abc_def0, u64::MAX] {
-                let id = joined_id(slot, incarnation);
-                assert!(is_joined(id) && slot_of(id) == slot && id < 1 << 53, "{id}");
-                assert!(is_id_of(id, incarnation) && !is_id_of(id, incarnation ^ 1 << 40));
+                let id = joined_id(number, incarnation);
+                assert!(is_joined_id(id) && node_number(id) == number && id < 1 << 53, "{id}");
+                assert!(matches_incarnation(id, incarnation) && !matches_incarnation(id, incarnation ^ 1 << 40));
             }
-            assert_eq!((slot_of(slot), is_joined(slot)), (slot, false));
-            assert!(!is_id_of(slot, 0) && !is_id_of(JOINED, 0));
+            assert_eq!((node_number(number), is_joined_id(number)), (number, false));
+            assert!(!matches_incarnation(number, 0) && !matches_incarnation(JOINED_FLAG, 0));
         }
     }
 
     #[test]
-    fn another_folder_of_a_node_has_another_id() {
+    fn different_incarnations_get_different_ids() {
         assert_ne!(joined_id(3, 1 << 22), joined_id(3, 2 << 22));
         assert_ne!(joined_id(3, 1 << 22), 3);
     }

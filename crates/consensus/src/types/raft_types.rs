@@ -14,15 +14,15 @@ use crate::types::Term;
 use crate::types::runtime::Runtime;
 
 /// Names one data folder, and is never used for another: see [`crate::types`].
-pub(crate) type NodeId = u64;
+pub(crate) type RaftId = u64;
 /// Names a leader by its term and its node id, as the stamp of log time does. So an entry tells whether it was stamped
 /// under the leader that wrote it.
-pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, NodeId>;
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
 pub(crate) type LogId = openraft::impls::LogId<LeaderId>;
 pub(crate) type Vote = openraft::impls::Vote<LeaderId>;
-pub(crate) type Payload = EntryPayload<BatchBytes, NodeId, Member>;
+pub(crate) type Payload = EntryPayload<BatchBytes, RaftId, Member>;
 pub(crate) type Entry = openraft::impls::Entry<LeaderId, Payload>;
-pub(crate) type Membership = openraft::Membership<NodeId, Member>;
+pub(crate) type Membership = openraft::Membership<RaftId, Member>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 
 /// What the membership says of a node.
@@ -89,7 +89,7 @@ pub(crate) struct TypeConfig;
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = BatchBytes;
     type R = Outcomes;
-    type NodeId = NodeId;
+    type NodeId = RaftId;
     type Node = Member;
     type Term = Term;
     type LeaderId = LeaderId;
@@ -108,7 +108,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-pub(crate) fn stamp(leader: LeaderId) -> LeaderStamp {
+pub(crate) fn leader_stamp(leader: LeaderId) -> LeaderStamp {
     LeaderStamp { term: leader.term.0, node: leader.node_id }
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn leader_id(stamp: LeaderStamp) -> LeaderId {
 }
 
 pub(crate) fn entry_id(id: LogId) -> EntryId {
-    EntryId { leader: stamp(id.leader_id), index: id.index }
+    EntryId { leader: leader_stamp(id.leader_id), index: id.index }
 }
 
 pub(crate) fn log_id(id: EntryId) -> LogId {
@@ -147,7 +147,7 @@ pub(crate) fn stored_membership(recorded: Option<(EntryId, &[u8])>) -> io::Resul
 
 /// Whether an entry cannot be in the same log as one that was applied. Leaders follow each other in a log, so an entry
 /// of a later leader lies behind all of an earlier one.
-pub(crate) fn contradicts(entry: EntryId, applied: EntryId) -> bool {
+pub(crate) fn conflicts_with_applied(entry: EntryId, applied: EntryId) -> bool {
     entry.index < applied.index && entry.leader > applied.leader || entry.index == applied.index && entry != applied
 }
 
@@ -157,33 +157,33 @@ mod tests {
 
     use super::*;
 
-    fn refusal(configs: Vec<BTreeSet<NodeId>>) -> String {
+    fn decode_error(configs: Vec<BTreeSet<RaftId>>) -> String {
         // Made this way, a membership is not checked, as from a log or a peer.
-        let bytes = codec::encode(&Unchecked { configs, nodes: BTreeMap::from([(1, Member::default())]) });
+        let bytes = codec::encode(&UncheckedMembership { configs, nodes: BTreeMap::from([(1, Member::default())]) });
         decode_membership(&bytes).unwrap_err().to_string()
     }
 
     /// What a membership is encoded as.
     #[derive(Serialize)]
-    struct Unchecked {
-        configs: Vec<BTreeSet<NodeId>>,
-        nodes: BTreeMap<NodeId, Member>,
+    struct UncheckedMembership {
+        configs: Vec<BTreeSet<RaftId>>,
+        nodes: BTreeMap<RaftId, Member>,
     }
 
     /// openraft takes every set of nodes for a quorum of no voters: one node alone would commit what it likes.
     #[test]
-    fn a_membership_without_voters_is_refused() {
-        assert!(refusal(Vec::new()).contains("without voters"));
-        assert!(refusal(vec![BTreeSet::from([1]), BTreeSet::new()]).contains("without voters"));
+    fn membership_without_voters_is_rejected() {
+        assert!(decode_error(Vec::new()).contains("without voters"));
+        assert!(decode_error(vec![BTreeSet::from([1]), BTreeSet::new()]).contains("without voters"));
     }
 
     #[test]
-    fn a_voter_that_is_no_member_is_refused() {
-        assert!(refusal(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])]).contains("voter 2"));
+    fn voter_missing_from_members_is_rejected() {
+        assert!(decode_error(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])]).contains("voter 2"));
     }
 
     #[test]
-    fn what_openraft_makes_is_read_as_it_was() {
+    fn valid_membership_round_trips() {
         let nodes = BTreeMap::from([(1, Member::default()), (2, Member::default()), (3, Member::default())]);
         let membership = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2])], nodes).unwrap();
         assert_eq!(decode_membership(&codec::encode(&membership)), Ok(membership));
@@ -194,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_a_later_leader_cannot_come_before_one_that_was_applied() {
+    fn later_leader_entry_at_or_before_applied_index_conflicts() {
         let applied = entry(5, 100);
         for other in [entry(6, 100), entry(6, 80), entry(4, 100)] {
-            assert!(contradicts(other, applied), "{other:?}");
+            assert!(conflicts_with_applied(other, applied), "{other:?}");
         }
         for same in [entry(5, 100), entry(5, 99), entry(3, 80), entry(6, 101), entry(4, 101)] {
-            assert!(!contradicts(same, applied), "{same:?}");
+            assert!(!conflicts_with_applied(same, applied), "{same:?}");
         }
     }
 }

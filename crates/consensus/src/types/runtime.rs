@@ -52,9 +52,9 @@ pub struct Runtime(TokioRuntime);
 
 /// What openraft draws from.
 #[derive(Debug, Clone, Copy)]
-pub struct Random(random::Source);
+pub struct RaftRng(random::PlatformRng);
 
-impl rand_core::TryRng for Random {
+impl rand_core::TryRng for RaftRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -78,7 +78,7 @@ impl AsyncRuntime for Runtime {
     type Instant = RaftInstant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Random;
+    type ThreadLocalRng = RaftRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -116,8 +116,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(error)
     }
 
-    fn thread_rng() -> Random {
-        Random(random::rng())
+    fn thread_rng() -> RaftRng {
+        RaftRng(random::rng())
     }
 
     fn new(threads: usize) -> Self {
@@ -148,7 +148,7 @@ mod tests {
 
     /// openraft's own tests of what it asks of a runtime.
     #[test]
-    fn it_is_what_openraft_needs() {
+    fn runtime_passes_openraft_conformance_suite() {
         let mut runtime = Runtime::new(1);
         Suite::<Runtime>::test_all_on(&mut runtime);
     }

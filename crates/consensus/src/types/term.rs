@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 const COUNT_BITS: u32 = 20;
 
 /// Tells the present time since 1970, if it is to count. It is told the time of the last election that is known.
-pub(crate) type Present = Arc<dyn Fn(Duration) -> Option<Duration> + Send + Sync>;
+pub(crate) type TermClock = Arc<dyn Fn(Duration) -> Option<Duration> + Send + Sync>;
 
 tokio::task_local! {
-    static PRESENT: Present;
+    static TERM_CLOCK: TermClock;
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,16 +30,16 @@ pub(crate) struct Term(pub(crate) u64);
 
 impl Term {
     /// How many elections there were.
-    pub(crate) fn count(self) -> u64 {
+    pub(crate) fn election_count(self) -> u64 {
         self.0 & ((1 << COUNT_BITS) - 1)
     }
 
     /// The term of the next election, if it is now so late.
-    fn after(self, present: Option<Duration>) -> Self {
-        let present = present.and_then(|present| u64::try_from(present.as_millis()).ok());
-        let present = present.and_then(|ms| ms.checked_mul(1 << COUNT_BITS)).unwrap_or(0);
+    fn next_at(self, now: Option<Duration>) -> Self {
+        let now = now.and_then(|now| u64::try_from(now.as_millis()).ok());
+        let now = now.and_then(|ms| ms.checked_mul(1 << COUNT_BITS)).unwrap_or(0);
         let next = Self(self.0 + 1);
-        Self(next.0.max(present | next.count()))
+        Self(next.0.max(now | next.election_count()))
     }
 }
 
@@ -53,29 +53,29 @@ impl From<u64> for Term {
 
 impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.count(), f)
+        fmt::Display::fmt(&self.election_count(), f)
     }
 }
 
 impl RaftTerm for Term {
     fn next(&self) -> Self {
         let last = Duration::from_millis(self.0 >> COUNT_BITS);
-        self.after(PRESENT.try_with(|present| present(last)).ok().flatten())
+        self.next_at(TERM_CLOCK.try_with(|clock| clock(last)).ok().flatten())
     }
 
     fn as_u64(&self) -> Option<u64> {
-        Some(self.count())
+        Some(self.election_count())
     }
 }
 
 /// Runs openraft, or a task of it, with the clock of its node.
-pub(crate) fn with_clock<F: Future>(present: Present, task: F) -> impl Future<Output = F::Output> {
-    PRESENT.scope(present, task)
+pub(crate) fn with_clock<F: Future>(clock: TermClock, task: F) -> impl Future<Output = F::Output> {
+    TERM_CLOCK.scope(clock, task)
 }
 
 /// The clock of the node whose task this is.
-pub(crate) fn clock() -> Option<Present> {
-    PRESENT.try_with(Arc::clone).ok()
+pub(crate) fn clock() -> Option<TermClock> {
+    TERM_CLOCK.try_with(Arc::clone).ok()
 }
 
 #[cfg(test)]
@@ -85,25 +85,25 @@ mod tests {
     const NOW: Duration = Duration::from_millis(1_800_000_000_000);
 
     #[test]
-    fn people_see_each_election_as_one_more() {
+    fn election_count_increases_by_one_per_term() {
         let mut term = Term(7);
         for (elections, present) in [(8, None), (9, Some(NOW)), (10, Some(NOW)), (11, Some(NOW / 2)), (12, None)] {
-            let next = term.after(present);
-            assert!(next > term && next.count() == elections, "{term:?} {next:?}");
+            let next = term.next_at(present);
+            assert!(next > term && next.election_count() == elections, "{term:?} {next:?}");
             term = next;
         }
         assert_eq!(term.0 >> COUNT_BITS, 1_800_000_000_000);
     }
 
     #[test]
-    fn a_later_election_has_a_greater_term_whatever_was_lost() {
-        let had = Term(1_000).after(Some(NOW));
-        assert!(Term(3).after(Some(NOW + Duration::from_millis(1))) > had);
+    fn later_election_has_greater_term_after_rollback() {
+        let lost_term = Term(1_000).next_at(Some(NOW));
+        assert!(Term(3).next_at(Some(NOW + Duration::from_millis(1))) > lost_term);
     }
 
     #[test]
-    fn the_count_may_overflow() {
-        let last = Term(Term(0).after(Some(NOW)).0 | ((1 << COUNT_BITS) - 1));
-        assert!(last.after(Some(NOW)) > last && last.after(None) > last);
+    fn term_increases_when_election_count_overflows() {
+        let last = Term(Term(0).next_at(Some(NOW)).0 | ((1 << COUNT_BITS) - 1));
+        assert!(last.next_at(Some(NOW)) > last && last.next_at(None) > last);
     }
 }

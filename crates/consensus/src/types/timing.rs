@@ -34,10 +34,10 @@ tokio::task_local! {
 
 /// The current timeouts of one node.
 #[derive(Debug)]
-pub(crate) struct Timing(Mutex<State>);
+pub(crate) struct Timing(Mutex<TimingState>);
 
 #[derive(Debug)]
-struct State {
+struct TimingState {
     /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
     round_trip: Duration,
     /// The first probe of some peer is still in flight, so that peer may be at any distance.
@@ -45,21 +45,21 @@ struct State {
     /// How many times slower than real time openraft's clock runs. At least 1.
     slowdown: f64,
     /// When `slowdown` was last set.
-    since: RaftInstant,
+    anchor: RaftInstant,
 }
 
-impl State {
+impl TimingState {
     fn at(&self, real: Instant) -> RaftInstant {
-        let passed = real.saturating_duration_since(self.since.real);
-        let passed = if self.slowdown > 1.0 { passed.div_f64(self.slowdown) } else { passed };
-        RaftInstant { raft: self.since.raft + passed, real }
+        let elapsed = real.saturating_duration_since(self.anchor.real);
+        let elapsed = if self.slowdown > 1.0 { elapsed.div_f64(self.slowdown) } else { elapsed };
+        RaftInstant { raft: self.anchor.raft + elapsed, real }
     }
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        let since = RaftInstant::unscaled();
-        Self(Mutex::new(State { round_trip: Duration::ZERO, is_measuring: false, slowdown: 1.0, since }))
+        let anchor = RaftInstant::unscaled();
+        Self(Mutex::new(TimingState { round_trip: Duration::ZERO, is_measuring: false, slowdown: 1.0, anchor }))
     }
 }
 
@@ -77,8 +77,8 @@ impl Timing {
         let for_min = (round_trip * ROUND_TRIPS_PER_ELECTION_MIN).div_duration_f64(election_min);
         let for_max = (round_trip * ROUND_TRIPS_PER_ELECTION_MAX).div_duration_f64(election_max);
         let mut state = self.0.lock();
-        let since = state.at(histogram::now());
-        *state = State { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), since };
+        let anchor = state.at(histogram::now());
+        *state = TimingState { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), anchor };
     }
 
     /// The longest round trip to a peer, at most [`ROUND_TRIP_MAX`].
@@ -141,8 +141,8 @@ impl RaftInstant {
     pub(crate) fn deadline(self) -> Instant {
         let deadline = |timing: &Arc<Timing>| {
             let state = timing.0.lock();
-            let ahead = self.raft.saturating_duration_since(state.since.raft);
-            state.since.real + if state.slowdown > 1.0 { ahead.mul_f64(state.slowdown) } else { ahead }
+            let ahead = self.raft.saturating_duration_since(state.anchor.raft);
+            state.anchor.real + if state.slowdown > 1.0 { ahead.mul_f64(state.slowdown) } else { ahead }
         };
         Timing::with_current(deadline).unwrap_or(self.raft)
     }
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn election_timeout_follows_the_round_trip_between_the_configured_value_and_the_cap() {
+    fn election_timeout_scales_with_round_trip_up_to_cap() {
         let timing = Timing::default();
         for (round_trip_ms, election_max_ms) in [(0, 400), (100, 400), (300, 1_200), (500, 2_000), (9_000, 2_000)] {
             set(&timing, round_trip_ms);

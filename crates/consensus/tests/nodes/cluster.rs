@@ -8,27 +8,27 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::{Clock, TimeSource, deadline_after};
 use leasehold_consensus::{
-    Anew, ApplyObserver, Node, NodeOptions, Readiness, StartError, StopReason, SubmitError, Tuning,
+    ApplyObserver, Node, NodeOptions, Readiness, RestoreOptions, StartError, StopReason, SubmitError, Tuning,
 };
 use leasehold_platform::net::Dialer;
 use leasehold_state_machine::{
     Acquire, Event, FencingToken, LEVEL_MAX, LeaseId, LeaseRequest, LockRequest, Mode, OpenSession, Operation, Outcome,
-    Refusal, RequestId, StateMachine, Wait,
+    Rejection, RequestId, StateMachine, Wait,
 };
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::slow_disk::SlowDisks;
-use crate::slow_link::{self, Held};
+use crate::slow_link::{self, PauseSignal};
 
 /// By when a call of a test must be answered.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Deaf;
+struct NoopObserver;
 
-impl ApplyObserver for Deaf {
-    fn applied(&self, _: Vec<Event>, _: &StateMachine) {}
+impl ApplyObserver for NoopObserver {
+    fn on_applied(&self, _: Vec<Event>, _: &StateMachine) {}
     fn reset(&self, _: &StateMachine) {}
 }
 
@@ -54,16 +54,16 @@ impl TimeSource for SkewedClock {
 
 /// Nodes 1 to n, some of them running.
 pub(crate) struct Cluster {
-    pub(crate) folders: BTreeMap<u64, TempDir>,
+    pub(crate) temp_dirs: BTreeMap<u64, TempDir>,
     pub(crate) peers: BTreeMap<u64, String>,
     pub(crate) running: BTreeMap<u64, Node>,
     /// Nodes that support less than this build does.
     pub(crate) level_max: BTreeMap<u64, u32>,
     pub(crate) tuning: Tuning,
     /// Nodes that are started from now on may be new to the cluster.
-    pub(crate) joins: bool,
+    pub(crate) allow_join: bool,
     /// Nodes that are told to found the cluster anew.
-    pub(crate) anew: BTreeMap<u64, Anew>,
+    pub(crate) restore: BTreeMap<u64, RestoreOptions>,
     skews_s: BTreeMap<u64, Arc<AtomicI64>>,
     disks: SlowDisks,
     next_request: u64,
@@ -83,59 +83,69 @@ impl Cluster {
             peers.insert(id, listener.local_addr().unwrap().to_string());
             listeners.insert(id, listener);
         }
-        Self::form(listeners, peers, tuning, level_max, SlowDisks::default()).await
+        Self::bootstrap(listeners, peers, tuning, level_max, SlowDisks::default()).await
     }
 
     /// With disks that the test can pause.
-    pub(crate) async fn start_on_disks(size: u64, tuning: Tuning, disks: &SlowDisks) -> Self {
+    pub(crate) async fn start_with_slow_disks(size: u64, tuning: Tuning, disks: &SlowDisks) -> Self {
         let (mut listeners, mut peers) = (BTreeMap::new(), BTreeMap::new());
         for id in 1..=size {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             peers.insert(id, listener.local_addr().unwrap().to_string());
             listeners.insert(id, listener);
         }
-        Self::form(listeners, peers, tuning, &[], disks.clone()).await
+        Self::bootstrap(listeners, peers, tuning, &[], disks.clone()).await
     }
 
     /// Nodes that were never started. Each has its port.
-    pub(crate) async fn place(size: u64) -> Self {
-        let mut placed = Self::start(size, Tuning::default()).await;
+    pub(crate) async fn unstarted(size: u64) -> Self {
+        let mut cluster = Self::start(size, Tuning::default()).await;
         for id in 1..=size {
-            placed.stop(id).await;
-            placed.take_folder(id);
+            cluster.stop(id).await;
+            cluster.replace_data_dir(id);
         }
-        placed
+        cluster
     }
 
     /// Nodes that are so far from one another: what one sends arrives after `delay`.
-    pub(crate) async fn start_far_apart(size: u64, tuning: Tuning, delay: Duration) -> Self {
-        Self::start_on_links(size, tuning, delay, watch::Sender::default().subscribe()).await
+    pub(crate) async fn start_with_latency(size: u64, tuning: Tuning, delay: Duration) -> Self {
+        Self::start_with_slow_links(size, tuning, delay, watch::Sender::default().subscribe()).await
     }
 
     /// The same, and nothing arrives anywhere while that is `held`.
-    pub(crate) async fn start_on_links(size: u64, tuning: Tuning, delay: Duration, held: Held) -> Self {
+    pub(crate) async fn start_with_slow_links(size: u64, tuning: Tuning, delay: Duration, paused: PauseSignal) -> Self {
         let (mut listeners, mut peers) = (BTreeMap::new(), BTreeMap::new());
         for id in 1..=size {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let link = slow_link::to(listener.local_addr().unwrap(), delay, held.clone());
+            let link = slow_link::spawn_proxy(listener.local_addr().unwrap(), delay, paused.clone());
             peers.insert(id, link.await.to_string());
             listeners.insert(id, listener);
         }
-        Self::form(listeners, peers, tuning, &[], SlowDisks::default()).await
+        Self::bootstrap(listeners, peers, tuning, &[], SlowDisks::default()).await
     }
 
-    async fn form(
+    async fn bootstrap(
         listeners: BTreeMap<u64, TcpListener>,
         peers: BTreeMap<u64, String>,
         tuning: Tuning,
         level_max: &[(u64, u32)],
         disks: SlowDisks,
     ) -> Self {
-        let folders = peers.keys().map(|id| (*id, TempDir::new().unwrap())).collect();
+        let temp_dirs = peers.keys().map(|id| (*id, TempDir::new().unwrap())).collect();
         let level_max = level_max.iter().copied().collect();
-        let (running, anew, skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut cluster =
-            Self { folders, peers, running, level_max, tuning, joins: false, anew, skews_s, disks, next_request: 1 };
+        let (running, restore, skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut cluster = Self {
+            temp_dirs,
+            peers,
+            running,
+            level_max,
+            tuning,
+            allow_join: false,
+            restore,
+            skews_s,
+            disks,
+            next_request: 1,
+        };
         for (id, listener) in listeners {
             cluster.launch(id, listener).await.unwrap();
         }
@@ -149,33 +159,33 @@ impl Cluster {
 
     /// Waits until every node has a reading of all other clocks. A probe that came before a peer had started is repeated
     /// only a second later, and with two readings, a clock that is ahead counts.
-    pub(crate) async fn read_all_clocks(&self) {
+    pub(crate) async fn wait_for_clock_samples(&self) {
         for node in self.running.values() {
             let probed = async {
-                while node.readings().await.measurements.round_trips.len() + 1 < self.running.len() {
+                while node.metrics().await.measurements.round_trips.len() + 1 < self.running.len() {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             };
-            tokio::time::timeout(SOON, probed).await.expect("all peers respond to a probe");
+            tokio::time::timeout(TIMEOUT, probed).await.expect("all peers respond to a probe");
             // The first reading of a clock that is ahead invalidates the others. A backup waits for new ones.
-            node.backup(deadline_after(SOON)).await.unwrap();
+            node.backup(deadline_after(TIMEOUT)).await.unwrap();
         }
     }
 
     /// Acquires a lock, and asserts that its token and the term follow the real time and not a skewed clock.
-    pub(crate) async fn grant_at_real_time(&mut self, through: u64, name: &str) -> FencingToken {
-        let token = self.grant(through, name).await;
+    pub(crate) async fn grant_at_real_time(&mut self, via: u64, name: &str) -> FencingToken {
+        let token = self.grant(via, name).await;
         let now_s = Clock::system().unix().as_secs();
         let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
         assert!(is_now(token.0 >> 20), "{name}: the token is from {}, at {now_s}", token.0 >> 20);
         // The term of a cluster's first leader has no time in it.
-        let term_s = (self.running[&through].state().applied().unwrap().leader.term >> 20) / 1_000;
+        let term_s = (self.running[&via].state().applied().unwrap().leader.term >> 20) / 1_000;
         assert!(term_s == 0 || is_now(term_s), "{name}: the term is from {term_s}, at {now_s}");
         token
     }
 
     pub(crate) async fn transfer_leader(&self, to: u64) {
-        let deadline = deadline_after(SOON);
+        let deadline = deadline_after(TIMEOUT);
         // On a busy machine, another node may win the election.
         while let Err(error) = self.running[&to].transfer_leader(Some(to), deadline).await {
             assert!(deadline_after(Duration::ZERO) < deadline, "node {to} does not lead: {error}");
@@ -184,14 +194,14 @@ impl Cluster {
     }
 
     pub(crate) fn data_dir(&self, id: u64) -> PathBuf {
-        self.folders[&id].path().join("data")
+        self.temp_dirs[&id].path().join("data")
     }
 
     /// Starts a node that the cluster does not know.
     pub(crate) async fn add(&mut self, id: u64) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.peers.insert(id, listener.local_addr().unwrap().to_string());
-        self.folders.insert(id, TempDir::new().unwrap());
+        self.temp_dirs.insert(id, TempDir::new().unwrap());
         self.launch(id, listener).await.unwrap();
     }
 
@@ -203,7 +213,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(SOON, unlocked).await.expect("a stopped node unlocks its data directory");
+        tokio::time::timeout(TIMEOUT, unlocked).await.expect("a stopped node unlocks its data directory");
     }
 
     pub(crate) async fn launch(&mut self, id: u64, listener: TcpListener) -> Result<(), StartError> {
@@ -218,16 +228,16 @@ impl Cluster {
             client_address: String::new(),
             peers: self.peers.clone(),
             bootstrap: true,
-            join: self.joins,
-            anew: self.anew.get(&id).cloned(),
+            join: self.allow_join,
+            restore: self.restore.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
             leader_priority: 0,
             tuning: self.tuning.clone(),
             clock: Clock::new(Arc::new(clock)),
-            storage: self.disks.of(id),
+            storage: self.disks.storage_for(id),
             dialer: Dialer::tcp(),
         };
-        let node = Node::start(options, listener, Arc::new(Deaf)).await?;
+        let node = Node::start(options, listener, Arc::new(NoopObserver)).await?;
         self.running.insert(id, node);
         Ok(())
     }
@@ -245,25 +255,25 @@ impl Cluster {
     }
 
     /// Gives a node that does not run another port.
-    pub(crate) async fn readdress(&mut self, id: u64) -> TcpListener {
+    pub(crate) async fn assign_new_address(&mut self, id: u64) -> TcpListener {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.peers.insert(id, listener.local_addr().unwrap().to_string());
         listener
     }
 
     /// Stops all nodes, and starts them at other ports. Returns once they take calls.
-    pub(crate) async fn move_all(&mut self) {
+    pub(crate) async fn restart_all_at_new_addresses(&mut self) {
         let ids: Vec<u64> = self.running.keys().copied().collect();
         let mut listeners = Vec::new();
         for id in &ids {
             self.stop(*id).await;
-            listeners.push((*id, self.readdress(*id).await));
+            listeners.push((*id, self.assign_new_address(*id).await));
         }
         for (id, listener) in listeners {
             self.launch(id, listener).await.unwrap();
         }
         for id in ids {
-            self.ready(id).await;
+            self.wait_until_ready(id).await;
         }
     }
 
@@ -278,9 +288,9 @@ impl Cluster {
     }
 
     /// Why a node stopped by itself. What is left of it is shut down.
-    pub(crate) async fn ended(&mut self, id: u64) -> StopReason {
+    pub(crate) async fn wait_for_stop(&mut self, id: u64) -> StopReason {
         let node = self.running.remove(&id).unwrap();
-        let reason = tokio::time::timeout(SOON, node.stopped()).await;
+        let reason = tokio::time::timeout(TIMEOUT, node.stopped()).await;
         let reason = reason.unwrap_or_else(|_| panic!("node {id} goes on: {:?}", node.readiness()));
         node.shutdown().await;
         reason
@@ -288,12 +298,12 @@ impl Cluster {
 
     pub(crate) async fn leader(&self) -> u64 {
         let node = self.running.values().next().unwrap();
-        let mut known = node.leader();
-        let leader = tokio::time::timeout(SOON, known.wait_for(Option::is_some)).await;
+        let mut leader_watch = node.leader();
+        let leader = tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_some)).await;
         leader.expect("a leader in time").unwrap().unwrap()
     }
 
-    pub(crate) fn acquire(&mut self, name: &str) -> Operation {
+    pub(crate) fn acquire_operation(&mut self, name: &str) -> Operation {
         let counter = self.next_request;
         self.next_request += 1;
         Operation::Acquire(Acquire {
@@ -312,57 +322,59 @@ impl Cluster {
         })
     }
 
-    pub(crate) async fn submit(&self, through: u64, operation: Operation) -> Result<Outcome, SubmitError> {
-        self.running[&through].submit(operation, deadline_after(SOON)).await
+    pub(crate) async fn submit(&self, via: u64, operation: Operation) -> Result<Outcome, SubmitError> {
+        self.running[&via].submit(operation, deadline_after(TIMEOUT)).await
     }
 
     /// Takes a lock through one node. A first leader leads a moment before it has founded the cluster.
-    pub(crate) async fn grant(&mut self, through: u64, name: &str) -> FencingToken {
+    pub(crate) async fn grant(&mut self, via: u64, name: &str) -> FencingToken {
         loop {
-            let operation = self.acquire(name);
-            match self.submit(through, operation).await.unwrap() {
+            let operation = self.acquire_operation(name);
+            match self.submit(via, operation).await.unwrap() {
                 Outcome::Granted(granted) => return granted.grants[0].token,
                 // Only another request shows that the cluster is founded.
-                Outcome::Refused(Refusal::NotFounded) => tokio::time::sleep(Duration::from_millis(5)).await,
+                Outcome::Refused(Rejection::NotFounded) => tokio::time::sleep(Duration::from_millis(5)).await,
                 other => panic!("{name} was not granted: {other:?}"),
             }
         }
     }
 
     /// Returns once a node takes calls.
-    pub(crate) async fn ready(&self, id: u64) {
+    pub(crate) async fn wait_until_ready(&self, id: u64) {
         let ready = async {
             while self.running[&id].readiness() != Readiness::Ready {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let told = || format!("node {id}: {:?}", self.running[&id].readiness());
-        tokio::time::timeout(SOON, ready).await.unwrap_or_else(|_| panic!("{}", told()));
+        let describe = || format!("node {id}: {:?}", self.running[&id].readiness());
+        tokio::time::timeout(TIMEOUT, ready).await.unwrap_or_else(|_| panic!("{}", describe()));
     }
 
     /// Returns once a node says why it takes no calls, in these words.
-    pub(crate) async fn hindered(&self, id: u64, words: &str) {
-        let told = async {
-            let says = |readiness| match readiness {
-                Readiness::NotReady(why) | Readiness::Restricted(why) | Readiness::Closed(why) => why.contains(words),
+    pub(crate) async fn wait_for_unready_reason(&self, id: u64, expected: &str) {
+        let reported = async {
+            let has_reason = |readiness| match readiness {
+                Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+                    reason.contains(expected)
+                }
                 Readiness::Ready => false,
             };
-            while !says(self.running[&id].readiness()) {
+            while !has_reason(self.running[&id].readiness()) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         let last = || format!("node {id}: {:?}", self.running[&id].readiness());
-        tokio::time::timeout(SOON, told).await.unwrap_or_else(|_| panic!("{}", last()));
+        tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("{}", last()));
     }
 
     /// Takes a node's data folder away. The node gets an empty one.
-    pub(crate) fn take_folder(&mut self, id: u64) -> TempDir {
-        self.folders.insert(id, TempDir::new().unwrap()).unwrap()
+    pub(crate) fn replace_data_dir(&mut self, id: u64) -> TempDir {
+        self.temp_dirs.insert(id, TempDir::new().unwrap()).unwrap()
     }
 
     /// All running nodes have applied the same entries and have the same state.
-    pub(crate) async fn agree(&self) {
-        let highest = self.running.values().map(applied).max().unwrap();
+    pub(crate) async fn wait_for_catch_up(&self) {
+        let highest = self.running.values().map(applied_index).max().unwrap();
         let all = async {
             for node in self.running.values() {
                 node.applied().wait_for(|index| *index >= highest).await.expect("the node runs");
@@ -383,11 +395,11 @@ pub(crate) fn open_session() -> Operation {
     })
 }
 
-pub(crate) fn applied(node: &Node) -> u64 {
+pub(crate) fn applied_index(node: &Node) -> u64 {
     node.state().applied().map_or(0, |entry| entry.index)
 }
 
-pub(crate) fn holds(node: &Node, name: &str, token: FencingToken) -> bool {
+pub(crate) fn is_held_with_token(node: &Node, name: &str, token: FencingToken) -> bool {
     let lock = node.state().lock("default", name);
     lock.is_some_and(|lock| lock.holders.iter().any(|holder| holder.token == token))
 }

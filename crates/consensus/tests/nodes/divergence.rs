@@ -12,17 +12,17 @@ use leasehold_state_machine::storage::Checkpoint;
 use leasehold_state_machine::{HeldLock, Operation, Outcome, Release, RestoreError, StateMachine};
 use tokio::task::JoinHandle;
 
-use crate::cluster::{Cluster, SOON, holds};
+use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
 /// Makes a stopped node believe that another client holds a lock. Alters a row of its checkpoint, and the hash with it.
-fn alter(checkpoint: &Path) {
+fn corrupt_checkpoint(checkpoint: &Path) {
     let checkpoint = Checkpoint::open(checkpoint).unwrap();
     let mut rows = checkpoint.load().unwrap().unwrap().rows();
     let owner = b"test";
-    let place = |value: &[u8]| value.windows(owner.len()).position(|part| part == owner);
-    let (at, row) = rows.iter_mut().find_map(|(_, value)| Some((place(value)?, value))).unwrap();
+    let find_owner = |value: &[u8]| value.windows(owner.len()).position(|part| part == owner);
+    let (at, row) = rows.iter_mut().find_map(|(_, value)| Some((find_owner(value)?, value))).unwrap();
     row[at] = b'j';
-    let Err(RestoreError::Hash { computed, recorded }) = StateMachine::from_rows(rows.clone()) else {
+    let Err(RestoreError::HashMismatch { computed, recorded }) = StateMachine::from_rows(rows.clone()) else {
         panic!("an altered row goes unnoticed");
     };
     let (old, new) = (recorded.to_le_bytes(), computed.to_le_bytes());
@@ -35,30 +35,30 @@ fn alter(checkpoint: &Path) {
     checkpoint.flush().unwrap();
 }
 
-async fn stop_all_and_alter(cluster: &mut Cluster, altered: u64) {
+async fn stop_all_and_corrupt(cluster: &mut Cluster, corrupted: u64) {
     for id in 1..=3 {
         cluster.stop(id).await;
     }
-    alter_tables_of(cluster, altered);
+    corrupt_state(cluster, corrupted);
 }
 
-fn alter_tables_of(cluster: &Cluster, id: u64) {
-    alter(&cluster.data_dir(id).join("checkpoint"));
+fn corrupt_state(cluster: &Cluster, id: u64) {
+    corrupt_checkpoint(&cluster.data_dir(id).join("checkpoint"));
 }
 
-async fn diverged(cluster: &mut Cluster, id: u64) -> String {
-    match cluster.ended(id).await {
-        StopReason::Diverged(why) => why,
+async fn wait_for_divergence(cluster: &mut Cluster, id: u64) -> String {
+    match cluster.wait_for_stop(id).await {
+        StopReason::Diverged(reason) => reason,
         other => panic!("node {id}: {other:?}"),
     }
 }
 
-async fn refuses_to_start(cluster: &mut Cluster, id: u64) {
+async fn assert_restart_fails(cluster: &mut Cluster, id: u64) {
     // Not even at the second try.
     for _ in 0..2 {
         match cluster.try_restart(id).await {
-            Err(StartError::Diverged(why)) => {
-                assert!(why.contains("diverged") && why.contains("it will rejoin"), "{why}");
+            Err(StartError::Diverged(reason)) => {
+                assert!(reason.contains("diverged") && reason.contains("it will rejoin"), "{reason}");
             }
             other => panic!("node {id}: {other:?}"),
         }
@@ -66,48 +66,48 @@ async fn refuses_to_start(cluster: &mut Cluster, id: u64) {
 }
 
 /// Some rounds of comparing.
-const COMPARED_SOON: Duration = Duration::from_secs(8);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_other_tables_stops_and_does_not_start_on_them_again() {
+async fn diverged_node_stops_and_cannot_restart() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let token = cluster.grant(1, "held").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
-    alter_tables_of(&cluster, 3);
+    corrupt_state(&cluster, 3);
     cluster.restart(3).await;
-    let why = diverged(&mut cluster, 3).await;
+    let reason = wait_for_divergence(&mut cluster, 3).await;
     for part in ["after log entry", "(this node)", "on node 1", "on node 2", "majority of the voters disagrees with"] {
-        assert!(why.contains(part), "{part}: {why}");
+        assert!(reason.contains(part), "{part}: {reason}");
     }
-    refuses_to_start(&mut cluster, 3).await;
+    assert_restart_fails(&mut cluster, 3).await;
 
     // The others go on, and say which node differs.
     let next = cluster.grant(2, "others go on").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     for id in [1, 2] {
         let node = &cluster.running[&id];
-        assert!(holds(node, "held", token) && holds(node, "others go on", next));
-        let before = node.comparisons().compared;
+        assert!(is_held_with_token(node, "held", token) && is_held_with_token(node, "others go on", next));
+        let before = node.divergence_stats().comparison_count;
         let again = async {
-            while node.comparisons().compared == before {
+            while node.divergence_stats().comparison_count == before {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SOON, again).await.expect("it compares itself with the other one");
-        let other = node.comparisons().members[&(3 - id)];
-        assert!(other.agreed.is_some() && other.differs.is_none(), "{other:?}");
+        tokio::time::timeout(TIMEOUT, again).await.expect("it compares itself with the other one");
+        let other = node.divergence_stats().members[&(3 - id)];
+        assert!(other.agreed_index.is_some() && other.mismatch_index.is_none(), "{other:?}");
     }
     // What its log comes to can still be looked at.
     debug::dump_log(&cluster.data_dir(3), &mut Vec::new()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_other_tables_stops_too() {
+async fn diverged_leader_stops() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(1, "held").await;
-    cluster.agree().await;
-    stop_all_and_alter(&mut cluster, 1).await;
+    cluster.wait_for_catch_up().await;
+    stop_all_and_corrupt(&mut cluster, 1).await;
     // The others are in no hurry to lead.
     let quick = cluster.tuning.clone();
     let (election_min, election_max) = (Duration::from_secs(3), Duration::from_secs(4));
@@ -117,21 +117,21 @@ async fn a_leader_with_other_tables_stops_too() {
     cluster.tuning = quick;
     cluster.restart(1).await;
     assert_eq!(cluster.leader().await, 1);
-    diverged(&mut cluster, 1).await;
-    refuses_to_start(&mut cluster, 1).await;
+    wait_for_divergence(&mut cluster, 1).await;
+    assert_restart_fails(&mut cluster, 1).await;
     cluster.grant(2, "under another leader").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_differ_both_stop_when_the_third_cannot_decide() {
+async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(1, "held").await;
-    cluster.agree().await;
-    stop_all_and_alter(&mut cluster, 1).await;
+    cluster.wait_for_catch_up().await;
+    stop_all_and_corrupt(&mut cluster, 1).await;
     cluster.restart(1).await;
     cluster.restart(2).await;
     let (one, other) = (cluster.running[&1].clone(), cluster.running[&2].clone());
-    let (first, second) = tokio::time::timeout(SOON, async {
+    let (first, second) = tokio::time::timeout(TIMEOUT, async {
         tokio::select! {
             _ = one.stopped() => (1, 2),
             _ = other.stopped() => (2, 1),
@@ -141,63 +141,63 @@ async fn two_nodes_that_differ_both_stop_when_the_third_cannot_decide() {
     .expect("one of them stops");
     // The second node has mostly heard of the difference, too. If the first one was gone before it asked, it is left
     // alone. Then the cluster serves no call until a third node decides.
-    let heard = tokio::time::timeout(COMPARED_SOON, cluster.running[&second].stopped()).await.is_ok();
+    let second_stopped = tokio::time::timeout(COMPARISON_TIMEOUT, cluster.running[&second].stopped()).await.is_ok();
     drop((one, other));
-    let stopped = if heard { vec![first, second] } else { vec![first] };
+    let stopped = if second_stopped { vec![first, second] } else { vec![first] };
     for id in stopped {
-        let why = diverged(&mut cluster, id).await;
-        assert!(why.contains("No hash is confirmed"), "{why}");
-        refuses_to_start(&mut cluster, id).await;
+        let reason = wait_for_divergence(&mut cluster, id).await;
+        assert!(reason.contains("No hash is confirmed"), "{reason}");
+        assert_restart_fails(&mut cluster, id).await;
     }
-    if !heard {
+    if !second_stopped {
         let mut leader = cluster.running[&second].leader();
-        let alone = tokio::time::timeout(SOON, leader.wait_for(Option::is_none)).await;
+        let alone = tokio::time::timeout(TIMEOUT, leader.wait_for(Option::is_none)).await;
         assert!(alone.is_ok(), "a node without a majority has no leader");
     }
 }
 
 /// Takes and releases locks through a node, until told to stop or until that node stops. The folder of the node is free
 /// once all handles on it are dropped.
-async fn load(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>) {
+async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>) {
     for operation in acquire {
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        let Operation::Acquire(asked) = &operation else { panic!("{operation:?}") };
-        let name = asked.locks[0].name.clone();
+        let Operation::Acquire(request) = &operation else { panic!("{operation:?}") };
+        let name = request.locks[0].name.clone();
         // Leaders come and go: what fails is tried no more.
-        let granted = match node.submit(operation, deadline_after(SOON)).await {
+        let granted = match node.submit(operation, deadline_after(TIMEOUT)).await {
             Ok(Outcome::Granted(granted)) => granted,
             Err(SubmitError::Stopping) => return,
             _ => continue,
         };
         let locks = vec![HeldLock { name, token: granted.grants[0].token }];
         let release = Release { namespace: "default".into(), locks, all_or_nothing: false };
-        let _ = node.submit(Operation::Release(release), deadline_after(SOON)).await;
+        let _ = node.submit(Operation::Release(release), deadline_after(TIMEOUT)).await;
     }
 }
 
 /// Every running node has compared itself with a member at `more` further positions.
-async fn compared(cluster: &Cluster, more: u64) -> u64 {
+async fn wait_for_comparisons(cluster: &Cluster, more: u64) -> u64 {
     let mut total = 0;
     for (id, node) in &cluster.running {
-        let from = node.comparisons().compared;
+        let from = node.divergence_stats().comparison_count;
         let enough = async {
-            while node.comparisons().compared < from + more {
+            while node.divergence_stats().comparison_count < from + more {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), enough).await.expect("it compares");
-        let comparisons = node.comparisons();
-        assert_eq!(comparisons.differing, 0, "node {id}: {comparisons:?}");
-        total += comparisons.compared;
+        let comparisons = node.divergence_stats();
+        assert_eq!(comparisons.mismatch_count, 0, "node {id}: {comparisons:?}");
+        total += comparisons.comparison_count;
     }
     total
 }
 
 /// Takes longer than 5 s: nodes compare their tables every two seconds, and have to do so several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarts_snapshots_and_leader_changes_under_load_are_no_differences() {
+async fn restarts_and_snapshots_under_load_cause_no_divergence() {
     let tuning = Tuning { snapshot_entries: 200, keep_entries: 50, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
     let mut total = 0;
@@ -208,26 +208,26 @@ async fn restarts_snapshots_and_leader_changes_under_load_are_no_differences() {
         for (id, node) in cluster.running.clone() {
             for worker in 0..4 {
                 let name = format!("lock-{worker}");
-                let acquire: Vec<Operation> = (0..20_000).map(|_| cluster.acquire(&name)).collect();
-                let load = tokio::spawn(load(node.clone(), acquire, Arc::clone(&stop)));
+                let acquire: Vec<Operation> = (0..20_000).map(|_| cluster.acquire_operation(&name)).collect();
+                let load = tokio::spawn(run_workload(node.clone(), acquire, Arc::clone(&stop)));
                 loads.entry(id).or_default().push(load);
             }
         }
         // The leader goes and comes, then another node.
-        let away = if turn % 2 == 0 { leader } else { leader % 3 + 1 };
-        cluster.stop(away).await;
-        for load in loads.remove(&away).unwrap() {
-            tokio::time::timeout(SOON, load).await.expect("calls to a stopped node end").unwrap();
+        let offline = if turn % 2 == 0 { leader } else { leader % 3 + 1 };
+        cluster.stop(offline).await;
+        for load in loads.remove(&offline).unwrap() {
+            tokio::time::timeout(TIMEOUT, load).await.expect("calls to a stopped node end").unwrap();
         }
-        total += compared(&cluster, 3).await;
-        cluster.restart(away).await;
-        total += compared(&cluster, 3).await;
+        total += wait_for_comparisons(&cluster, 3).await;
+        cluster.restart(offline).await;
+        total += wait_for_comparisons(&cluster, 3).await;
         stop.store(true, Ordering::Relaxed);
         for load in loads.into_values().flatten() {
             load.await.unwrap();
         }
     }
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     println!("{total} state hashes were compared");
     assert!(total > 20, "{total}");
 }

@@ -6,12 +6,12 @@ use tokio::net::TcpListener;
 use crate::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_of_another_node_is_refused() {
+async fn data_dir_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
     cluster.stop(1).await;
-    let folder = cluster.folders.remove(&1).unwrap();
-    cluster.folders.insert(2, folder);
+    let dir = cluster.temp_dirs.remove(&1).unwrap();
+    cluster.temp_dirs.insert(2, dir);
     cluster.peers.insert(2, "127.0.0.1:1".into());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     match cluster.launch(2, listener).await {
@@ -21,7 +21,7 @@ async fn a_folder_of_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_processes_may_not_share_a_folder() {
+async fn data_dir_in_use_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     match cluster.launch(1, listener).await {

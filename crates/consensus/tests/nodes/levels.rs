@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
-use leasehold_consensus::{RaiseLevelError, RaisedLevel, StartError, StopReason, SubmitError, Tuning};
-use leasehold_state_machine::{LEVEL_FIRST, LEVEL_MAX, Operation, Outcome, Refusal, SetLevel};
+use leasehold_consensus::{LevelChange, RaiseLevelError, StartError, StopReason, SubmitError, Tuning};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, Operation, Outcome, Rejection, SetLevel};
 
-use crate::cluster::{Cluster, SOON, applied, holds, open_session};
+use crate::cluster::{Cluster, TIMEOUT, applied_index, is_held_with_token, open_session};
 
-async fn raise(cluster: &Cluster, through: u64, level: Option<u32>) -> Result<RaisedLevel, RaiseLevelError> {
-    cluster.running[&through].raise_level(level, deadline_after(SOON)).await
+async fn raise_level(cluster: &Cluster, via: u64, level: Option<u32>) -> Result<LevelChange, RaiseLevelError> {
+    cluster.running[&via].raise_level(level, deadline_after(TIMEOUT)).await
 }
 
 fn level(cluster: &Cluster, node: u64) -> u32 {
@@ -17,10 +17,10 @@ fn level(cluster: &Cluster, node: u64) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_one_build_begin_at_its_level() {
+async fn new_cluster_starts_at_highest_supported_level() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(1, "founded").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     for node in 1..=3 {
         assert_eq!(level(&cluster, node), LEVEL_MAX);
         assert!(!matches!(cluster.submit(node, open_session()).await.unwrap(), Outcome::Refused(_)));
@@ -30,36 +30,39 @@ async fn nodes_of_one_build_begin_at_its_level() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lowest_member_sets_the_level_until_it_is_upgraded() {
-    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(2, LEVEL_FIRST)]).await;
+async fn oldest_member_caps_level_until_upgraded() {
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(2, LEVEL_MIN)]).await;
     cluster.grant(1, "founded").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     for node in 1..=3 {
-        assert_eq!(level(&cluster, node), LEVEL_FIRST);
-        let before = applied(&cluster.running[&node]);
-        let refused = cluster.submit(node, open_session()).await;
-        assert_eq!(refused, Err(SubmitError::Level { needed: 2, level: LEVEL_FIRST }), "through node {node}");
-        assert_eq!(applied(&cluster.running[&node]), before, "nothing reached the log");
+        assert_eq!(level(&cluster, node), LEVEL_MIN);
+        let before = applied_index(&cluster.running[&node]);
+        let rejected = cluster.submit(node, open_session()).await;
+        assert_eq!(rejected, Err(SubmitError::LevelTooLow { needed: 2, level: LEVEL_MIN }), "through node {node}");
+        assert_eq!(applied_index(&cluster.running[&node]), before, "nothing reached the log");
     }
-    let unsupported = RaiseLevelError::Unsupported { level: 2, by: vec![(2, LEVEL_FIRST)] };
-    assert_eq!(raise(&cluster, 3, Some(2)).await, Err(unsupported));
-    let as_high_as_all_go = raise(&cluster, 3, None).await;
-    assert_eq!(as_high_as_all_go, Ok(RaisedLevel { level: LEVEL_FIRST, before: LEVEL_FIRST }));
+    let unsupported = RaiseLevelError::Unsupported { level: 2, members: vec![(2, LEVEL_MIN)] };
+    assert_eq!(raise_level(&cluster, 3, Some(2)).await, Err(unsupported));
+    let highest_supported = raise_level(&cluster, 3, None).await;
+    assert_eq!(highest_supported, Ok(LevelChange { level: LEVEL_MIN, previous: LEVEL_MIN }));
 
     cluster.stop(2).await;
-    assert_eq!(raise(&cluster, 1, None).await, Err(RaiseLevelError::Silent { silent: vec![2] }));
+    assert_eq!(raise_level(&cluster, 1, None).await, Err(RaiseLevelError::Unreachable { unreachable: vec![2] }));
     cluster.level_max.clear();
     cluster.restart(2).await;
     let status = cluster.running[&1].status().await;
     assert!(status.nodes.iter().all(|node| node.level_max == LEVEL_MAX), "{status:?}");
 
-    assert_eq!(raise(&cluster, 2, None).await, Ok(RaisedLevel { level: LEVEL_MAX, before: LEVEL_FIRST }));
+    assert_eq!(raise_level(&cluster, 2, None).await, Ok(LevelChange { level: LEVEL_MAX, previous: LEVEL_MIN }));
     assert_eq!(
-        raise(&cluster, 3, None).await,
-        Ok(RaisedLevel { level: LEVEL_MAX, before: LEVEL_MAX }),
+        raise_level(&cluster, 3, None).await,
+        Ok(LevelChange { level: LEVEL_MAX, previous: LEVEL_MAX }),
         "once is enough"
     );
-    assert_eq!(raise(&cluster, 3, Some(1)).await, Err(RaiseLevelError::Lower { asked: 1, level: LEVEL_MAX }));
+    assert_eq!(
+        raise_level(&cluster, 3, Some(1)).await,
+        Err(RaiseLevelError::Downgrade { requested: 1, level: LEVEL_MAX })
+    );
     // At once on every node, also on one that has not heard of it yet.
     for node in 1..=3 {
         let outcome = cluster.submit(node, open_session()).await.unwrap();
@@ -68,36 +71,36 @@ async fn the_lowest_member_sets_the_level_until_it_is_upgraded() {
 }
 
 /// Raises the level without asking the members, as no node does.
-async fn raise_unasked(cluster: &Cluster, through: u64) {
-    let outcome = cluster.submit(through, Operation::SetLevel(SetLevel { level: 2 })).await.unwrap();
+async fn force_raise_level(cluster: &Cluster, via: u64) {
+    let outcome = cluster.submit(via, Operation::SetLevel(SetLevel { level: 2 })).await.unwrap();
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_cannot_follow_stops_before_it_diverges() {
-    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(3, LEVEL_FIRST)]).await;
+async fn node_stops_before_applying_unsupported_level() {
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(3, LEVEL_MIN)]).await;
     let token = cluster.grant(1, "held").await;
-    cluster.agree().await;
-    let unable = cluster.running[&3].clone();
-    raise_unasked(&cluster, 1).await;
-    let text = match cluster.ended(3).await {
-        StopReason::Level(text) => text,
+    cluster.wait_for_catch_up().await;
+    let old_node = cluster.running[&3].clone();
+    force_raise_level(&cluster, 1).await;
+    let text = match cluster.wait_for_stop(3).await {
+        StopReason::UnsupportedLevel(text) => text,
         other => panic!("{other:?}"),
     };
     assert!(text.contains("needs format level 2") && text.contains("supports level 1"), "{text}");
     assert!(text.contains("a Leasehold release that supports level 2"), "{text}");
-    assert_eq!(unable.state().level(), LEVEL_FIRST, "its tables are those before the entry");
-    assert!(holds(&unable, "held", token));
+    assert_eq!(old_node.state().level(), LEVEL_MIN, "its tables are those before the entry");
+    assert!(is_held_with_token(&old_node, "held", token));
     let others = cluster.grant(1, "others go on").await;
     assert!(matches!(cluster.submit(2, open_session()).await, Ok(outcome) if !matches!(outcome, Outcome::Refused(_))));
 
     // Started again as it is, it applies the same entry, at once or as soon as a leader tells it that it is committed.
-    drop(unable);
+    drop(old_node);
     let again = match cluster.try_restart(3).await {
-        Err(StartError::Level(text)) => text,
+        Err(StartError::UnsupportedLevel(text)) => text,
         Err(other) => panic!("{other:?}"),
-        Ok(()) => match cluster.ended(3).await {
-            StopReason::Level(text) => text,
+        Ok(()) => match cluster.wait_for_stop(3).await {
+            StopReason::UnsupportedLevel(text) => text,
             other => panic!("{other:?}"),
         },
     };
@@ -106,23 +109,23 @@ async fn a_node_that_cannot_follow_stops_before_it_diverges() {
     cluster.level_max.clear();
     cluster.restart(3).await;
     let last = cluster.grant(3, "it follows again").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     assert_eq!(level(&cluster, 3), 2);
     for (name, token) in [("held", token), ("others go on", others), ("it follows again", last)] {
-        assert!(holds(&cluster.running[&3], name, token), "{name}");
+        assert!(is_held_with_token(&cluster.running[&3], name, token), "{name}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_of_a_higher_level_is_refused_at_the_start_and_left_as_it_is() {
+async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.grant(1, "held").await;
     // The last checkpoint is at the level of the cluster.
     cluster.stop(1).await;
-    cluster.level_max.insert(1, LEVEL_FIRST);
+    cluster.level_max.insert(1, LEVEL_MIN);
     for _ in 0..2 {
         match cluster.try_restart(1).await {
-            Err(StartError::Level(text)) => {
+            Err(StartError::UnsupportedLevel(text)) => {
                 assert!(
                     text.contains("checkpoint") && text.contains(&format!("needs format level {LEVEL_MAX}")),
                     "{text}"
@@ -134,56 +137,56 @@ async fn a_folder_of_a_higher_level_is_refused_at_the_start_and_left_as_it_is() 
     cluster.level_max.clear();
     cluster.restart(1).await;
     cluster.grant(1, "next").await;
-    assert!(holds(&cluster.running[&1], "held", token));
+    assert!(is_held_with_token(&cluster.running[&1], "held", token));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_a_higher_level_stops_the_node_and_changes_nothing() {
+async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
-    let mut cluster = Cluster::start_with_levels(3, tuning, &[(3, LEVEL_FIRST)]).await;
+    let mut cluster = Cluster::start_with_levels(3, tuning, &[(3, LEVEL_MIN)]).await;
     let token = cluster.grant(1, "held").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
-    raise_unasked(&cluster, 1).await;
+    force_raise_level(&cluster, 1).await;
     // Well over one purge batch beyond a snapshot, so that only a snapshot can bring it up.
     for index in 0..700 {
         cluster.grant(1, &format!("lock-{index:03}")).await;
     }
     cluster.restart(3).await;
-    let unable = cluster.running[&3].clone();
-    let text = match cluster.ended(3).await {
-        StopReason::Level(text) => text,
+    let old_node = cluster.running[&3].clone();
+    let text = match cluster.wait_for_stop(3).await {
+        StopReason::UnsupportedLevel(text) => text,
         other => panic!("{other:?}"),
     };
     assert!(text.contains("snapshot") && text.contains("needs format level 2"), "{text}");
-    assert_eq!(unable.state().level(), LEVEL_FIRST);
-    assert!(holds(&unable, "held", token) && unable.state().lock("default", "lock-000").is_none());
+    assert_eq!(old_node.state().level(), LEVEL_MIN);
+    assert!(is_held_with_token(&old_node, "held", token) && old_node.state().lock("default", "lock-000").is_none());
 
-    drop(unable);
+    drop(old_node);
     match cluster.try_restart(3).await {
-        Err(StartError::Level(text)) => assert!(text.contains("snapshot"), "{text}"),
+        Err(StartError::UnsupportedLevel(text)) => assert!(text.contains("snapshot"), "{text}"),
         other => panic!("the snapshot is on its disk: {other:?}"),
     }
     cluster.level_max.clear();
     cluster.restart(3).await;
     cluster.grant(3, "it follows again").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     assert!(cluster.running[&3].state().lock("default", "lock-699").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_the_cluster_is_founded_nothing_of_a_later_level_is_proposed() {
+async fn higher_level_operation_succeeds_only_after_bootstrap() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     // It leads before it has founded the cluster; from then on it serves.
     let served = async {
         loop {
             match cluster.submit(1, open_session()).await.unwrap() {
-                Outcome::Refused(Refusal::NotFounded) => tokio::time::sleep(Duration::from_millis(1)).await,
+                Outcome::Refused(Rejection::NotFounded) => tokio::time::sleep(Duration::from_millis(1)).await,
                 other => return other,
             }
         }
     };
-    let outcome = tokio::time::timeout(SOON, served).await.expect("in time");
+    let outcome = tokio::time::timeout(TIMEOUT, served).await.expect("in time");
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     cluster.stop(1).await;
 }

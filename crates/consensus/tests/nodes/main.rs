@@ -1,23 +1,23 @@
 //! Whole nodes in one process, over real sockets and files.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod calls;
+mod bootstrap;
 mod cluster;
 mod divergence;
 mod expiry;
-mod founding;
+mod foreign_nodes;
 mod identity;
+mod idle;
+mod leadership_transfer;
 mod levels;
 mod membership;
 mod memory;
 mod outages;
 mod peers;
-mod put_back;
-mod quiet;
 mod reads;
 mod recovery;
-mod refounding;
+mod restore;
+mod rollback;
 mod slow_disk;
 mod slow_link;
-mod strangers;
-mod transfers;
+mod submissions;

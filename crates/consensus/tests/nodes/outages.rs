@@ -7,20 +7,20 @@ use leasehold_consensus::{Node, Tuning};
 use leasehold_state_machine::{Operation, Outcome};
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, SOON, applied};
+use crate::cluster::{Cluster, TIMEOUT, applied_index};
 use crate::slow_disk::SlowDisks;
 
 const OUTAGE: Duration = Duration::from_secs(4);
 /// What of an outage the clock of a leader that lives on may count.
-const COUNTED_MAX: Duration = Duration::from_millis(500);
+const TTL_LOSS_MAX: Duration = Duration::from_millis(500);
 
-fn left(node: &Node, name: &str) -> Duration {
+fn remaining_ttl(node: &Node, name: &str) -> Duration {
     let lock = node.state().lock("default", name).expect("it is held");
     Duration::from_millis(lock.holders[0].left_ms)
 }
 
 /// Writes an entry under the present leader, and returns that leader.
-async fn write(cluster: &Cluster) -> u64 {
+async fn commit_tick(cluster: &Cluster) -> u64 {
     loop {
         let leader = cluster.leader().await;
         if let Ok(Outcome::Done) = cluster.submit(leader, Operation::Tick).await {
@@ -32,38 +32,38 @@ async fn write(cluster: &Cluster) -> u64 {
 /// To the leader, the followers seem to stand still. Real time is read before and after what is compared, so that a
 /// busy machine changes nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_loses_half_a_second_at_most_while_its_leader_is_alone() {
-    let hold = watch::Sender::new(false);
-    let mut cluster = Cluster::start_on_links(3, Tuning::default(), Duration::ZERO, hold.subscribe()).await;
+async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
+    let partition = watch::Sender::new(false);
+    let mut cluster = Cluster::start_with_slow_links(3, Tuning::default(), Duration::ZERO, partition.subscribe()).await;
     let leader = cluster.leader().await;
     cluster.grant(leader, "held").await;
     let clock = Clock::system();
-    let begun = clock.monotonic();
-    let leader = write(&cluster).await;
+    let started_at = clock.monotonic();
+    let leader = commit_tick(&cluster).await;
     let node = cluster.running[&leader].clone();
-    let before = left(&node, "held");
+    let before = remaining_ttl(&node, "held");
 
-    hold.send_replace(true);
+    partition.send_replace(true);
     // Answers may be past the links already: when the last one came is seen by what is applied.
-    let mut last = applied(&node);
-    let held = clock.monotonic();
-    let mut silent_since = held;
+    let mut last = applied_index(&node);
+    let partitioned_at = clock.monotonic();
+    let mut silent_since = partitioned_at;
     // The outage has to last: what is tested is how much of it counts.
-    while clock.monotonic() < held + OUTAGE {
+    while clock.monotonic() < partitioned_at + OUTAGE {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        let now = applied(&node);
+        let now = applied_index(&node);
         if now != last {
             (silent_since, last) = (clock.monotonic(), now);
         }
     }
-    assert!(silent_since < held + OUTAGE / 2, "it went on without the others");
-    let back = clock.monotonic();
-    hold.send_replace(false);
+    assert!(silent_since < partitioned_at + OUTAGE / 2, "it went on without the others");
+    let healed_at = clock.monotonic();
+    partition.send_replace(false);
 
-    let leader = write(&cluster).await;
-    let lost = before - left(&cluster.running[&leader], "held");
-    let served = (silent_since - begun) + (clock.monotonic() - back);
-    assert!(lost <= served + COUNTED_MAX, "{lost:?} of the lease went by in {served:?} of service");
+    let leader = commit_tick(&cluster).await;
+    let lost = before - remaining_ttl(&cluster.running[&leader], "held");
+    let served = (silent_since - started_at) + (clock.monotonic() - healed_at);
+    assert!(lost <= served + TTL_LOSS_MAX, "{lost:?} of the lease went by in {served:?} of service");
 }
 
 /// Longer than a leader leads without word from its followers.
@@ -71,31 +71,31 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 /// The network is fine, so another leader could do nothing better.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_outlasts_a_pause_of_its_followers_disks_and_answers_reads_meanwhile() {
-    let calm = Tuning {
+async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
+    let tuning = Tuning {
         election_min: Duration::from_secs(1),
         election_max: Duration::from_millis(1_500),
         ..Tuning::default()
     };
     let disks = SlowDisks::default();
-    let mut cluster = Cluster::start_on_disks(3, calm, &disks).await;
+    let mut cluster = Cluster::start_with_slow_disks(3, tuning, &disks).await;
     let leader = cluster.leader().await;
     cluster.grant(leader, "before").await;
     let node = cluster.running[&leader].clone();
     let term = node.status().await.term;
-    let mut known = node.leader();
-    known.mark_unchanged();
+    let mut leader_watch = node.leader();
+    leader_watch.mark_unchanged();
 
     disks.pause((1..=3).filter(|id| *id != leader));
-    let operation = cluster.acquire("during");
+    let operation = cluster.acquire_operation("during");
     let stored = tokio::spawn({
         let node = node.clone();
-        async move { node.submit(operation, deadline_after(SOON)).await }
+        async move { node.submit(operation, deadline_after(TIMEOUT)).await }
     });
     let clock = Clock::system();
     let paused = clock.monotonic();
     while clock.monotonic() < paused + PAUSE {
-        node.read_barrier(deadline_after(SOON)).await.unwrap();
+        node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
         assert!(!stored.is_finished(), "no majority has stored it");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -103,6 +103,6 @@ async fn a_leader_outlasts_a_pause_of_its_followers_disks_and_answers_reads_mean
 
     let outcome = stored.await.unwrap();
     assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
-    assert!(!known.has_changed().unwrap(), "the leader was lost sight of");
+    assert!(!leader_watch.has_changed().unwrap(), "the leader was lost sight of");
     assert_eq!((cluster.leader().await, node.status().await.term), (leader, term));
 }

@@ -12,15 +12,15 @@ use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::cluster::{Cluster, applied};
+use crate::cluster::{Cluster, applied_index};
 
 /// A stranger that dials a node's peer port.
-struct Stranger {
+struct FakePeer {
     client: PeerClient<Channel>,
     node: IdentifyResponse,
 }
 
-impl Stranger {
+impl FakePeer {
     async fn dial(cluster: &Cluster, id: u64) -> Self {
         let mut client = PeerClient::connect(format!("http://{}", cluster.peers[&id])).await.unwrap();
         let node = client.identify(IdentifyRequest {}).await.unwrap().into_inner();
@@ -28,7 +28,7 @@ impl Stranger {
     }
 
     /// A call that says that it comes from node 1 with one data folder and is meant for node 1 with another.
-    async fn says(&mut self, from: u64, to: u64, cluster: &str) -> Result<(), Status> {
+    async fn read_index_as(&mut self, from: u64, to: u64, cluster: &str) -> Result<(), Status> {
         let mut request = Request::new(ReadIndexRequest {});
         let metadata = request.metadata_mut();
         metadata.insert("leasehold-from", format!("1-{from:016x}").parse().unwrap());
@@ -38,10 +38,10 @@ impl Stranger {
     }
 
     /// Sends one heartbeat again and again in the name of `from`, until the node stops.
-    async fn repeats(mut self, from: IdentifyResponse, heartbeat: AppendRequest) {
+    async fn repeat_heartbeat(mut self, from: IdentifyResponse, heartbeat: AppendRequest) {
         let heartbeats = stream::repeat(heartbeat).throttle(Duration::from_micros(500));
-        let mut answers = self.append(&from, heartbeats).await.unwrap();
-        while let Ok(Some(_)) = answers.message().await {}
+        let mut responses = self.append(&from, heartbeats).await.unwrap();
+        while let Ok(Some(_)) = responses.message().await {}
     }
 
     /// Opens a stream of heartbeats in the name of `from`.
@@ -61,45 +61,45 @@ impl Stranger {
     }
 }
 
-fn refused(answer: Result<(), Status>, why: &str) {
-    let status = answer.unwrap_err();
-    assert!(status.code() == Code::FailedPrecondition && status.message().contains(why), "{status}");
+fn assert_rejected(result: Result<(), Status>, reason: &str) {
+    let status = result.unwrap_err();
+    assert!(status.code() == Code::FailedPrecondition && status.message().contains(reason), "{status}");
 }
 
 /// A vote, or entries, that were meant for a folder that is gone must not be given to the one that took its place.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_for_another_folder_are_refused() {
+async fn message_to_wrong_incarnation_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
-    let mut stranger = Stranger::dial(&cluster, 1).await;
-    let (own, id) = (stranger.node.incarnation, stranger.node.cluster_id.clone().unwrap());
-    stranger.says(own, own, &id).await.unwrap();
-    refused(stranger.says(own, own ^ 1, &id).await, "wiped or swapped");
+    let mut peer = FakePeer::dial(&cluster, 1).await;
+    let (own, id) = (peer.node.incarnation, peer.node.cluster_id.clone().unwrap());
+    peer.read_index_as(own, own, &id).await.unwrap();
+    assert_rejected(peer.read_index_as(own, own ^ 1, &id).await, "wiped or swapped");
 }
 
 /// A folder that is not the one in the membership has forgotten what its member promised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_from_another_folder_are_refused() {
+async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
-    let mut stranger = Stranger::dial(&cluster, 1).await;
-    let (own, id) = (stranger.node.incarnation, stranger.node.cluster_id.clone().unwrap());
-    refused(stranger.says(own ^ 1, own, &id).await, "is registered with data directory");
-    refused(stranger.says(own, own, "0123456789abcdef").await, "belongs to cluster");
+    let mut peer = FakePeer::dial(&cluster, 1).await;
+    let (own, id) = (peer.node.incarnation, peer.node.cluster_id.clone().unwrap());
+    assert_rejected(peer.read_index_as(own ^ 1, own, &id).await, "is registered with data directory");
+    assert_rejected(peer.read_index_as(own, own, "0123456789abcdef").await, "belongs to cluster");
 }
 
 /// After a data directory was reverted, a former leader can announce a commit that the new leader's log lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_does_not_apply_what_only_a_former_one_had() {
+async fn new_leader_ignores_commit_index_of_former_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.grant(2, "before").await;
-    let former = Stranger::dial(&cluster, 2).await.node;
+    let former = FakePeer::dial(&cluster, 2).await.node;
     cluster.stop(2).await;
     // The message must arrive between an election and its first commit.
     for round in 0..3 {
-        cluster.ready(1).await;
+        cluster.wait_until_ready(1).await;
         cluster.grant(1, &format!("round {round}")).await;
-        let lost = LogId { index: 1_000, ..Stranger::dial(&cluster, 1).await.node.last.unwrap() };
+        let lost = LogId { index: 1_000, ..FakePeer::dial(&cluster, 1).await.node.last.unwrap() };
         let vote = Vote { leader: Some(LeaderId { term: 0, node: 2 }), committed: true };
         let heartbeat =
             AppendRequest { vote: Some(vote), leader_commit: Some(lost), alone: true, ..Default::default() };
@@ -108,39 +108,39 @@ async fn a_new_leader_does_not_apply_what_only_a_former_one_had() {
         }
         for id in [1, 3] {
             cluster.restart(id).await;
-            tokio::spawn(Stranger::dial(&cluster, id).await.repeats(former.clone(), heartbeat.clone()));
+            tokio::spawn(FakePeer::dial(&cluster, id).await.repeat_heartbeat(former.clone(), heartbeat.clone()));
         }
     }
-    cluster.ready(1).await;
+    cluster.wait_until_ready(1).await;
     cluster.grant(1, "after").await;
-    assert!(cluster.running.values().all(|node| applied(node) < 1_000));
+    assert!(cluster.running.values().all(|node| applied_index(node) < 1_000));
 }
 
 /// The test plays node 2 on a reverted data directory. The real node 2 is that node after the repair.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_conflicting_log_was_repaired_can_lead() {
+async fn node_can_lead_after_log_conflict_is_repaired() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     for needs_vote_of_3 in [false, true] {
         cluster.grant(2, &format!("before {needs_vote_of_3}")).await;
-        cluster.agree().await;
-        let reverted = Stranger::dial(&cluster, 2).await.node;
+        cluster.wait_for_catch_up().await;
+        let reverted = FakePeer::dial(&cluster, 2).await.node;
         cluster.stop(2).await;
         let leader = Some(LeaderId { term: u64::MAX / 2, node: 2 });
         let vote = Some(Vote { leader, committed: true });
         // After the conflict, even a heartbeat that names no entry is rejected in that term.
         for prev in [Some(LogId { leader, index: 1 }), None] {
             let message = stream::iter([AppendRequest { vote, prev, ..Default::default() }]);
-            if let Ok(mut responses) = Stranger::dial(&cluster, 3).await.append(&reverted, message).await {
+            if let Ok(mut responses) = FakePeer::dial(&cluster, 3).await.append(&reverted, message).await {
                 assert_eq!(responses.message().await.unwrap(), None);
             }
         }
         cluster.restart(2).await;
-        cluster.ready(2).await;
+        cluster.wait_until_ready(2).await;
         if needs_vote_of_3 {
             cluster.stop(1).await;
         }
         cluster.transfer_leader(2).await;
         cluster.grant(3, &format!("after {needs_vote_of_3}")).await;
-        cluster.agree().await;
+        cluster.wait_for_catch_up().await;
     }
 }

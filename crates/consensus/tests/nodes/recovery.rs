@@ -9,52 +9,52 @@ use leasehold_state_machine::storage::SnapshotFile;
 use leasehold_state_machine::{FencingToken, HeldLock, Operation, Outcome, Release};
 use tokio::net::TcpListener;
 
-use crate::cluster::{Cluster, SOON, holds};
+use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_missed_what_was_purged_is_brought_up_by_a_snapshot() {
+async fn follower_catches_up_from_snapshot_after_log_purge() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
     let leader = cluster.leader().await;
-    let (away, through) = if leader == 1 { (2, 3) } else { (1, if leader == 2 { 3 } else { 2 }) };
-    let early = cluster.grant(through, "early").await;
-    cluster.stop(away).await;
+    let (offline, via) = if leader == 1 { (2, 3) } else { (1, if leader == 2 { 3 } else { 2 }) };
+    let early = cluster.grant(via, "early").await;
+    cluster.stop(offline).await;
     let mut tokens = Vec::new();
     // Well over one purge batch beyond a snapshot, so that the entries it missed are gone.
     for index in 0..700 {
         let name = format!("lock-{index:03}");
         tokens.push((name.clone(), cluster.grant(leader, &name).await));
     }
-    cluster.restart(away).await;
-    let late = cluster.grant(away, "late").await;
-    cluster.agree().await;
-    let node = &cluster.running[&away];
-    assert!(holds(node, "early", early) && holds(node, "late", late));
-    assert!(tokens.iter().all(|(name, token)| holds(node, name, *token)));
+    cluster.restart(offline).await;
+    let late = cluster.grant(offline, "late").await;
+    cluster.wait_for_catch_up().await;
+    let node = &cluster.running[&offline];
+    assert!(is_held_with_token(node, "early", early) && is_held_with_token(node, "late", late));
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token)));
     // The entries that it missed never came to its log: a snapshot brought it up.
-    cluster.stop(away).await;
+    cluster.stop(offline).await;
     let mut dump = Vec::new();
-    debug::dump_log(&cluster.data_dir(away), &mut dump).unwrap();
+    debug::dump_log(&cluster.data_dir(offline), &mut dump).unwrap();
     let mut lines =
         dump.split(|byte| *byte == b'\n').map(|line| serde_json::from_slice::<serde_json::Value>(line).unwrap());
     let (snapshot, first) = (lines.next().unwrap(), lines.next().unwrap());
     assert!(snapshot["kind"] == "snapshot" && snapshot["hash"].is_string(), "{snapshot}");
     assert!(first["index"].as_u64().unwrap() > 100, "its log begins at {}", first["index"]);
     // And it stands on its own feet: restarted, it still has all of it.
-    cluster.restart(away).await;
-    cluster.grant(away, "last").await;
-    assert!(tokens.iter().all(|(name, token)| holds(&cluster.running[&away], name, *token)));
+    cluster.restart(offline).await;
+    cluster.grant(offline, "last").await;
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&offline], name, *token)));
 }
 
 /// Otherwise the leader would send the damaged one again and again. The follower would have to wait for the next
 /// snapshot: on a quiet cluster for ever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_was_damaged_on_the_leaders_disk_is_written_anew() {
+async fn leader_rewrites_corrupt_snapshot() {
     let tuning = Tuning { snapshot_entries: 300, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
     let leader = cluster.leader().await;
-    let away = if leader == 1 { 2 } else { 1 };
-    cluster.stop(away).await;
+    let offline = if leader == 1 { 2 } else { 1 };
+    cluster.stop(offline).await;
     // The last snapshot is of entry 600 or so, and the log before it is gone.
     for index in 0..700 {
         cluster.grant(leader, &format!("lock-{index:03}")).await;
@@ -65,69 +65,75 @@ async fn a_snapshot_that_was_damaged_on_the_leaders_disk_is_written_anew() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
     std::fs::write(&newest.path, bytes).unwrap();
-    cluster.restart(away).await;
-    cluster.grant(away, "late").await;
-    cluster.agree().await;
-    let renewed = SnapshotFile::newest(&dir).unwrap().expect("there is another one");
-    assert!(renewed.head.last > newest.head.last, "{renewed:?}");
+    cluster.restart(offline).await;
+    cluster.grant(offline, "late").await;
+    cluster.wait_for_catch_up().await;
+    let rewritten = SnapshotFile::newest(&dir).unwrap().expect("there is another one");
+    assert!(rewritten.header.last_entry > newest.header.last_entry, "{rewritten:?}");
 }
 
 /// The leader must not send again and again only what follows the entries that the follower had acknowledged. Otherwise
 /// the two alone commit nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_on_an_older_copy_of_its_folder_is_sent_what_it_has_lost() {
+async fn leader_resends_lost_entries_to_rolled_back_follower() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
-    let (away, third) = if leader == 1 { (2, 3) } else { (1, 5 - leader) };
-    cluster.grant(away, "early").await;
-    cluster.stop(away).await;
-    let older = cluster.folders[&away].path().join("older");
-    copy(&cluster.data_dir(away), &older);
-    cluster.restart(away).await;
+    let (offline, third) = if leader == 1 { (2, 3) } else { (1, 5 - leader) };
+    cluster.grant(offline, "early").await;
+    cluster.stop(offline).await;
+    let older = cluster.temp_dirs[&offline].path().join("older");
+    copy_dir(&cluster.data_dir(offline), &older);
+    cluster.restart(offline).await;
     for index in 0..30 {
-        cluster.grant(away, &format!("lock-{index}")).await;
+        cluster.grant(offline, &format!("lock-{index}")).await;
     }
-    cluster.stop(away).await;
-    std::fs::remove_dir_all(cluster.data_dir(away)).unwrap();
-    std::fs::rename(&older, cluster.data_dir(away)).unwrap();
-    cluster.restart(away).await;
+    cluster.stop(offline).await;
+    std::fs::remove_dir_all(cluster.data_dir(offline)).unwrap();
+    std::fs::rename(&older, cluster.data_dir(offline)).unwrap();
+    cluster.restart(offline).await;
     cluster.stop(third).await;
     let late = cluster.grant(leader, "late").await;
-    cluster.agree().await;
-    assert!(holds(&cluster.running[&away], "late", late) && holds(&cluster.running[&leader], "late", late));
+    cluster.wait_for_catch_up().await;
+    assert!(
+        is_held_with_token(&cluster.running[&offline], "late", late)
+            && is_held_with_token(&cluster.running[&leader], "late", late)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_calls_end_and_with_it_they_work_again() {
+async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
     let tuning = Tuning { leader_wait_max: Duration::from_millis(300), ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
     let token = cluster.grant(1, "held").await;
     cluster.stop(2).await;
     cluster.stop(3).await;
-    let mut known = cluster.running[&1].leader();
-    known.wait_for(Option::is_none).await.unwrap();
-    let operation = cluster.acquire("other");
+    let mut leader_watch = cluster.running[&1].leader();
+    leader_watch.wait_for(Option::is_none).await.unwrap();
+    let operation = cluster.acquire_operation("other");
     let node = cluster.running[&1].clone();
-    let refused = node.submit(operation, deadline_after(Duration::from_secs(5))).await;
-    assert!(matches!(refused, Err(SubmitError::NoLeader { .. } | SubmitError::FateUnknown)), "{refused:?}");
+    let rejected = node.submit(operation, deadline_after(Duration::from_secs(5))).await;
+    assert!(matches!(rejected, Err(SubmitError::NoLeader { .. } | SubmitError::OutcomeUnknown)), "{rejected:?}");
     let read = node.read_barrier(deadline_after(Duration::from_secs(5))).await;
     assert!(matches!(read, Err(ReadError::NoLeader { .. })), "{read:?}");
-    let told = async {
-        let names = |told: &str| told.contains("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
-        while !names(&node.read_barrier(deadline_after(Duration::from_secs(1))).await.unwrap_err().to_string()) {}
-        while !names(
+    let message = async {
+        let names_unreachable_nodes =
+            |message: &str| message.contains("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
+        while !names_unreachable_nodes(
+            &node.read_barrier(deadline_after(Duration::from_secs(1))).await.unwrap_err().to_string(),
+        ) {}
+        while !names_unreachable_nodes(
             &node
-                .submit(cluster.acquire("other"), deadline_after(Duration::from_secs(1)))
+                .submit(cluster.acquire_operation("other"), deadline_after(Duration::from_secs(1)))
                 .await
                 .unwrap_err()
                 .to_string(),
         ) {}
     };
-    tokio::time::timeout(Duration::from_secs(20), told).await.expect("errors name the silent nodes");
+    tokio::time::timeout(Duration::from_secs(20), message).await.expect("errors name the silent nodes");
     cluster.restart(2).await;
     let read = async { while node.read_barrier(deadline_after(Duration::from_secs(1))).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), read).await.expect("reads work again");
-    assert!(holds(&node, "held", token));
+    assert!(is_held_with_token(&node, "held", token));
     let locks = vec![HeldLock { name: "held".into(), token }];
     let release = Release { namespace: "default".into(), locks, all_or_nothing: false };
     let outcome = node.submit(Operation::Release(release), deadline_after(Duration::from_secs(10))).await.unwrap();
@@ -135,34 +141,34 @@ async fn without_a_quorum_calls_end_and_with_it_they_work_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_checkpoint_that_does_not_open_is_rebuilt() {
+async fn unreadable_checkpoint_is_rebuilt() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.leader().await;
     let token = cluster.grant(1, "held").await;
     cluster.stop(1).await;
-    let checkpoint = cluster.folders[&1].path().join("data/checkpoint");
+    let checkpoint = cluster.temp_dirs[&1].path().join("data/checkpoint");
     for file in ["db", "conf"] {
         std::fs::write(checkpoint.join(file), vec![0x5A; 4096]).unwrap();
     }
     cluster.restart(1).await;
     cluster.grant(1, "next").await;
-    assert!(holds(&cluster.running[&1], "held", token));
+    assert!(is_held_with_token(&cluster.running[&1], "held", token));
 }
 
 /// Stops a node, and takes what it wrote last from its log, but not from its tables. Returns the locks in that.
-async fn cut_log(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingToken)> {
+async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingToken)> {
     for index in 0..40 {
         cluster.grant(id, &format!("lock-{index}")).await;
     }
     let data = cluster.data_dir(id);
-    let (log, aside) = (data.join("log"), data.with_extension("aside"));
+    let (log, log_backup) = (data.join("log"), data.with_extension("aside"));
     let has_snapshot = async {
         while std::fs::read_dir(data.join("snapshots")).unwrap().next().is_none() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(SOON, has_snapshot).await.expect("a snapshot is written");
-    copy(&log, &aside);
+    tokio::time::timeout(TIMEOUT, has_snapshot).await.expect("a snapshot is written");
+    copy_dir(&log, &log_backup);
     let mut tokens = Vec::new();
     for index in 0..5 {
         let name = format!("late-{index}");
@@ -170,54 +176,57 @@ async fn cut_log(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingToken)> 
     }
     cluster.stop(id).await;
     std::fs::remove_dir_all(&log).unwrap();
-    copy(&aside, &log);
+    copy_dir(&log_backup, &log);
     tokens
 }
 
 /// A follower applies what other nodes have on disk before it has that on its own disk. After a crash its tables are
 /// then ahead of its log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_whose_tables_are_ahead_of_its_log_is_sent_the_rest_again() {
+async fn follower_with_state_ahead_of_log_receives_missing_entries() {
     let mut cluster = Cluster::start(3, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
     let leader = cluster.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
-    let tokens = cut_log(&mut cluster, follower).await;
+    let tokens = drop_log_tail(&mut cluster, follower).await;
     cluster.restart(follower).await;
     let next = cluster.grant(follower, "next").await;
-    cluster.agree().await;
+    cluster.wait_for_catch_up().await;
     let node = &cluster.running[&follower];
-    assert!(holds(node, "next", next) && tokens.iter().all(|(name, token)| holds(node, name, *token)));
+    assert!(
+        is_held_with_token(node, "next", next)
+            && tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token))
+    );
     // It has all of it in its log now: with another one it is a majority.
     cluster.stop(leader).await;
     cluster.grant(follower, "last").await;
-    cluster.agree().await;
-    assert!(tokens.iter().all(|(name, token)| holds(&cluster.running[&follower], name, *token)));
+    cluster.wait_for_catch_up().await;
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&follower], name, *token)));
 }
 
 /// Nobody sends it again to a node that is alone, after an older copy of its log was put back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_node_whose_tables_are_ahead_of_its_log_starts_and_stands_on_a_snapshot() {
+async fn single_node_with_state_ahead_of_log_starts_and_writes_snapshot() {
     let mut cluster = Cluster::start(1, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
     cluster.leader().await;
     let data = cluster.data_dir(1);
-    let tokens = cut_log(&mut cluster, 1).await;
+    let tokens = drop_log_tail(&mut cluster, 1).await;
     cluster.restart(1).await;
     cluster.grant(1, "next").await;
-    assert!(tokens.iter().all(|(name, token)| holds(&cluster.running[&1], name, *token)));
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&1], name, *token)));
     // The log begins after them; they must not be in the checkpoint alone.
     cluster.stop(1).await;
     std::fs::remove_dir_all(data.join("checkpoint")).unwrap();
     cluster.restart(1).await;
     cluster.grant(1, "last").await;
-    assert!(tokens.iter().all(|(name, token)| holds(&cluster.running[&1], name, *token)));
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&1], name, *token)));
 }
 
-pub(crate) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             std::fs::copy(entry.path(), target).unwrap();
         }
@@ -225,53 +234,53 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 /// A node that heard of one entry, and then of nothing, knows a leader for two election time-outs. This is longer.
-const STEADY: Duration = Duration::from_millis(1_500);
+const STABLE_PERIOD: Duration = Duration::from_millis(1_500);
 
 /// The first heartbeat must not wait until its stream is open. To open it takes as long as a heartbeat may take over
 /// this link, so none would ever arrive in time.
 ///
 /// Takes longer than 5 s: several election time-outs have to pass without an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_cluster_whose_nodes_are_far_apart_keeps_its_leader() {
+async fn idle_high_latency_cluster_keeps_its_leader() {
     // Election time-outs are two to four heartbeats.
     let tuning = Tuning::default();
-    let cluster = Cluster::start_far_apart(3, tuning.clone(), tuning.heartbeat * 3 / 10).await;
-    let quiet = async {
+    let cluster = Cluster::start_with_latency(3, tuning.clone(), tuning.heartbeat * 3 / 10).await;
+    let stable = async {
         loop {
             let before = cluster.running[&1].status().await;
             // What is tested is that no election begins in this time.
-            tokio::time::sleep(2 * STEADY).await;
+            tokio::time::sleep(2 * STABLE_PERIOD).await;
             let after = cluster.running[&1].status().await;
             if before.leader.is_some() && (before.leader, before.term) == (after.leader, after.term) {
                 break;
             }
         }
     };
-    tokio::time::timeout(2 * SOON, quiet).await.expect("one leads for a while");
+    tokio::time::timeout(2 * TIMEOUT, stable).await.expect("one leads for a while");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_stays_in_contact_with_its_leader_though_nothing_is_written() {
+async fn restarted_node_receives_heartbeats_in_idle_cluster() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.leader().await;
     cluster.stop(3).await;
     // A peer that connects finds the node there, and then gone.
-    let dialled = async {
+    let dialed = async {
         let listener = TcpListener::bind(&cluster.peers[&3]).await.unwrap();
         for _ in 0..20 {
             drop(listener.accept().await.unwrap());
         }
     };
-    tokio::time::timeout(SOON, dialled).await.expect("its leader goes on to try it");
+    tokio::time::timeout(TIMEOUT, dialed).await.expect("its leader goes on to try it");
     cluster.restart(3).await;
-    let mut known = cluster.running[&3].leader();
+    let mut leader_watch = cluster.running[&3].leader();
     let steady = async {
         loop {
-            known.wait_for(Option::is_some).await.unwrap();
-            if tokio::time::timeout(STEADY, known.wait_for(Option::is_none)).await.is_err() {
+            leader_watch.wait_for(Option::is_some).await.unwrap();
+            if tokio::time::timeout(STABLE_PERIOD, leader_watch.wait_for(Option::is_none)).await.is_err() {
                 return;
             }
         }
     };
-    tokio::time::timeout(SOON, steady).await.expect("heartbeats reach it");
+    tokio::time::timeout(TIMEOUT, steady).await.expect("heartbeats reach it");
 }

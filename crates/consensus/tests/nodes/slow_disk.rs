@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_consensus::storage::{
-    Backend, MarkBytes, Storage, StoredLogId, StoredPayload, StoredVote, Synced, Wal, WalState,
+    Backend, MarkerStorage, Storage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState,
 };
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ impl SlowDisks {
         self.0.send_replace(nodes.into_iter().collect());
     }
 
-    pub(crate) fn of(&self, node: u64) -> Storage {
+    pub(crate) fn storage_for(&self, node: u64) -> Storage {
         Storage::new(Arc::new(SlowDisk { node, paused: self.0.subscribe(), files: Storage::files() }))
     }
 }
@@ -38,8 +38,8 @@ impl Backend for SlowDisk {
         Ok(Box::new(SlowLog { node: self.node, paused: self.paused.clone(), log }))
     }
 
-    fn open_mark(&self, path: &Path) -> io::Result<Box<dyn MarkBytes>> {
-        self.files.backend().open_mark(path)
+    fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
+        self.files.backend().open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
@@ -58,8 +58,8 @@ struct SlowLog {
 }
 
 impl SlowLog {
-    fn log<T>(&self, use_it: impl FnOnce(&mut dyn Wal) -> T) -> T {
-        use_it(&mut **self.log.lock().unwrap_or_else(PoisonError::into_inner))
+    fn log<T>(&self, action: impl FnOnce(&mut dyn Wal) -> T) -> T {
+        action(&mut **self.log.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -92,7 +92,7 @@ impl Wal for SlowLog {
         self.log(|log| log.commit(through))
     }
 
-    fn sync(&mut self, done: Synced) -> io::Result<()> {
+    fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
         if !self.paused.borrow().contains(&self.node) {
             return self.log(|log| log.sync(done));
         }

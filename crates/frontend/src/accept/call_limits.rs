@@ -6,12 +6,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use leasehold_platform::net::Encrypted;
+use leasehold_platform::net::TlsStatus;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Request;
 
-use super::gate::OpenCalls;
-use super::slots::Slot;
+use super::gate::OpenCallCounter;
+use super::slots::ConnectionSlot;
 use crate::error::CallError;
 
 /// Queued acquires and watches on one connection, outside `Connect` streams.
@@ -31,14 +31,14 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
     address: Option<SocketAddr>,
-    pub(super) encrypted: Encrypted,
-    pub(super) slot: Arc<Slot>,
-    pub(super) open: OpenCalls,
-    permits: Arc<Permits>,
+    pub(super) encrypted: TlsStatus,
+    pub(super) slot: Arc<ConnectionSlot>,
+    pub(super) open_calls: OpenCallCounter,
+    permits: Arc<CallSemaphores>,
 }
 
 #[derive(Debug)]
-struct Permits {
+struct CallSemaphores {
     waits: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     status_waits: Arc<Semaphore>,
@@ -48,55 +48,57 @@ struct Permits {
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
-    pub(crate) fn new(address: Option<SocketAddr>, encrypted: Encrypted, slot: Arc<Slot>) -> Self {
+    pub(crate) fn new(address: Option<SocketAddr>, encrypted: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
         let permits = |max| Arc::new(Semaphore::new(max));
-        let permits = Permits {
+        let permits = CallSemaphores {
             waits: permits(WAITS_MAX),
             streams: permits(STREAMS_MAX),
             status_waits: permits(STATUS_WAITS_MAX),
         };
-        Self { address, encrypted, slot, open: OpenCalls::default(), permits: Arc::new(permits) }
+        Self { address, encrypted, slot, open_calls: OpenCallCounter::default(), permits: Arc::new(permits) }
     }
 }
 
 /// Where a request came from.
-pub(crate) fn address<T>(request: &Request<T>) -> Option<SocketAddr> {
+pub(crate) fn remote_address<T>(request: &Request<T>) -> Option<SocketAddr> {
     request.extensions().get::<ConnectionInfo>()?.address
 }
 
 /// The slot of the connection that a request came on.
-pub(crate) fn slot<T>(request: &Request<T>) -> Option<Arc<Slot>> {
+pub(crate) fn connection_slot<T>(request: &Request<T>) -> Option<Arc<ConnectionSlot>> {
     Some(Arc::clone(&request.extensions().get::<ConnectionInfo>()?.slot))
 }
 
 /// Whether the client of a request has proved that it has the secret of the cluster.
-pub(crate) fn proves_secret<T>(request: &Request<T>) -> bool {
-    request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.encrypted.proves_secret())
+pub(crate) fn has_proven_secret<T>(request: &Request<T>) -> bool {
+    request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.encrypted.has_cluster_secret())
 }
 
 /// Lets a call wait or watch.
-pub(crate) fn permit_wait<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
-    let full = CallError::ConnectionFull { limit: "connection_waits_max", what: "waits and watches", max: WAITS_MAX };
-    take(request, |permits| &permits.waits, full)
+pub(crate) fn acquire_wait_permit<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
+    let limit_error =
+        CallError::ConnectionFull { limit: "connection_waits_max", resource: "waits and watches", max: WAITS_MAX };
+    acquire_permit(request, |permits| &permits.waits, limit_error)
 }
 
 /// Lets a stream of operations be opened.
-pub(crate) fn permit_stream<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
-    let full = CallError::ConnectionFull { limit: "connection_streams_max", what: "streams", max: STREAMS_MAX };
-    take(request, |permits| &permits.streams, full)
+pub(crate) fn acquire_stream_permit<T>(request: &Request<T>) -> Result<CallPermit, CallError> {
+    let limit_error =
+        CallError::ConnectionFull { limit: "connection_streams_max", resource: "streams", max: STREAMS_MAX };
+    acquire_permit(request, |permits| &permits.streams, limit_error)
 }
 
 /// Lets a call for the status of the cluster wait, if there is room. Otherwise it is answered at once.
-pub(crate) fn permit_status_wait<T>(request: &Request<T>) -> Option<CallPermit> {
+pub(crate) fn try_acquire_status_wait_permit<T>(request: &Request<T>) -> Option<CallPermit> {
     let Some(connection) = request.extensions().get::<ConnectionInfo>() else { return Some(None) };
     Arc::clone(&connection.permits.status_waits).try_acquire_owned().ok().map(Some)
 }
 
-fn take<T>(
+fn acquire_permit<T>(
     request: &Request<T>,
-    of: fn(&Permits) -> &Arc<Semaphore>,
-    full: CallError,
+    semaphore_of: fn(&CallSemaphores) -> &Arc<Semaphore>,
+    limit_error: CallError,
 ) -> Result<CallPermit, CallError> {
     let Some(connection) = request.extensions().get::<ConnectionInfo>() else { return Ok(None) };
-    Arc::clone(of(&connection.permits)).try_acquire_owned().map(Some).map_err(|_| full)
+    Arc::clone(semaphore_of(&connection.permits)).try_acquire_owned().map(Some).map_err(|_| limit_error)
 }

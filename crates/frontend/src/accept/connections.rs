@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::stream::{Stream, unfold};
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::runtime;
-use leasehold_platform::descriptors::few_are_left;
-use leasehold_platform::net::{self, Encrypted, Listener};
+use leasehold_platform::descriptors::is_near_fd_limit;
+use leasehold_platform::net::{self, Listener, TlsStatus};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
@@ -19,45 +19,45 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
-use super::endless::EndlessAnswer;
-use super::gate::OpenCalls;
-use super::header_deadline::{HEADERS_MAX, HeaderDeadline, Requests};
-use super::meter::Meter;
-use super::rejections::{FEW_DESCRIPTORS, Rejections};
-use super::slots::{Slot, Slots};
-use crate::calls::Calls;
-use crate::metrics::{Door, OpenConnection, OpenConnections};
+use super::gate::OpenCallCounter;
+use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
+use super::read_throttle::ReadThrottle;
+use super::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
+use super::slots::{ConnectionSlot, ConnectionSlots};
+use super::streaming::StreamingFlag;
+use crate::calls::CallHandler;
+use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 
 /// Pause after a failed accept, for example for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Rejected connections that are shut down in good order at the same time. Further ones break.
-const CLOSING_MAX: usize = 64;
+const GRACEFUL_CLOSES_MAX: usize = 64;
 /// How long such a shutdown may take.
-const CLOSING_TIME: Duration = Duration::from_secs(1);
+const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The rest of a rejected request is discarded in pieces of this size.
-const DISCARD_BYTES: usize = 8 * 1024;
+const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 
 /// Accepts the connections of one port.
-pub(crate) struct Connections {
+pub(crate) struct Acceptor {
     listener: Listener,
-    slots: Arc<Slots>,
-    calls: Arc<Calls>,
-    cut: CancellationToken,
-    rejections: Rejections,
-    closing: Arc<Semaphore>,
-    open: OpenConnections,
+    slots: Arc<ConnectionSlots>,
+    calls: Arc<CallHandler>,
+    abort: CancellationToken,
+    rejections: RejectionLog,
+    close_permits: Arc<Semaphore>,
+    gauge: ConnectionGauge,
 }
 
 /// Closes a rejected connection. What its client has sent is read first, so that the client sees an end and no reset.
-async fn close(mut stream: net::Connection, closing: Arc<Semaphore>) {
-    let Ok(_permit) = closing.try_acquire() else { return };
-    let ending = async {
+async fn close_gracefully(mut stream: net::Connection, close_permits: Arc<Semaphore>) {
+    let Ok(_permit) = close_permits.try_acquire() else { return };
+    let shutdown = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
     // The connection is closed, whether this worked or not.
-    let _ended = tokio::time::timeout(CLOSING_TIME, ending).await;
+    let _result = tokio::time::timeout(GRACEFUL_CLOSE_TIMEOUT, shutdown).await;
 }
 
 /// The client at the other end of a connection, for the handlers of HTTP.
@@ -65,10 +65,10 @@ async fn close(mut stream: net::Connection, closing: Arc<Semaphore>) {
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     /// Whether the connection is encrypted.
-    pub(crate) encrypted: Encrypted,
-    pub(crate) endless: EndlessAnswer,
-    pub(super) slot: Arc<Slot>,
-    pub(super) open: OpenCalls,
+    pub(crate) encrypted: TlsStatus,
+    pub(crate) streaming: StreamingFlag,
+    pub(super) slot: Arc<ConnectionSlot>,
+    pub(super) open_calls: OpenCallCounter,
 }
 
 /// One accepted connection. It breaks with `cut`, when it is evicted, when headers take too long, and when nothing was
@@ -76,73 +76,73 @@ pub(crate) struct Peer {
 pub(crate) struct Connection {
     stream: net::Connection,
     idle_max: Duration,
-    idle: Option<Pin<Box<Sleep>>>,
-    read_since: bool,
+    idle_timer: Option<Pin<Box<Sleep>>>,
+    has_read_since_idle_check: bool,
     /// The client has said something.
     has_read: bool,
-    endless: EndlessAnswer,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
-    slot: Arc<Slot>,
-    meter: Meter,
-    headers: HeaderDeadline,
+    streaming: StreamingFlag,
+    abort: Pin<Box<WaitForCancellationFutureOwned>>,
+    slot: Arc<ConnectionSlot>,
+    read_throttle: ReadThrottle,
+    header_deadline: HeaderDeadline,
     is_shut_down: bool,
-    _open: OpenConnection,
+    _gauge_guard: ConnectionGaugeGuard,
 }
 
-impl Connections {
+impl Acceptor {
     /// Accepts at most `connections_max` at the same time. `cut` breaks them all.
-    pub(crate) fn new(door: Door, listener: Listener, calls: Arc<Calls>, cut: CancellationToken) -> Self {
+    pub(crate) fn new(api: Api, listener: Listener, calls: Arc<CallHandler>, abort: CancellationToken) -> Self {
         let listener = match &calls.options().security {
-            Some(security) => listener.secured(security.port(door.protocol(), door.name())),
+            Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
             None => listener,
         };
         Self {
             listener,
-            slots: Slots::new(calls.options().connections_max),
+            slots: ConnectionSlots::new(calls.options().connections_max),
             calls,
-            cut,
-            rejections: Rejections::default(),
-            closing: Arc::new(Semaphore::new(CLOSING_MAX)),
-            open: OpenConnections::of(door),
+            abort,
+            rejections: RejectionLog::default(),
+            close_permits: Arc::new(Semaphore::new(GRACEFUL_CLOSES_MAX)),
+            gauge: ConnectionGauge::for_api(api),
         }
     }
 
-    pub(crate) async fn next(&mut self) -> (Connection, SocketAddr) {
+    pub(crate) async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
             // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
                     let (max, idle_max) = (self.calls.options().connections_max, self.calls.options().idle_max);
-                    let is_short = few_are_left();
-                    let Some(slot) = self.slots.open(is_short, &self.cut) else {
-                        if is_short {
-                            self.rejections.add(&FEW_DESCRIPTORS);
+                    let is_low_on_descriptors = is_near_fd_limit();
+                    let Some(slot) = self.slots.allocate(is_low_on_descriptors, &self.abort) else {
+                        if is_low_on_descriptors {
+                            self.rejections.record(&LOW_DESCRIPTORS_MESSAGE);
                             continue;
                         }
-                        self.rejections.add(&format_args!("this port has reached its limit of {max} connections"));
-                        runtime::spawn(close(stream, Arc::clone(&self.closing)));
+                        self.rejections.record(&format_args!("this port has reached its limit of {max} connections"));
+                        runtime::spawn(close_gracefully(stream, Arc::clone(&self.close_permits)));
                         continue;
                     };
                     let connection = Connection {
                         stream,
                         idle_max,
-                        idle: None,
-                        read_since: false,
+                        idle_timer: None,
+                        has_read_since_idle_check: false,
                         has_read: false,
-                        endless: EndlessAnswer::default(),
-                        cut: Box::pin(slot.close.clone().cancelled_owned()),
+                        streaming: StreamingFlag::default(),
+                        abort: Box::pin(slot.close.clone().cancelled_owned()),
                         slot,
-                        meter: Meter::new(Arc::clone(&self.calls)),
-                        headers: HeaderDeadline::new(HEADERS_MAX.min(idle_max)),
+                        read_throttle: ReadThrottle::new(Arc::clone(&self.calls)),
+                        header_deadline: HeaderDeadline::new(HEADER_TIMEOUT.min(idle_max)),
                         is_shut_down: false,
-                        _open: self.open.add(),
+                        _gauge_guard: self.gauge.track(),
                     };
                     return (connection, address);
                 }
                 Err(error) => {
-                    self.rejections.add(&error);
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    self.rejections.record(&error);
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -150,9 +150,9 @@ impl Connections {
 
     /// The connections as tonic takes them.
     pub(crate) fn into_stream(self) -> impl Stream<Item = io::Result<Connection>> {
-        unfold(self, |mut connections| async move {
-            let (connection, _) = connections.next().await;
-            Some((Ok(connection), connections))
+        unfold(self, |mut acceptor| async move {
+            let (connection, _) = acceptor.accept().await;
+            Some((Ok(connection), acceptor))
         })
     }
 }
@@ -160,53 +160,53 @@ impl Connections {
 impl Connection {
     /// The client, for the handlers of HTTP.
     pub(crate) fn peer(&self, address: SocketAddr) -> Peer {
-        let (encrypted, endless, slot) = (self.stream.encrypted(), self.endless.clone(), Arc::clone(&self.slot));
-        Peer { address, encrypted, endless, slot, open: OpenCalls::default() }
+        let (encrypted, streaming, slot) = (self.stream.tls_status(), self.streaming.clone(), Arc::clone(&self.slot));
+        Peer { address, encrypted, streaming, slot, open_calls: OpenCallCounter::default() }
     }
 
     /// Where the HTTP server reports the requests of this connection.
-    pub(crate) fn requests(&self) -> Arc<Requests> {
-        self.headers.requests()
+    pub(crate) fn request_tracker(&self) -> Arc<RequestTracker> {
+        self.header_deadline.tracker()
     }
 
     /// Reads as much as the meter allows.
-    fn poll_metered(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(credit) = ready!(self.meter.poll_credit(cx, &self.slot))? else {
+    fn poll_read_throttled(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some(credit) = ready!(self.read_throttle.poll_credit(cx, &self.slot))? else {
             return Pin::new(&mut self.stream).poll_read(cx, buf);
         };
-        let mut part = ReadBuf::new(buf.initialize_unfilled_to(credit.min(buf.remaining())));
-        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
-        let bytes = part.filled().len();
+        let mut limited = ReadBuf::new(buf.initialize_unfilled_to(credit.min(buf.remaining())));
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut limited))?;
+        let bytes = limited.filled().len();
         buf.advance(bytes);
-        self.meter.spend(bytes);
+        self.read_throttle.spend(bytes);
         Poll::Ready(Ok(()))
     }
 
     /// Looks after a write that waits. Before the client has said something, a port with TLS cannot write, and a server
     /// that writes first does not read meanwhile.
-    fn after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn poll_after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending if !self.has_read => self.poll_idle(cx).map_ok(|()| 0),
-            Poll::Pending => self.cut.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into())),
+            Poll::Pending => self.abort.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into())),
             written => written,
         }
     }
 
     /// Breaks the connection if it is time for that. Called when there is nothing to read.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().poll(cx).is_ready() {
+        if self.abort.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        if self.headers.has_passed(cx) {
+        if self.header_deadline.is_expired(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         let idle_max = self.idle_max;
         loop {
-            let idle = self.idle.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle_max)));
+            let idle = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle_max)));
             if idle.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
-            if !std::mem::take(&mut self.read_since) && !self.endless.is_under_way() {
+            if !std::mem::take(&mut self.has_read_since_idle_check) && !self.streaming.is_active() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             idle.as_mut().reset(deadline_after(idle_max));
@@ -217,10 +217,10 @@ impl Connection {
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        match self.poll_metered(cx, buf) {
+        match self.poll_read_throttled(cx, buf) {
             Poll::Ready(result) => {
-                self.headers.note_read(&buf.filled()[before..]);
-                (self.read_since, self.has_read) = (true, true);
+                self.header_deadline.record_read(&buf.filled()[before..]);
+                (self.has_read_since_idle_check, self.has_read) = (true, true);
                 Poll::Ready(result)
             }
             Poll::Pending => self.poll_idle(cx),
@@ -231,7 +231,7 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.after_write(cx, written)
+        self.poll_after_write(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -245,8 +245,8 @@ impl AsyncWrite for Connection {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
             self.is_shut_down = true;
         }
-        while self.headers.awaits_rest() {
-            let mut bytes = [0; DISCARD_BYTES];
+        while self.header_deadline.should_drain_request() {
+            let mut bytes = [0; DISCARD_BUFFER_BYTES];
             let mut discarded = ReadBuf::new(&mut bytes);
             ready!(self.as_mut().poll_read(cx, &mut discarded))?;
             if discarded.filled().is_empty() {
@@ -262,7 +262,7 @@ impl AsyncWrite for Connection {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.after_write(cx, written)
+        self.poll_after_write(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -275,6 +275,6 @@ impl Connected for Connection {
 
     /// tonic calls this once for each connection, and gives a copy to each request.
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo::new(self.stream.connect_info().remote_addr(), self.stream.encrypted(), Arc::clone(&self.slot))
+        ConnectionInfo::new(self.stream.connect_info().remote_addr(), self.stream.tls_status(), Arc::clone(&self.slot))
     }
 }

@@ -17,66 +17,73 @@ use leasehold_state_machine::{Principal, TokenHash};
 
 use super::call_limits::ConnectionInfo;
 use super::connections::Peer;
-use super::slots::Slot;
-use crate::auth::{Standing, TOKEN_HEADER, bearer_token, find_token, named_by};
-use crate::calls::Calls;
+use super::slots::ConnectionSlot;
+use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_for_token};
+use crate::calls::CallHandler;
 use crate::quota::Reservation;
 
 /// The first requests of a connection skip the queue, so that health probes are answered however long it is.
-const FREE_REQUESTS: usize = 2;
+const UNTHROTTLED_REQUESTS: usize = 2;
 /// An unauthenticated connection is closed if it has more calls open, plus one for each anonymous lease.
 const OPEN_CALLS_MAX: usize = 32;
 
 /// Counts the open unauthenticated calls of a connection.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct OpenCalls(Arc<AtomicUsize>);
+pub(crate) struct OpenCallCounter(Arc<AtomicUsize>);
 
 /// Dropping this ends the count of one call.
-struct OpenCall(OpenCalls);
+struct OpenCallGuard(OpenCallCounter);
 
-impl Drop for OpenCall {
+impl Drop for OpenCallGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Puts the gate in front of all routes.
-pub(crate) fn guard(routes: Router, calls: &Arc<Calls>) -> Router {
-    routes.layer(from_fn_with_state(Arc::clone(calls), pass))
+pub(crate) fn with_gate(routes: Router, calls: &Arc<CallHandler>) -> Router {
+    routes.layer(from_fn_with_state(Arc::clone(calls), throttle_unauthenticated))
 }
 
 /// Notes the standing of so many requests on a connection. Returns their place in the queue, if they have to wait.
-pub(crate) fn admit(calls: &Calls, slot: &Slot, standing: Standing, requests: usize) -> Option<Reservation> {
-    let standing = match (standing, slot.standing()) {
+pub(crate) fn admit(
+    calls: &CallHandler,
+    slot: &ConnectionSlot,
+    quota_class: QuotaClass,
+    requests: usize,
+) -> Option<Reservation> {
+    let quota_class = match (quota_class, slot.quota_class()) {
         // A proxy sends the requests of many clients over one connection. One of them must not throttle the others.
-        (Standing::Unauthenticated, Standing::Token(earlier)) => calls.standing(Some(Principal::Token(earlier))),
-        _ => standing,
+        (QuotaClass::Unauthenticated, QuotaClass::Token(earlier)) => calls.quota_class(Some(Principal::Token(earlier))),
+        _ => quota_class,
     };
-    slot.set_standing(standing);
-    let waits = standing == Standing::Unauthenticated && slot.count_unauthenticated(requests) > FREE_REQUESTS;
-    waits.then(|| calls.queue_unauthenticated(requests))
+    slot.set_quota_class(quota_class);
+    let must_wait = quota_class == QuotaClass::Unauthenticated
+        && slot.add_unauthenticated_requests(requests) > UNTHROTTLED_REQUESTS;
+    must_wait.then(|| calls.reserve_unauthenticated(requests))
 }
 
-async fn pass(State(calls): State<Arc<Calls>>, request: Request, next: Next) -> Response {
+async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request: Request, next: Next) -> Response {
     let extensions = request.extensions();
-    let (slot, open, proves_secret) = match (extensions.get::<ConnectionInfo>(), extensions.get::<ConnectInfo<Peer>>())
-    {
-        (Some(grpc), _) => (&grpc.slot, &grpc.open, grpc.encrypted.proves_secret()),
-        (None, Some(ConnectInfo(peer))) => (&peer.slot, &peer.open, false),
-        (None, None) => unreachable!("both servers attach the connection to each request"),
-    };
-    let standing = if proves_secret { Standing::Unrestricted } else { standing_of(request.headers(), &calls) };
-    let queued = admit(&calls, slot, standing, 1);
-    if slot.standing() != Standing::Unauthenticated {
+    let (slot, open_calls, has_proven_secret) =
+        match (extensions.get::<ConnectionInfo>(), extensions.get::<ConnectInfo<Peer>>()) {
+            (Some(grpc), _) => (&grpc.slot, &grpc.open_calls, grpc.encrypted.has_cluster_secret()),
+            (None, Some(ConnectInfo(peer))) => (&peer.slot, &peer.open_calls, false),
+            (None, None) => unreachable!("both servers attach the connection to each request"),
+        };
+    let quota_class =
+        if has_proven_secret { QuotaClass::Unrestricted } else { quota_class_of(request.headers(), &calls) };
+    let reservation = admit(&calls, slot, quota_class, 1);
+    if slot.quota_class() != QuotaClass::Unauthenticated {
         return next.run(request).await;
     }
-    let (others, call) = (open.0.fetch_add(1, Ordering::Relaxed), OpenCall(open.clone()));
-    if others >= OPEN_CALLS_MAX + calls.node().state().leases_of_nobody() {
+    let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));
+    if other_calls >= OPEN_CALLS_MAX + calls.node().state().anonymous_lease_count() {
         slot.close.cancel();
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     }
-    if let Some(queued) = queued {
-        queued.wait().await;
+    if let Some(reservation) = reservation {
+        reservation.wait().await;
     }
     // A stream is open until its body is dropped.
     let keep_open = move |error| {
@@ -87,14 +94,14 @@ async fn pass(State(calls): State<Arc<Calls>>, request: Request, next: Next) -> 
 }
 
 /// The standing that any of the credentials in these headers gives.
-fn standing_of(headers: &HeaderMap, calls: &Calls) -> Standing {
+fn quota_class_of(headers: &HeaderMap, calls: &CallHandler) -> QuotaClass {
     let authorization =
         headers.get(AUTHORIZATION).map(|value| bearer_token(value.as_bytes()).unwrap_or(value.as_bytes()));
     let tokens = [authorization, headers.get(TOKEN_HEADER).map(HeaderValue::as_bytes)];
     let state = calls.node().state();
-    let of_token = |token| match find_token(&calls.options().dapr.tokens, token) {
-        Some(_) => Standing::Token(TokenHash::of(token)),
-        None => Standing::of(named_by(token, &state), &state),
+    let class_of_token = |token| match find_token(&calls.options().dapr.tokens, token) {
+        Some(_) => QuotaClass::Token(TokenHash::from_token(token)),
+        None => QuotaClass::from_principal(principal_for_token(token, &state), &state),
     };
-    tokens.into_iter().flatten().map(of_token).max().unwrap_or_else(|| Standing::of(None, &state))
+    tokens.into_iter().flatten().map(class_of_token).max().unwrap_or_else(|| QuotaClass::from_principal(None, &state))
 }

@@ -3,24 +3,24 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::AUDIT;
+use leasehold_consensus::AUDIT_TARGET;
 use leasehold_consensus::clock::Clock;
 use leasehold_state_machine::{ChangeAccess, ChangeLimits, ForceRelease, LimitChange};
 use parking_lot::Mutex;
 use tracing::field::display;
 use tracing::info;
 
-use super::Caller;
+use super::ClientContext;
 use crate::error::{CallError, status};
 
 /// The most lines about refused calls in one second. A client that tries again and again must not fill the disk.
-const DENIED_PER_SECOND: u32 = 20;
+const FAILURE_LINES_PER_SECOND: u32 = 20;
 /// The most bytes of one text in the line of a failed call. A lock name of the default maximum length fits.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// What is done to the cluster.
 #[derive(Debug)]
-pub(crate) enum Act {
+pub(crate) enum AuditAction {
     ForceRelease(ForceRelease),
     /// Without a level, to the highest that all members support.
     RaiseLevel(Option<u32>),
@@ -33,31 +33,36 @@ pub(crate) enum Act {
 
 /// An act that began. If its call breaks off, nobody has heard of its end, and the line says so.
 #[derive(Debug)]
-pub(crate) struct Begun {
-    caller: Caller,
+pub(crate) struct AuditGuard {
+    client: ClientContext,
     /// Who has the caller's token. None: it has none.
-    name: Option<String>,
+    principal_name: Option<String>,
     /// Whether the client has the secret, or the role `admin` in any namespace.
     is_admin: bool,
-    act: Act,
-    ended: bool,
+    action: AuditAction,
+    is_finished: bool,
 }
 
-impl Begun {
-    pub(crate) fn new(caller: Caller, name: Option<String>, is_admin: bool, act: Act) -> Self {
-        Self { caller, name, is_admin, act, ended: false }
+impl AuditGuard {
+    pub(crate) fn new(
+        client: ClientContext,
+        principal_name: Option<String>,
+        is_admin: bool,
+        action: AuditAction,
+    ) -> Self {
+        Self { client, principal_name, is_admin, action, is_finished: false }
     }
 
     /// Writes the line. `done` says in a word what came of it.
-    pub(crate) fn end<T>(mut self, result: &Result<T, CallError>, done: impl FnOnce(&T) -> &'static str) {
-        self.ended = true;
+    pub(crate) fn finish<T>(mut self, result: &Result<T, CallError>, result_label: impl FnOnce(&T) -> &'static str) {
+        self.is_finished = true;
         match result {
-            Ok(result) => self.write(done(result), None, None),
+            Ok(result) => self.write(result_label(result), None, None),
             Err(error) => {
-                let is_denied = error.denied().is_some();
+                let is_denied = error.denial_reason().is_some();
                 // A forced release is counted with its call.
-                if is_denied && !matches!(self.act, Act::ForceRelease(_)) {
-                    crate::metrics::DENIED.count(self.caller.door);
+                if is_denied && !matches!(self.action, AuditAction::ForceRelease(_)) {
+                    crate::metrics::DENIED_CALLS.increment(self.client.api);
                 }
                 self.write_failure(status::reason(error), &error.to_string(), is_denied);
             }
@@ -69,48 +74,50 @@ impl Begun {
     fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
         if self.is_admin && !is_denied {
             self.write(result, Some(why), None);
-        } else if let Some(left_out) = next_line() {
+        } else if let Some(left_out) = admit_line() {
             self.write(result, Some(why), left_out);
         }
     }
 
     fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
-        let (door, peer, caller) = (self.caller.door.name(), self.caller.address.map(display), self.name.as_deref());
+        let (door, peer, caller) =
+            (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());
         // The texts of an act that succeeded have passed validation.
-        let shown = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
+        let truncate_if_failed = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
         let why = why.map(truncated);
-        match &self.act {
-            Act::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
-                let (act, lock, token, reason) = ("force_release", shown(name), token.0, shown(reason));
-                info!(target: AUDIT, act, door, peer, caller, namespace, lock, token, reason, result, why, left_out);
+        match &self.action {
+            AuditAction::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
+                let (act, lock, token, reason) =
+                    ("force_release", truncate_if_failed(name), token.0, truncate_if_failed(reason));
+                info!(target: AUDIT_TARGET, act, door, peer, caller, namespace, lock, token, reason, result, why, left_out);
             }
-            Act::RaiseLevel(level) => {
-                info!(target: AUDIT, act = "raise_level", door, peer, caller, level, result, why, left_out);
+            AuditAction::RaiseLevel(level) => {
+                info!(target: AUDIT_TARGET, act = "raise_level", door, peer, caller, level, result, why, left_out);
             }
-            Act::RemoveNode(node) => {
-                info!(target: AUDIT, act = "remove_node", door, peer, caller, node, result, why, left_out);
+            AuditAction::RemoveNode(node) => {
+                info!(target: AUDIT_TARGET, act = "remove_node", door, peer, caller, node, result, why, left_out);
             }
-            Act::TransferLeader(node) => {
-                info!(target: AUDIT, act = "transfer_leader", door, peer, caller, node, result, why, left_out);
+            AuditAction::TransferLeader(node) => {
+                info!(target: AUDIT_TARGET, act = "transfer_leader", door, peer, caller, node, result, why, left_out);
             }
-            Act::SetLimits(ChangeLimits { namespace, changes }) => {
+            AuditAction::SetLimits(ChangeLimits { namespace, changes }) => {
                 let value = |change: &LimitChange| change.value.map_or("default".to_owned(), |value| value.to_string());
                 let limits = changes.iter().map(|change| format!("{}={}", change.limit.name(), value(change)));
-                let (act, limits) = ("set_limits", shown(&limits.collect::<Vec<_>>().join(" ")));
-                info!(target: AUDIT, act, door, peer, caller, namespace, limits, result, why, left_out);
+                let (act, limits) = ("set_limits", truncate_if_failed(&limits.collect::<Vec<_>>().join(" ")));
+                info!(target: AUDIT_TARGET, act, door, peer, caller, namespace, limits, result, why, left_out);
             }
-            Act::ChangeAccess(change) => {
-                let (act, name, rights) = in_words(change);
-                let (name, rights) = (name.map(shown), rights.as_deref().map(shown));
-                info!(target: AUDIT, act, door, peer, caller, name, rights, result, why, left_out);
+            AuditAction::ChangeAccess(change) => {
+                let (act, name, rights) = access_change_fields(change);
+                let (name, rights) = (name.map(truncate_if_failed), rights.as_deref().map(truncate_if_failed));
+                info!(target: AUDIT_TARGET, act, door, peer, caller, name, rights, result, why, left_out);
             }
         }
     }
 }
 
-impl Drop for Begun {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
-        if !self.ended {
+        if !self.is_finished {
             self.write_failure("unknown", "the client disconnected before the response was sent", false);
         }
     }
@@ -126,7 +133,7 @@ fn truncated(text: &str) -> String {
 }
 
 /// What a change of access does, to whom, and which rights it gives. It has no tokens, and no hashes of them.
-fn in_words(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String>) {
+fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String>) {
     match change {
         ChangeAccess::Grant { name, role, namespaces, .. } => {
             ("access_grant", Some(name), Some(format!("{role} in {}", namespaces.join(" "))))
@@ -143,44 +150,44 @@ fn in_words(change: &ChangeAccess) -> (&'static str, Option<&str>, Option<String
 }
 
 /// Writes a line about a call that was refused for want of a right, and counts it.
-pub(crate) fn denied(caller: &Caller, call: &'static str, why: &CallError) {
-    crate::metrics::DENIED.count(caller.door);
-    let Some(left_out) = next_line() else { return };
-    let (door, peer, result) = (caller.door.name(), caller.address.map(display), status::reason(why));
+pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallError) {
+    crate::metrics::DENIED_CALLS.increment(caller.api);
+    let Some(left_out) = admit_line() else { return };
+    let (door, peer, result) = (caller.api.name(), caller.address.map(display), status::reason(why));
     let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
     let caller = denial.and_then(|denial| denial.principal.as_deref());
     let namespace = denial.and_then(|denial| denial.namespace.as_deref());
     let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncated);
-    info!(target: AUDIT, act = "refused", door, peer, caller, call, namespace, lock, result, why = %why, left_out);
+    info!(target: AUDIT_TARGET, act = "refused", door, peer, caller, call, namespace, lock, result, why = %why, left_out);
 }
 
 /// None: the rate limit drops this line. Otherwise the number of lines dropped before it, if there were any.
-fn next_line() -> Option<Option<u64>> {
-    LINES.lock().next(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
+fn admit_line() -> Option<Option<u64>> {
+    LINE_LIMITER.lock().admit(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
 }
 
-static LINES: Mutex<Lines> = Mutex::new(Lines { second: 0, written: 0, left_out: 0 });
+static LINE_LIMITER: Mutex<LineLimiter> = Mutex::new(LineLimiter { second: 0, written: 0, suppressed: 0 });
 
 /// The lines about refused calls in the present second.
 #[derive(Debug)]
-struct Lines {
+struct LineLimiter {
     second: u64,
     written: u32,
-    left_out: u64,
+    suppressed: u64,
 }
 
-impl Lines {
+impl LineLimiter {
     /// Whether there is room for one more line. It tells how many were left out before it.
-    fn next(&mut self, now: Duration) -> Option<u64> {
+    fn admit(&mut self, now: Duration) -> Option<u64> {
         if now.as_secs() != self.second {
             (self.second, self.written) = (now.as_secs(), 0);
         }
-        if self.written >= DENIED_PER_SECOND {
-            self.left_out += 1;
+        if self.written >= FAILURE_LINES_PER_SECOND {
+            self.suppressed += 1;
             return None;
         }
         self.written += 1;
-        Some(std::mem::take(&mut self.left_out))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -189,11 +196,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refused_calls_do_not_fill_the_log() {
-        let mut lines = Lines { second: 0, written: 0, left_out: 0 };
+    fn denial_lines_are_rate_limited_and_suppressed_count_is_reported() {
+        let mut limiter = LineLimiter { second: 0, written: 0, suppressed: 0 };
         let at = |seconds| Duration::from_secs(seconds);
-        let written = (0..100).filter_map(|_| lines.next(at(7))).count();
-        assert_eq!(written, DENIED_PER_SECOND as usize);
-        assert_eq!((lines.next(at(8)), lines.next(at(8))), (Some(80), Some(0)));
+        let written = (0..100).filter_map(|_| limiter.admit(at(7))).count();
+        assert_eq!(written, FAILURE_LINES_PER_SECOND as usize);
+        assert_eq!((limiter.admit(at(8)), limiter.admit(at(8))), (Some(80), Some(0)));
     }
 }

@@ -8,10 +8,10 @@ use crate::options::DaprToken;
 pub(crate) const TOKEN_HEADER: &str = "dapr-api-token";
 
 /// Finds the token of a call. The time that this takes does not tell how close a wrong token is.
-pub(crate) fn find_token<'a>(tokens: &'a [DaprToken], sent: &[u8]) -> Option<&'a DaprToken> {
+pub(crate) fn find_token<'a>(tokens: &'a [DaprToken], presented: &[u8]) -> Option<&'a DaprToken> {
     let mut found = None;
     for token in tokens {
-        if bool::from(token.token.as_bytes().ct_eq(sent)) {
+        if bool::from(token.token.as_bytes().ct_eq(presented)) {
             found = Some(token);
         }
     }
@@ -23,10 +23,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_found_whole_or_not_at_all() {
+    fn find_token_requires_exact_match() {
         let token = |token: &str, app: &str| DaprToken { token: token.into(), app_id: Some(app.into()) };
         let tokens = [token("one", "a"), token("other", "b")];
-        let app = |sent: &str| find_token(&tokens, sent.as_bytes()).and_then(|token| token.app_id.as_deref());
+        let app = |presented: &str| find_token(&tokens, presented.as_bytes()).and_then(|token| token.app_id.as_deref());
         assert_eq!((app("one"), app("other")), (Some("a"), Some("b")));
         for wrong in ["", "on", "one ", "onE", "ones"] {
             assert_eq!(app(wrong), None, "{wrong:?}");

@@ -5,10 +5,12 @@
 //! the command (M89).
 
 pub(crate) mod audit;
-mod caller;
+mod client;
 mod dapr_tokens;
 mod passwords;
 
-pub(crate) use self::caller::{Caller, Standing, bearer_token, is_known, looks_like_ours, named_by};
+pub(crate) use self::client::{
+    ClientContext, QuotaClass, bearer_token, has_token_prefix, is_known_principal, principal_for_token,
+};
 pub(crate) use self::dapr_tokens::{TOKEN_HEADER, find_token};
-pub(crate) use self::passwords::{Password, Passwords};
+pub(crate) use self::passwords::{PasswordPrincipal, PasswordRegistry};

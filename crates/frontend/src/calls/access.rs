@@ -4,27 +4,29 @@ use leasehold_consensus::SubmitError;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_access_request::Change;
-use leasehold_state_machine::{AccessEntry, ChangeAccess, LEVEL_ACCESS, Operation, Outcome, Refusal, Role, TokenHash};
+use leasehold_state_machine::{
+    AccessEntry, ChangeAccess, LEVEL_ACCESS, Operation, Outcome, Rejection, Role, TokenHash,
+};
 
 use super::pages::{self, Page};
-use super::{CallTime, Calls};
-use crate::auth::Caller;
-use crate::auth::audit::Act;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
+use crate::auth::audit::AuditAction;
 use crate::error::CallError;
 use crate::{convert, metrics, validate};
 
-impl Calls {
+impl CallHandler {
     /// A page of those who have a token or a configured password.
     pub(crate) async fn list_access(
         &self,
         message: v1::ListAccessRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ListAccessResponse, CallError> {
-        self.check_secret(&caller)?;
+        self.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
-        let after = pages::start(&message.page_token)?;
-        self.barrier(time).await?;
+        let after = pages::decode_token(&message.page_token)?;
+        self.read_barrier(time).await?;
         let state = self.node.state();
         let mut entries: Vec<&AccessEntry> = state.access_entries().collect();
         entries.retain(|entry| after.as_ref().is_none_or(|after| entry.name > *after));
@@ -35,89 +37,95 @@ impl Calls {
             entries.len() > size,
         );
         let (entries, more) = page.into_parts();
-        let next = entries.last().filter(|_| more).map(|entry: &v1::AccessEntry| pages::token(&entry.name));
-        let unnamed = after.is_none().then(|| v1::UnnamedUse {
+        let next = entries.last().filter(|_| more).map(|entry: &v1::AccessEntry| pages::encode_token(&entry.name));
+        let anonymous = after.is_none().then(|| v1::UnnamedUse {
             node_id: self.node.id(),
-            calls: unnamed_calls(),
-            counted_ms: u64::try_from((Clock::system().monotonic() - self.started).as_millis()).unwrap_or(u64::MAX),
-            leases: state.leases_of_nobody() as u64,
+            calls: anonymous_calls(),
+            counted_ms: u64::try_from((Clock::system().monotonic() - self.started_at).as_millis()).unwrap_or(u64::MAX),
+            leases: state.anonymous_lease_count() as u64,
         });
-        let required = state.access_required();
-        Ok(v1::ListAccessResponse { entries, next_page_token: next.unwrap_or_default(), required, unnamed })
+        let required = state.is_token_required();
+        Ok(v1::ListAccessResponse { entries, next_page_token: next.unwrap_or_default(), required, unnamed: anonymous })
     }
 
     /// Changes who may do what.
     pub(crate) async fn change_access(
         &self,
         message: v1::ChangeAccessRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ChangeAccessResponse, CallError> {
         let change = message.change.ok_or_else(|| CallError::invalid("change", "required"))?;
-        let is_rehearsal = matches!(&change, Change::Require(require) if require.dry_run);
-        let change = read_change(change)?;
-        let name = name_of(&change).map(str::to_owned);
-        if is_rehearsal {
-            self.check_secret(&caller).inspect_err(|error| caller.note(error, "change_access"))?;
-            self.check_requirement(&change, time).await?;
+        let is_dry_run = matches!(&change, Change::Require(require) if require.dry_run);
+        let change = parse_change(change)?;
+        let name = principal_name_of(&change).map(str::to_owned);
+        if is_dry_run {
+            self.check_secret(&client).inspect_err(|error| client.audit_if_denied(error, "change_access"))?;
+            self.check_can_require_tokens(&change, time).await?;
             return Ok(v1::ChangeAccessResponse::default());
         }
-        let act = self.begin_act(caller, Act::ChangeAccess(change.clone()));
+        let audit = self.begin_audit(client, AuditAction::ChangeAccess(change.clone()));
         let changed = async {
-            self.check_secret(&caller)?;
+            self.check_secret(&client)?;
             self.check_health()?;
-            self.check_requirement(&change, time).await?;
+            self.check_can_require_tokens(&change, time).await?;
             let operation = Operation::ChangeAccess(change.clone());
-            let submitted = self.node.submit_for(caller.principal, operation, time.deadline()).await?;
-            match submitted.certain()? {
+            let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await?;
+            match submitted.into_certain()? {
                 Outcome::AccessChanged => Ok(()),
-                Outcome::Refused(refusal) => Err(self.explain_refusal(refusal, &change, time).await),
-                _ => Err(CallError::ForeignOutcome { command: "ChangeAccess" }),
+                Outcome::Refused(rejection) => Err(self.classify_rejection(rejection, &change, time).await),
+                _ => Err(CallError::UnexpectedOutcome { command: "ChangeAccess" }),
             }
         };
         let changed = changed.await;
-        act.end(&changed, |()| "done");
+        audit.finish(&changed, |()| "done");
         changed?;
         let Some(name) = name else { return Ok(v1::ChangeAccessResponse::default()) };
         // The change is made, so the answer must not fail. Without the barrier it may lack the entry.
-        let _up_to_date = self.barrier(time).await;
+        let _best_effort = self.read_barrier(time).await;
         let state = self.node.state();
         let entry = state.access_entries().find(|entry| entry.name == name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
     }
 
     /// Tells a change that the present callers do not allow from one that could never be.
-    async fn explain_refusal(&self, refusal: Refusal, change: &ChangeAccess, time: CallTime) -> CallError {
-        let Refusal::Invalid { field, problem } = refusal else { return refusal.into() };
-        let _up_to_date = self.barrier(time).await;
-        let is_known = name_of(change).is_some_and(|name| self.node.state().access_entries().any(|it| it.name == name));
+    async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
+        let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
+        let _best_effort = self.read_barrier(time).await;
+        let principal_exists =
+            principal_name_of(change).is_some_and(|name| self.node.state().access_entries().any(|it| it.name == name));
         match (field.as_str(), change) {
             ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
-                if !is_known =>
+                if !principal_exists =>
             {
-                CallError::NoCaller(format!("{problem}; nothing was done"))
+                CallError::UnknownPrincipal(format!("{problem}; nothing was done"))
             }
-            ("token", _) => CallError::CallerConflict(problem),
-            ("name", _) if is_known => CallError::CallerConflict(problem),
+            ("token", _) => CallError::PrincipalConflict(problem),
+            ("name", _) if principal_exists => CallError::PrincipalConflict(problem),
             _ => CallError::Invalid { field, problem },
         }
     }
 
     /// Refuses to require tokens while somebody without one could write into the log.
-    async fn check_requirement(&self, change: &ChangeAccess, time: CallTime) -> Result<(), CallError> {
+    async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> Result<(), CallError> {
         let ChangeAccess::Require { on: true } = change else { return Ok(()) };
-        self.barrier(time).await?;
+        self.read_barrier(time).await?;
         let level = self.node.state().level();
         if level < LEVEL_ACCESS {
-            return Err(SubmitError::Level { needed: LEVEL_ACCESS, level }.into());
+            return Err(SubmitError::LevelTooLow { needed: LEVEL_ACCESS, level }.into());
         }
-        let open = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
-        let open: Vec<String> = open.map(|node| format!("node {}{}", node.id, in_words(&node.encryption))).collect();
-        if open.is_empty() { Ok(()) } else { Err(CallError::PeersInPlaintext { nodes: open.join(", ") }) }
+        let plaintext_nodes = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
+        let plaintext_nodes: Vec<String> =
+            plaintext_nodes.map(|node| format!("node {}{}", node.id, encryption_suffix(&node.encryption))).collect();
+        if plaintext_nodes.is_empty() {
+            Ok(())
+        } else {
+            Err(CallError::PlaintextPeers { nodes: plaintext_nodes.join(", ") })
+        }
     }
 }
 
-fn in_words(encryption: &str) -> &'static str {
+fn encryption_suffix(encryption: &str) -> &'static str {
     match encryption {
         "optional" => " (also accepts plaintext)",
         "none" => " (has no secret)",
@@ -125,12 +133,12 @@ fn in_words(encryption: &str) -> &'static str {
     }
 }
 
-fn unnamed_calls() -> Vec<v1::UnnamedCalls> {
-    let calls = metrics::UNNAMED.all().filter(|(_, calls)| *calls > 0);
-    calls.map(|(door, calls)| v1::UnnamedCalls { door: door.to_owned(), calls }).collect()
+fn anonymous_calls() -> Vec<v1::UnnamedCalls> {
+    let calls = metrics::ANONYMOUS_CALLS.counts().filter(|(_, calls)| *calls > 0);
+    calls.map(|(api, calls)| v1::UnnamedCalls { door: api.to_owned(), calls }).collect()
 }
 
-fn name_of(change: &ChangeAccess) -> Option<&str> {
+fn principal_name_of(change: &ChangeAccess) -> Option<&str> {
     match change {
         ChangeAccess::Grant { name, .. }
         | ChangeAccess::Configured { name, .. }
@@ -141,7 +149,7 @@ fn name_of(change: &ChangeAccess) -> Option<&str> {
     }
 }
 
-fn read_change(change: Change) -> Result<ChangeAccess, CallError> {
+fn parse_change(change: Change) -> Result<ChangeAccess, CallError> {
     Ok(match change {
         Change::Grant(v1::GrantAccess { name, token_sha256, role, namespaces }) => {
             let role = match v1::AccessRole::try_from(role) {

@@ -5,57 +5,57 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use tokio::time::Instant;
 
-use crate::auth::Caller;
+use crate::auth::ClientContext;
 use crate::error::{CallError, status};
-use crate::metrics::{self, Door};
+use crate::metrics::{self, Api};
 
 /// A call that began. If it is dropped before its end, it counts as given up by its caller.
-pub(crate) struct Call {
-    door: Door,
+pub(crate) struct CallTimer {
+    api: Api,
     call: &'static str,
-    began: Instant,
-    ended: bool,
+    started_at: Instant,
+    is_recorded: bool,
 }
 
-impl Call {
-    pub(crate) fn begin(door: Door, call: &'static str) -> Self {
-        Self::begun_at(deadline_after(Duration::ZERO), door, call)
+impl CallTimer {
+    pub(crate) fn start(api: Api, call: &'static str) -> Self {
+        Self::with_start_time(deadline_after(Duration::ZERO), api, call)
     }
 
-    pub(crate) fn begun_at(began: Instant, door: Door, call: &'static str) -> Self {
-        Self { door, call, began, ended: false }
+    pub(crate) fn with_start_time(started_at: Instant, api: Api, call: &'static str) -> Self {
+        Self { api, call, started_at, is_recorded: false }
     }
 
     /// Counts the call with its result, which must be one of a few words: `ok`, `held`, `refused`, …
-    pub(crate) fn end(mut self, result: &'static str) {
-        self.count(result);
+    pub(crate) fn finish_with_label(mut self, result: &'static str) {
+        self.record(result);
     }
 
     /// Counts the call as failed, with the reason of its error. A caller without the right to it is noted.
-    pub(crate) fn fail(self, caller: &Caller, error: &CallError) {
-        caller.note(error, self.call);
-        self.end(status::reason(error));
+    pub(crate) fn fail(self, client: &ClientContext, error: &CallError) {
+        client.audit_if_denied(error, self.call);
+        self.finish_with_label(status::reason(error));
     }
 
     /// Counts the call as done or failed.
-    pub(crate) fn finish<T>(self, caller: &Caller, result: &Result<T, CallError>) {
+    pub(crate) fn finish<T>(self, client: &ClientContext, result: &Result<T, CallError>) {
         match result {
-            Ok(_) => self.end("ok"),
-            Err(error) => self.fail(caller, error),
+            Ok(_) => self.finish_with_label("ok"),
+            Err(error) => self.fail(client, error),
         }
     }
 
-    fn count(&mut self, result: &'static str) {
-        self.ended = true;
-        let took = deadline_after(Duration::ZERO).saturating_duration_since(self.began);
-        metrics::record_call(self.door, self.call, result, took);
+    fn record(&mut self, result: &'static str) {
+        self.is_recorded = true;
+        let elapsed = deadline_after(Duration::ZERO).saturating_duration_since(self.started_at);
+        metrics::record_call(self.api, self.call, result, elapsed);
     }
 }
 
-impl Drop for Call {
+impl Drop for CallTimer {
     fn drop(&mut self) {
-        if !self.ended {
-            self.count("given_up");
+        if !self.is_recorded {
+            self.record("given_up");
         }
     }
 }

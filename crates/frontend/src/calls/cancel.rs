@@ -5,7 +5,7 @@
 //! `apply` carries out only if no other send of the request was applied and the grant was not renewed (M27). What is
 //! left ends by its time. The node tries for a bounded time, because the client can cancel by itself.
 //!
-//! The tables note second sends from format level 3 on (`LEVEL_REPEATS`). Below it, a node takes such a call out of the
+//! The tables note second sends from format level 3 on (`LEVEL_RESEND_TRACKING`). Below it, a node takes such a call out of the
 //! queue and undoes no grant.
 //!
 //! **An id that the node generated.** Nothing else can cancel its acquire or ask for it again. The acquire may lie in a
@@ -23,7 +23,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_consensus::{SubmitError, runtime};
 use leasehold_state_machine::{
-    AbandonAcquire, Attempt, CancelAcquire, LEVEL_REPEATS, Operation, Outcome, Principal, RequestId,
+    AbandonAcquire, Attempt, CancelAcquire, LEVEL_RESEND_TRACKING, Operation, Outcome, Principal, RequestId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -38,19 +38,19 @@ const QUEUED_MAX: usize = 65_536;
 /// Cancels that are on their way at once.
 const IN_FLIGHT_MAX: usize = 1_024;
 /// How long a cancel may hold up a node that is stopping.
-const STOP_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a cancel is sent again for the first time. Each further pause is twice as long.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest pause. An unanswered cancel may lie in the log already, and takes effect once the log goes on.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Where broken calls leave their cancel. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Cancels(mpsc::Sender<Job>);
+pub(crate) struct CancelQueue(mpsc::Sender<CancelJob>);
 
 /// What to do for one broken call.
 #[derive(Debug)]
-struct Job {
+struct CancelJob {
     request: RequestId,
     attempt: Attempt,
     /// The format level when the call came.
@@ -58,7 +58,7 @@ struct Job {
     /// Keeps the id unanswered until the cancel is through: below the client's mark, the cancel would be refused (M19).
     generated: Option<GeneratedId>,
     /// What this node's send of a client's own id came to.
-    send: SendState,
+    send_state: SendState,
 }
 
 #[derive(Debug)]
@@ -71,10 +71,10 @@ enum SendState {
     Effective,
 }
 
-type Answer = Result<Outcome, SubmitError>;
+type SubmitResult = Result<Outcome, SubmitError>;
 
 /// An acquire on its way through the log.
-struct Submission(Pin<Box<dyn Future<Output = Answer> + Send>>);
+struct Submission(Pin<Box<dyn Future<Output = SubmitResult> + Send>>);
 
 impl fmt::Debug for Submission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,27 +82,27 @@ impl fmt::Debug for Submission {
     }
 }
 
-impl Job {
-    fn note_outcome(&mut self, answer: &Answer) {
-        let has_effect = match answer {
+impl CancelJob {
+    fn record_outcome(&mut self, result: &SubmitResult) {
+        let has_effect = match result {
             Ok(Outcome::Queued(_)) => true,
-            Ok(Outcome::Granted(_)) => self.may_undo_grants(),
+            Ok(Outcome::Granted(_)) => self.can_release_grants(),
             _ => false,
         };
-        self.send = if has_effect { SendState::Effective } else { SendState::NoEffect };
+        self.send_state = if has_effect { SendState::Effective } else { SendState::NoEffect };
     }
 
     /// Whether the log knows that no other send told the client of the grant. Below that level, a grant ends with its
     /// lease.
-    fn may_undo_grants(&self) -> bool {
-        self.level >= LEVEL_REPEATS
+    fn can_release_grants(&self) -> bool {
+        self.level >= LEVEL_RESEND_TRACKING
     }
 
     /// The command that gives the acquire up, if there is anything to give up.
-    fn operation(&self) -> Option<Operation> {
+    fn cancel_operation(&self) -> Option<Operation> {
         let Self { request, attempt, .. } = *self;
-        let gives_up = self.generated.is_some() || matches!(self.send, SendState::Effective);
-        gives_up.then_some(if self.generated.is_none() && self.level >= LEVEL_REPEATS {
+        let needs_cancel = self.generated.is_some() || matches!(self.send_state, SendState::Effective);
+        needs_cancel.then_some(if self.generated.is_none() && self.level >= LEVEL_RESEND_TRACKING {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         } else {
             // A client without an answer may have found its lock by the owner since, and renewed it.
@@ -111,12 +111,17 @@ impl Job {
     }
 }
 
-impl Cancels {
+impl CancelQueue {
     /// Starts the task that sends them. Each attempt takes at most `round`. All attempts for a client's own id take at
     /// most `total` together.
-    pub(crate) fn start<S: Submit>(node: S, round: Duration, total: Duration, stop: CancellationToken) -> Self {
+    pub(crate) fn start<S: Submit>(
+        node: S,
+        attempt_timeout: Duration,
+        total_timeout: Duration,
+        stop: CancellationToken,
+    ) -> Self {
         let (sender, jobs) = mpsc::channel(QUEUED_MAX);
-        runtime::spawn(run(node, round, total, jobs, stop));
+        runtime::spawn(run(node, attempt_timeout, total_timeout, jobs, stop));
         Self(sender)
     }
 
@@ -129,8 +134,8 @@ impl Cancels {
         level: u32,
         generated: Option<GeneratedId>,
     ) -> CancelGuard {
-        let job = Job { request, attempt, level, generated, send: SendState::NoEffect };
-        CancelGuard { cancels: self.clone(), job: Some(job), armed: true }
+        let job = CancelJob { request, attempt, level, generated, send_state: SendState::NoEffect };
+        CancelGuard { queue: self.clone(), job: Some(job), armed: true }
     }
 }
 
@@ -138,9 +143,9 @@ impl Cancels {
 /// nothing to give up.
 #[derive(Debug)]
 pub(crate) struct CancelGuard {
-    cancels: Cancels,
+    queue: CancelQueue,
     /// Always there until the drop.
-    job: Option<Job>,
+    job: Option<CancelJob>,
     armed: bool,
 }
 
@@ -158,39 +163,39 @@ impl CancelGuard {
     pub(crate) async fn submit<S: Submit>(
         &mut self,
         node: &S,
-        caller: Option<Principal>,
+        principal: Option<Principal>,
         acquire: Operation,
         deadline: Instant,
-    ) -> Answer {
+    ) -> SubmitResult {
         let armed = self.armed;
         let Some(job) = self.job.as_mut().filter(|job| armed && job.generated.is_none()) else {
-            return node.submit(caller, acquire, deadline).await;
+            return node.submit(principal, acquire, deadline).await;
         };
         let node = node.clone();
-        let submission = Submission(Box::pin(async move { node.submit(caller, acquire, deadline).await }));
-        job.send = SendState::Pending(submission);
-        self.outcome().await.expect("it was submitted just now")
+        let submission = Submission(Box::pin(async move { node.submit(principal, acquire, deadline).await }));
+        job.send_state = SendState::Pending(submission);
+        self.wait_for_outcome().await.expect("it was submitted just now")
     }
 
     /// Goes on waiting for the outcome of [`Self::submit`], if that call was dropped before there was one.
-    pub(crate) async fn outcome(&mut self) -> Option<Answer> {
+    pub(crate) async fn wait_for_outcome(&mut self) -> Option<SubmitResult> {
         let job = self.job.as_mut()?;
-        let SendState::Pending(Submission(answer)) = &mut job.send else { return None };
-        let answer = answer.await;
-        job.note_outcome(&answer);
-        Some(answer)
+        let SendState::Pending(Submission(result)) = &mut job.send_state else { return None };
+        let result = result.await;
+        job.record_outcome(&result);
+        Some(result)
     }
 
     /// Notes that the wait has ended with a grant.
-    pub(crate) fn note_grant(&mut self) {
-        if let Some(job) = self.job.as_mut().filter(|job| !job.may_undo_grants()) {
-            job.send = SendState::NoEffect;
+    pub(crate) fn record_grant(&mut self) {
+        if let Some(job) = self.job.as_mut().filter(|job| !job.can_release_grants()) {
+            job.send_state = SendState::NoEffect;
         }
     }
 
     /// Notes the outcome of an acquire that was not submitted by this guard.
-    pub(crate) fn note_outcome(&mut self, answer: &Answer) {
-        self.job.iter_mut().for_each(|job| job.note_outcome(answer));
+    pub(crate) fn record_outcome(&mut self, result: &SubmitResult) {
+        self.job.iter_mut().for_each(|job| job.record_outcome(result));
     }
 
     /// Cancels now, on a node that is stopping: the background task ends with the node.
@@ -198,8 +203,11 @@ impl CancelGuard {
         self.armed = false;
         let Some(job) = self.job.take() else { return };
         // On a task of its own, because the client may drop this call at any moment.
-        let sent = runtime::spawn(tokio::time::timeout(STOP_MAX, cancel(node.clone(), job, STOP_MAX, STOP_MAX)));
-        let _answered = sent.await;
+        let sent = runtime::spawn(tokio::time::timeout(
+            SHUTDOWN_TIMEOUT,
+            cancel(node.clone(), job, SHUTDOWN_TIMEOUT, SHUTDOWN_TIMEOUT),
+        ));
+        let _result = sent.await;
     }
 
     /// Whether the node generated the request id. Then the client cannot ask again.
@@ -211,10 +219,10 @@ impl CancelGuard {
 impl Drop for CancelGuard {
     fn drop(&mut self) {
         let Some(job) = self.job.take().filter(|_| self.armed) else { return };
-        if job.generated.is_none() && matches!(job.send, SendState::NoEffect) {
+        if job.generated.is_none() && matches!(job.send_state, SendState::NoEffect) {
             return;
         }
-        match self.cancels.0.try_send(job) {
+        match self.queue.0.try_send(job) {
             // Closed: the node is stopping, and its clients ask another one.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
@@ -226,55 +234,55 @@ impl Drop for CancelGuard {
 
 async fn run<S: Submit>(
     node: S,
-    round: Duration,
-    total: Duration,
-    mut jobs: mpsc::Receiver<Job>,
+    attempt_timeout: Duration,
+    total_timeout: Duration,
+    mut jobs: mpsc::Receiver<CancelJob>,
     stop: CancellationToken,
 ) {
     let mut in_flight = FuturesUnordered::new();
-    let mut more = true;
-    while more || !in_flight.is_empty() {
+    let mut is_open = true;
+    while is_open || !in_flight.is_empty() {
         tokio::select! {
             () = stop.cancelled() => return,
-            job = jobs.recv(), if more && in_flight.len() < IN_FLIGHT_MAX => match job {
-                Some(job) => in_flight.push(cancel(node.clone(), job, round, total)),
-                None => more = false,
+            job = jobs.recv(), if is_open && in_flight.len() < IN_FLIGHT_MAX => match job {
+                Some(job) => in_flight.push(cancel(node.clone(), job, attempt_timeout, total_timeout)),
+                None => is_open = false,
             },
             Some(()) = in_flight.next() => {}
         }
     }
 }
 
-async fn cancel<S: Submit>(node: S, mut job: Job, round: Duration, total: Duration) {
-    if let SendState::Pending(Submission(answer)) = &mut job.send {
-        let answer = answer.await;
-        job.note_outcome(&answer);
+async fn cancel<S: Submit>(node: S, mut job: CancelJob, attempt_timeout: Duration, total_timeout: Duration) {
+    if let SendState::Pending(Submission(result)) = &mut job.send_state {
+        let result = result.await;
+        job.record_outcome(&result);
     }
-    let Some(operation) = job.operation() else { return };
-    let end = job.generated.is_none().then(|| deadline_after(total));
-    let mut pause = RETRY_PAUSE;
+    let Some(operation) = job.cancel_operation() else { return };
+    let final_deadline = job.generated.is_none().then(|| deadline_after(total_timeout));
+    let mut backoff = INITIAL_BACKOFF;
     loop {
-        let deadline = deadline_after(round);
-        let deadline = end.map_or(deadline, |end| end.min(deadline));
-        let advised = match node.submit(None, operation.clone(), deadline).await {
+        let deadline = deadline_after(attempt_timeout);
+        let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
+        let server_delay = match node.submit(None, operation.clone(), deadline).await {
             Ok(_) | Err(SubmitError::Stopping) => return,
             // Impossible: a cancel is small, needs no permission (M94), and has the level that the cluster had.
-            Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::Level { .. }) => return,
+            Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::LevelTooLow { .. }) => return,
             Err(SubmitError::NoLeader { retry_after, .. }) => retry_after,
             Err(
                 SubmitError::NotReady { .. }
                 | SubmitError::Busy { .. }
-                | SubmitError::Behind
-                | SubmitError::FateUnknown,
+                | SubmitError::StaleDeadline
+                | SubmitError::OutcomeUnknown,
             ) => Duration::ZERO,
         };
-        let wait = pause.max(advised);
-        if end.is_some_and(|end| time_until(end) <= wait) {
+        let delay = backoff.max(server_delay);
+        if final_deadline.is_some_and(|final_deadline| time_until(final_deadline) <= delay) {
             warn!(request = %job.request, attempt = job.attempt, "gave up cancelling an interrupted call");
             return;
         }
-        tokio::time::sleep(wait).await;
-        pause = (pause * 2).min(RETRY_PAUSE_MAX);
+        tokio::time::sleep(delay).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 

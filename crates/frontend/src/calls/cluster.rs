@@ -5,24 +5,24 @@ use std::time::Duration;
 use leasehold_consensus::{ReadError, Readiness, RemoveError, SubmitError};
 use leasehold_platform::random;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Refusal, Role};
+use leasehold_state_machine::{Rejection, Role};
 use rand::Rng;
 
-use super::rights::WHOLE_CLUSTER;
-use super::{CallTime, Calls};
-use crate::auth::Caller;
-use crate::auth::audit::Act;
+use super::authorization::WHOLE_CLUSTER;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
+use crate::auth::audit::AuditAction;
 use crate::convert;
 use crate::error::CallError;
 
 /// The longest wait for a node that has moved.
-const MOVE_WAIT_MAX: Duration = Duration::from_secs(60);
+const ADDRESS_CHANGE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// When a node has moved, the clients that wait for that are answered within this time, and not all in one moment.
-const MOVE_ANSWERS: Duration = Duration::from_millis(500);
+const ADDRESS_CHANGE_JITTER: Duration = Duration::from_millis(500);
 /// The most addresses that are echoed to a client without a valid token. No cluster has more nodes.
-const ECHOED_MAX: usize = 64;
+const ECHOED_ADDRESSES_MAX: usize = 64;
 
-impl Calls {
+impl CallHandler {
     /// What the members say of themselves. It never fails: it leaves out what this node does not know.
     pub(crate) async fn cluster_status(&self) -> v1::StatusResponse {
         convert::cluster_status(self.node.status().await)
@@ -30,9 +30,9 @@ impl Calls {
 
     /// Denies the full status to a client without a valid token, once tokens are required. The state of this node
     /// decides, so that the status is available without a quorum.
-    pub(crate) fn check_status(&self, caller: &Caller) -> Result<(), CallError> {
+    pub(crate) fn authorize_status(&self, client: &ClientContext) -> Result<(), CallError> {
         let state = self.node.state();
-        if state.access_required() { caller.check_known(&state) } else { Ok(()) }
+        if state.is_token_required() { client.check_authenticated(&state) } else { Ok(()) }
     }
 
     /// The status for a client without a valid token: whether this node serves, and for which cluster. It asks no other
@@ -52,7 +52,7 @@ impl Calls {
             node_id: self.node.id(),
             leader: *self.node.leader().borrow(),
             level,
-            nodes: known_addresses.into_iter().take(ECHOED_MAX).map(echo).collect(),
+            nodes: known_addresses.into_iter().take(ECHOED_ADDRESSES_MAX).map(echo).collect(),
             trouble: if is_ready { String::new() } else { "this node is not ready".to_owned() },
             advice: "listing the nodes requires a valid token or the cluster secret (--token-file, --secret-file)"
                 .to_owned(),
@@ -61,41 +61,42 @@ impl Calls {
     }
 
     /// Waits until a node has an address that the client does not know, for as long as the client wants.
-    pub(crate) async fn node_has_moved(&self, request: &v1::StatusRequest) {
-        let wait = Duration::from_millis(request.wait_ms.into()).min(MOVE_WAIT_MAX).min(self.options.call_max);
+    pub(crate) async fn wait_for_address_change(&self, request: &v1::StatusRequest) {
+        let wait =
+            Duration::from_millis(request.wait_ms.into()).min(ADDRESS_CHANGE_WAIT_MAX).min(self.options.call_max);
         let is_new = |address: &String| !request.known_addresses.contains(address);
-        let mut moves = self.node.moves();
-        let moved = async {
+        let mut address_changes = self.node.address_changes();
+        let changed = async {
             // The members are asked only if this node has heard of something new: many clients wait.
             while !(self.node.client_addresses().iter().any(is_new)
                 && self.cluster_status().await.nodes.iter().any(|node| is_new(&node.address)))
             {
-                if moves.changed().await.is_err() {
+                if address_changes.changed().await.is_err() {
                     return;
                 }
-                tokio::time::sleep(MOVE_ANSWERS.mul_f64(random::rng().random())).await;
+                tokio::time::sleep(ADDRESS_CHANGE_JITTER.mul_f64(random::rng().random())).await;
             }
         };
         // A node that has not moved by then is no failure.
-        let _moved = tokio::time::timeout(wait, moved).await;
+        let _result = tokio::time::timeout(wait, changed).await;
     }
 
     /// Raises the format level, if all members can follow.
     pub(crate) async fn raise_level(
         &self,
         message: v1::RaiseLevelRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::RaiseLevelResponse, CallError> {
         let level = (message.level != 0).then_some(message.level);
-        let act = self.begin_act(caller, Act::RaiseLevel(level));
+        let audit = self.begin_audit(client, AuditAction::RaiseLevel(level));
         let raised = async {
-            self.check_operator(&caller)?;
+            self.check_operator(&client)?;
             self.check_health()?;
-            Ok::<_, CallError>(convert::raised(self.node.raise_level(level, time.deadline()).await?))
+            Ok::<_, CallError>(convert::raise_level_response(self.node.raise_level(level, time.deadline()).await?))
         };
         let raised = raised.await;
-        act.end(&raised, |_| "done");
+        audit.finish(&raised, |_| "done");
         raised
     }
 
@@ -103,26 +104,30 @@ impl Calls {
     pub(crate) async fn transfer_leader(
         &self,
         message: v1::TransferLeaderRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::TransferLeaderResponse, CallError> {
         let node = (message.node != 0).then_some(message.node);
-        let act = self.begin_act(caller, Act::TransferLeader(node));
+        let audit = self.begin_audit(client, AuditAction::TransferLeader(node));
         let transferred = async {
-            self.check_operator(&caller)?;
+            self.check_operator(&client)?;
             Ok::<_, CallError>(self.node.transfer_leader(node, time.deadline()).await?)
         };
         let transferred = transferred.await;
-        act.end(&transferred, |_| "done");
+        audit.finish(&transferred, |_| "done");
         let transferred = transferred?;
-        Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.before })
+        Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.previous })
     }
 
     /// What is to be saved of the cluster. It tells of all callers, so only an admin of everything gets it.
-    pub(crate) async fn backup(&self, time: CallTime, caller: Caller) -> Result<v1::BackupResponse, CallError> {
-        self.authorize(&caller, Role::Admin, WHOLE_CLUSTER, time).await?;
-        let backup = self.node.backup(time.deadline()).await?.ok_or(Refusal::NotFounded)?;
-        caller.check(&self.node.state(), Role::Admin, WHOLE_CLUSTER)?;
+    pub(crate) async fn backup(
+        &self,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> Result<v1::BackupResponse, CallError> {
+        self.authorize(&client, Role::Admin, WHOLE_CLUSTER, time).await?;
+        let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotFounded)?;
+        client.check_role(&self.node.state(), Role::Admin, WHOLE_CLUSTER)?;
         Ok(v1::BackupResponse { text: backup.to_text() })
     }
 
@@ -130,23 +135,23 @@ impl Calls {
     pub(crate) async fn remove_node(
         &self,
         message: v1::RemoveNodeRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::RemoveNodeResponse, CallError> {
-        let act = self.begin_act(caller, Act::RemoveNode(message.node));
+        let audit = self.begin_audit(client, AuditAction::RemoveNode(message.node));
         let removed = async {
-            self.check_operator(&caller)?;
+            self.check_operator(&client)?;
             match self.node.remove(message.node, time.deadline()).await {
                 Ok(()) => Ok(v1::RemoveNodeResponse {}),
-                Err(RemoveError::Refused(why)) => Err(CallError::NotRemoved(why)),
-                Err(RemoveError::OutcomeUnknown) => Err(SubmitError::FateUnknown.into()),
+                Err(RemoveError::Rejected(reason)) => Err(CallError::NodeNotRemoved(reason)),
+                Err(RemoveError::OutcomeUnknown) => Err(SubmitError::OutcomeUnknown.into()),
                 Err(RemoveError::NoLeader { retry_after }) => {
-                    Err(ReadError::NoLeader { retry_after, why: None }.into())
+                    Err(ReadError::NoLeader { retry_after, reason: None }.into())
                 }
             }
         };
         let removed = removed.await;
-        act.end(&removed, |_| "done");
+        audit.finish(&removed, |_| "done");
         removed
     }
 }

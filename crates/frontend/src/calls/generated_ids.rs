@@ -10,48 +10,48 @@ use crate::validate::id_ranges;
 
 /// Generates ids. The node acts as a client instance: it has a random id, a counter, and counters that are unanswered.
 #[derive(Debug)]
-pub(crate) struct RequestIds {
-    client: u64,
+pub(crate) struct RequestIdGenerator {
+    client_id: u64,
     counters: Mutex<Counters>,
 }
 
 #[derive(Debug, Default)]
 struct Counters {
     last: u64,
-    unanswered: BTreeSet<u64>,
+    outstanding: BTreeSet<u64>,
 }
 
 /// A generated id. It counts as unanswered until this is dropped: after the answer, or after the cancel.
 #[derive(Debug)]
 pub(crate) struct GeneratedId {
-    ids: Arc<RequestIds>,
+    generator: Arc<RequestIdGenerator>,
     counter: u64,
     lowest_unanswered: u64,
 }
 
-impl RequestIds {
+impl RequestIdGenerator {
     /// `random` tells this process of the node from earlier ones.
     pub(crate) fn new(node: u64, random: u32) -> Arc<Self> {
-        Arc::new(Self { client: id_ranges::of_node(node, random), counters: Mutex::default() })
+        Arc::new(Self { client_id: id_ranges::node_client_id(node, random), counters: Mutex::default() })
     }
 
-    pub(super) fn client(&self) -> u64 {
-        self.client
+    pub(super) fn client_id(&self) -> u64 {
+        self.client_id
     }
 
     pub(crate) fn generate(self: &Arc<Self>) -> GeneratedId {
         let mut counters = self.counters.lock();
         counters.last += 1;
         let counter = counters.last;
-        counters.unanswered.insert(counter);
-        let lowest_unanswered = counters.unanswered.first().copied().unwrap_or(counter);
-        GeneratedId { ids: Arc::clone(self), counter, lowest_unanswered }
+        counters.outstanding.insert(counter);
+        let lowest_unanswered = counters.outstanding.first().copied().unwrap_or(counter);
+        GeneratedId { generator: Arc::clone(self), counter, lowest_unanswered }
     }
 }
 
 impl GeneratedId {
     pub(crate) fn id(&self) -> RequestId {
-        RequestId { client: self.ids.client, counter: self.counter }
+        RequestId { client: self.generator.client_id, counter: self.counter }
     }
 
     /// As it was when this id was generated. It only grows.
@@ -62,20 +62,20 @@ impl GeneratedId {
 
 impl Drop for GeneratedId {
     fn drop(&mut self) {
-        let known = self.ids.counters.lock().unanswered.remove(&self.counter);
-        debug_assert!(known, "an id is dropped once");
+        let removed = self.generator.counters.lock().outstanding.remove(&self.counter);
+        debug_assert!(removed, "an id is dropped once");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::validate::id_ranges::is_of_node;
+    use crate::validate::id_ranges::is_generated_by_node;
 
     #[test]
-    fn the_lowest_unanswered_counter_waits_for_the_oldest_request() {
-        let ids = RequestIds::new(9, 7);
-        assert!(is_of_node(ids.client(), 9) && !is_of_node(ids.client(), 8));
+    fn low_water_mark_stays_at_oldest_outstanding_request() {
+        let ids = RequestIdGenerator::new(9, 7);
+        assert!(is_generated_by_node(ids.client_id(), 9) && !is_generated_by_node(ids.client_id(), 8));
         let first = ids.generate();
         let second = ids.generate();
         assert_eq!((first.id().counter, second.id().counter), (1, 2));

@@ -3,34 +3,35 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::LISTED_MAX;
 
-use super::read::{passed, revision};
-use super::{CallTime, Calls};
-use crate::auth::Caller;
+use super::read::{applied_index, elapsed_ms};
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
-impl Calls {
+impl CallHandler {
     /// The current and recent holders of a lock. Linearizable.
     pub(crate) async fn history(
         &self,
         message: v1::HistoryRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::HistoryResponse, CallError> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let limit = validate::list_length("limit", message.limit)?;
-        let clock = self.ready_to_read(false, time, &caller, &namespace).await?;
-        let (lock, through) = {
-            let state = self.readable(&caller, &namespace)?;
-            let lock = state.lock_head(&namespace, &message.name, LISTED_MAX);
+        let clock = self.prepare_read(false, time, &client, &namespace).await?;
+        let (lock, read_index) = {
+            let state = self.authorized_state(&client, &namespace)?;
+            let lock = state.lock_truncated(&namespace, &message.name, LISTED_MAX);
             (
-                lock.unwrap_or_else(|| convert::free_lock(namespace, message.name)).later(passed(&state, clock)),
-                revision(&state),
+                lock.unwrap_or_else(|| convert::free_lock(namespace, message.name))
+                    .advanced_by(elapsed_ms(&state, clock)),
+                applied_index(&state),
             )
         };
         // An entry becomes visible in the state just before its events reach the hub.
-        self.node.applied().wait_for(|applied| *applied >= through).await.map_err(|_| CallError::Stopping)?;
-        Ok(self.hub.history(&lock, through, limit).await)
+        self.node.applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;
+        Ok(self.hub.history(&lock, read_index, limit).await)
     }
 }

@@ -5,35 +5,35 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::{SubmitError, Submitted};
+use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
 use leasehold_state_machine::{
-    EndHold, Ended, Granted, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Refusal, RequestView,
-    StateMachine, Wait,
+    EndHold, EndedOutcome, GrantOutcome, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Rejection,
+    RequestView, StateMachine, Wait,
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::followers::{Followed, Follower, News};
-use super::{CallTime, Calls};
-use crate::auth::Caller;
+use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
 /// An answer takes at most so long, so that proxies do not take the connection for dead.
-const PATIENCE_MAX: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// What a client has to leave of each time that a node tells, in thousandths, because clocks differ. It is left out of
 /// what clients of holds are told.
-const MARGIN_PER_MILLE: u64 = 2;
+const DRIFT_MARGIN_PER_MILLE: u64 = 2;
 
 /// A valid hold request.
-pub(crate) struct CheckedHold {
+pub(crate) struct ValidatedHold {
     hold: Hold,
     ttl_ms: u64,
     /// How long the response may wait for a grant or a loss.
-    patience: Duration,
+    poll_timeout: Duration,
     /// A try-lock on a lock that this node sees as held.
     may_be_busy: bool,
 }
@@ -43,13 +43,13 @@ pub(crate) struct PendingHold {
     namespace: String,
     names: Vec<String>,
     /// How long a waiting request keeps its queue position.
-    place_ms: u64,
+    queue_ttl_ms: u64,
 }
 
-impl CheckedHold {
+impl ValidatedHold {
     /// Whether [`Self::into_command`] and [`Calls::hold_state`] can take the place of [`Calls::run_hold`].
-    pub(crate) fn is_one_command(&self) -> bool {
-        self.patience.is_zero() && !self.may_be_busy
+    pub(crate) fn is_single_command(&self) -> bool {
+        self.poll_timeout.is_zero() && !self.may_be_busy
     }
 
     pub(crate) fn into_command(self) -> (Operation, PendingHold) {
@@ -57,122 +57,145 @@ impl CheckedHold {
         let pending = PendingHold {
             namespace: acquire.namespace.clone(),
             names: acquire.locks.iter().map(|lock| lock.name.clone()).collect(),
-            place_ms: if let Wait::For { wait_ms } = acquire.wait { wait_ms } else { 0 },
+            queue_ttl_ms: if let Wait::For { wait_ms } = acquire.wait { wait_ms } else { 0 },
         };
         (Operation::Hold(self.hold), pending)
     }
 }
 
 impl PendingHold {
-    fn waiting(&self, ahead: u32) -> State {
-        State::Waiting(v1::HoldWaiting { ttl_ms: safe(self.place_ms), ahead })
+    fn waiting_state(&self, ahead: u32) -> State {
+        State::Waiting(v1::HoldWaiting { ttl_ms: minus_drift(self.queue_ttl_ms), ahead })
     }
 }
 
-impl Calls {
+impl CallHandler {
     /// Takes locks, or keeps them.
     pub(crate) async fn hold(
         &self,
         message: v1::HoldRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::HoldResponse, CallError> {
-        let checked = self.check_hold(message, &caller)?;
-        Ok(v1::HoldResponse { state: Some(self.run_hold(checked, time, caller).await?) })
+        let validated = self.validate_hold(message, &client)?;
+        Ok(v1::HoldResponse { state: Some(self.run_hold(validated, time, client).await?) })
     }
 
-    pub(crate) fn check_hold(&self, message: v1::HoldRequest, caller: &Caller) -> Result<CheckedHold, CallError> {
+    pub(crate) fn validate_hold(
+        &self,
+        message: v1::HoldRequest,
+        client: &ClientContext,
+    ) -> Result<ValidatedHold, CallError> {
         self.check_health()?;
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0));
         let namespace = validate::namespace(message.namespace.clone())?;
         let state = self.node.state();
-        let hold = validate::hold(message, &namespace, caller.address, &state.limits(&namespace))?;
-        let may_be_busy =
-            hold.token.is_none() && hold.acquire.wait == Wait::Try && state.busy(&hold.acquire, LogTime(0)).is_some();
+        let hold = validate::hold(message, &namespace, client.address, &state.limits(&namespace))?;
+        let may_be_busy = hold.token.is_none()
+            && hold.acquire.wait == Wait::Try
+            && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
         drop(state);
         if hold.token.is_none() {
-            self.check_grants(hold.acquire.request)?;
+            self.check_can_grant(hold.acquire.request)?;
             if hold.acquire.attempt <= 1 {
                 self.memory.check()?;
             }
         }
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("it was made so") };
-        let patience = wait.min(Duration::from_millis(ttl_ms / 3)).min(PATIENCE_MAX);
-        Ok(CheckedHold { hold, ttl_ms, patience, may_be_busy })
+        let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
+        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, may_be_busy })
     }
 
     pub(crate) async fn run_hold(
         &self,
-        checked: CheckedHold,
-        time: CallTime,
-        caller: Caller,
+        validated: ValidatedHold,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<State, CallError> {
         // The rare paths are boxed, to keep the future of the common one small.
-        if checked.may_be_busy
-            && let Some(refused) = Box::pin(self.refuse_busy(&checked.hold, time, &caller)).await?
+        if validated.may_be_busy
+            && let Some(denied) = Box::pin(self.deny_if_busy(&validated.hold, time, &client)).await?
         {
-            return Ok(refused);
+            return Ok(denied);
         }
-        if !checked.patience.is_zero() {
-            return Box::pin(self.long_poll(checked, time, caller)).await;
+        if !validated.poll_timeout.is_zero() {
+            return Box::pin(self.long_poll(validated, time, client)).await;
         }
-        let (operation, pending) = checked.into_command();
-        let submitted = self.node.submit_for(caller.principal, operation, time.deadline()).await;
-        self.hold_state(&pending, submitted, &caller)
+        let (operation, pending) = validated.into_command();
+        let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await;
+        self.hold_state(&pending, submitted, &client)
     }
 
     /// Answers a try on a held lock without a log entry, where "held" is all that the log could say (M23).
-    async fn refuse_busy(&self, hold: &Hold, time: CallTime, caller: &Caller) -> Result<Option<State>, CallError> {
-        if !self.stays_busy(&hold.acquire, time).await {
+    async fn deny_if_busy(
+        &self,
+        hold: &Hold,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> Result<Option<State>, CallError> {
+        if !self.is_busy_after_own_writes(&hold.acquire, time).await {
             return Ok(None);
         }
-        let held = self.busy(&hold.acquire, time, caller).await?;
-        Ok(held.map(|held| self.refused(caller, convert::held(held))))
+        let held = self.precheck_try_lock(&hold.acquire, time, client).await?;
+        Ok(held.map(|held| self.denied_state(client, convert::held(held))))
     }
 
     /// Submits a hold, and then waits for its grant or its loss.
-    async fn long_poll(&self, checked: CheckedHold, time: CallTime, caller: Caller) -> Result<State, CallError> {
-        let CheckedHold { ref hold, ttl_ms, patience, .. } = checked;
-        let (request, has_it) = (hold.acquire.request, hold.token.is_some());
+    async fn long_poll(
+        &self,
+        validated: ValidatedHold,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> Result<State, CallError> {
+        let ValidatedHold { ref hold, ttl_ms, poll_timeout, .. } = validated;
+        let (request, is_renewal) = (hold.acquire.request, hold.token.is_some());
         // Before the command is submitted, because this node may apply the grant before the outcome comes back.
-        let waiting =
-            if has_it { None } else { Some((self.followers.follow(Followed::Request(request))?, hold.clone())) };
-        let _share = waiting.as_ref().map(|_| self.quotas.waits.take(self.standing(caller.principal))).transpose()?;
-        let end = time.begun() + patience;
-        let (operation, pending) = checked.into_command();
-        let PendingHold { namespace, names, place_ms } = &pending;
-        match (self.node.submit_for(caller.principal, operation, time.deadline()).await, waiting) {
-            (Ok(Submitted::Certain(Outcome::Granted(granted))), None) => {
-                let follower = self.followers.follow(Followed::Lease(granted.lease));
+        let waiting = if is_renewal {
+            None
+        } else {
+            Some((self.hold_subscribers.subscribe(SubscriptionKey::Request(request))?, hold.clone()))
+        };
+        let _share =
+            waiting.as_ref().map(|_| self.quotas.waits.try_acquire(self.quota_class(client.principal))).transpose()?;
+        let poll_deadline = time.started_at() + poll_timeout;
+        let (operation, pending) = validated.into_command();
+        let PendingHold { namespace, names, queue_ttl_ms } = &pending;
+        match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
+            (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
+                let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
                 // From here on nothing is missed, and what came before stands in the tables.
-                let known = self.node.state().request(request);
-                if let RequestView::Ended { ended, .. } = known {
-                    return Ok(self.lost(ended, namespace, names));
+                let view = self.node.state().request(request);
+                if let RequestView::Ended { ended, .. } = view {
+                    return Ok(self.lost_state_with_note(ended, namespace, names));
                 }
-                let held = holding(&granted, names, granted.left_ms);
+                let held = held_state(&granted, names, granted.left_ms);
                 // The renewal is committed. If the call cannot wait (`waits_max`, or shutdown), it returns at once.
-                let Ok(follower) = follower else { return Ok(held) };
-                Ok(until_lost(follower, end, held).await)
+                let Ok(subscription) = subscription else { return Ok(held) };
+                Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
-            (Ok(Submitted::Certain(Outcome::Queued(queued))), Some((mut follower, hold))) => {
-                Ok(match timeout_at(end, follower.news()).await {
+            (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
+                Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
                     // The lease lasts as long as the queue position, which this request extended by the whole TTL.
-                    Ok(News::Granted(granted, at))
-                        if ttl_ms <= *place_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
+                    Ok(HoldUpdate::Granted(granted, at))
+                        if ttl_ms <= *queue_ttl_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
                     {
-                        holding(&granted, names, ttl_ms)
+                        held_state(&granted, names, ttl_ms)
                     }
-                    Ok(News::Granted(granted, _)) => {
-                        let granted = self.extend(hold, granted, &caller).await;
-                        holding(&granted, names, ttl_ms.min(granted.left_ms))
+                    Ok(HoldUpdate::Granted(granted, _)) => {
+                        let granted = self.extend_to_full_ttl(hold, granted, &client).await;
+                        held_state(&granted, names, ttl_ms.min(granted.left_ms))
                     }
-                    Ok(News::WaitEnded(LossReason::Released)) => lost(Some(LossReason::Released), String::new()),
-                    Ok(News::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
+                    Ok(HoldUpdate::WaitEnded(LossReason::Released)) => {
+                        lost_state(Some(LossReason::Released), String::new())
+                    }
+                    Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
                     // Waiters ahead may have left meanwhile.
-                    _ => pending.waiting(self.node.state().ahead_of(request).unwrap_or(u32::MAX).min(queued.ahead)),
+                    _ => pending.waiting_state(
+                        self.node.state().waiters_ahead_of(request).unwrap_or(u32::MAX).min(queued.ahead),
+                    ),
                 })
             }
-            (submitted, _) => self.hold_state(&pending, submitted, &caller),
+            (submitted, _) => self.hold_state(&pending, submitted, &client),
         }
     }
 
@@ -180,42 +203,42 @@ impl Calls {
     pub(crate) fn hold_state(
         &self,
         pending: &PendingHold,
-        submitted: Result<Submitted, SubmitError>,
-        caller: &Caller,
+        submitted: Result<SubmitOutcome, SubmitError>,
+        client: &ClientContext,
     ) -> Result<State, CallError> {
-        match submitted?.certain()? {
-            Outcome::Granted(granted) => Ok(holding(&granted, &pending.names, granted.left_ms)),
-            Outcome::Queued(queued) => Ok(pending.waiting(queued.ahead)),
-            Outcome::Ended(ended) => Ok(self.lost(ended, &pending.namespace, &pending.names)),
-            Outcome::Held(held) => Ok(self.refused(caller, convert::held(held))),
-            Outcome::Deadlock(deadlock) => Ok(self.refused(caller, convert::deadlock(deadlock))),
-            Outcome::Refused(Refusal::NotHeld { reason, .. }) => Ok(lost(reason, String::new())),
+        match submitted?.into_certain()? {
+            Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms)),
+            Outcome::Queued(queued) => Ok(pending.waiting_state(queued.ahead)),
+            Outcome::Ended(ended) => Ok(self.lost_state_with_note(ended, &pending.namespace, &pending.names)),
+            Outcome::Held(held) => Ok(self.denied_state(client, convert::held(held))),
+            Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock(deadlock))),
+            Outcome::Refused(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
             // A later send counts, and this one was on its way for long.
-            Outcome::Refused(Refusal::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
-            Outcome::Refused(Refusal::BodyMismatch) => {
+            Outcome::Refused(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
+            Outcome::Refused(Rejection::BodyMismatch) => {
                 let problem = "already in use by a hold with a different lock set, namespace, lock delay, actor or \
                      principal: use a new id";
                 Err(CallError::invalid("id", problem))
             }
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Err(CallError::ForeignOutcome { command: "Hold" }),
+            Outcome::Refused(rejection) => Err(rejection.into()),
+            _ => Err(CallError::UnexpectedOutcome { command: "Hold" }),
         }
     }
 
     /// Extends a grant from the queue to the full TTL, because its client is still waiting for the answer. If that
     /// fails, the client gets the shorter time, and its next request extends it.
-    async fn extend(&self, hold: Hold, granted: Granted, caller: &Caller) -> Granted {
+    async fn extend_to_full_ttl(&self, hold: Hold, granted: GrantOutcome, client: &ClientContext) -> GrantOutcome {
         // The wait may have used up the time of the call.
-        let time = CallTime::begin(None, self.options());
+        let time = CallTiming::start(None, self.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
-        match self.node.submit_for(caller.principal, renewal, time.deadline()).await {
-            Ok(Submitted::Certain(Outcome::Granted(extended))) => extended,
+        match self.node.submit_as(client.principal, renewal, time.deadline()).await {
+            Ok(SubmitOutcome::Certain(Outcome::Granted(extended))) => extended,
             _ => granted,
         }
     }
 
-    fn refused(&self, caller: &Caller, response: v1::AcquireResponse) -> State {
-        let reason = match self.mask_acquired(caller, response).result {
+    fn denied_state(&self, client: &ClientContext, response: v1::AcquireResponse) -> State {
+        let reason = match self.redact_acquire_response(client, response).result {
             Some(AcquireResult::Held(held)) => Some(Reason::Held(held)),
             Some(AcquireResult::Deadlock(deadlock)) => Some(Reason::Deadlock(deadlock)),
             _ => None,
@@ -223,79 +246,85 @@ impl Calls {
         State::Refused(v1::HoldRefused { reason })
     }
 
-    fn lost(&self, ended: Ended, namespace: &str, names: &[String]) -> State {
+    fn lost_state_with_note(&self, ended: EndedOutcome, namespace: &str, names: &[String]) -> State {
         let note = ended.token.and_then(|first| {
             let tokens = first.0..first.0 + names.len() as u64;
             let state = self.node.state();
-            names.iter().find_map(|name| note_of(&state, namespace, name, &tokens))
+            names.iter().find_map(|name| loss_note(&state, namespace, name, &tokens))
         });
-        lost(Some(ended.reason), note.unwrap_or_default())
+        lost_state(Some(ended.reason), note.unwrap_or_default())
     }
 
     /// Ends a hold, also one that is not known yet.
     pub(crate) async fn end_hold(
         &self,
         message: v1::EndHoldRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::EndHoldResponse, CallError> {
-        let end = self.check_end_hold(&message, &caller)?;
-        end_hold_response(self.node.submit_for(caller.principal, end, time.deadline()).await)
+        let end = self.validate_end_hold(&message, &client)?;
+        end_hold_response(self.node.submit_as(client.principal, end, time.deadline()).await)
     }
 
-    pub(crate) fn check_end_hold(&self, message: &v1::EndHoldRequest, caller: &Caller) -> Result<Operation, CallError> {
+    pub(crate) fn validate_end_hold(
+        &self,
+        message: &v1::EndHoldRequest,
+        client: &ClientContext,
+    ) -> Result<Operation, CallError> {
         self.check_health()?;
         let request = validate::hold_id(&message.id)?;
-        if caller.principal.is_none() {
+        if client.principal.is_none() {
             // The log takes a command without a name for one of a node.
-            caller.check_known(&self.node.state())?;
+            client.check_authenticated(&self.node.state())?;
         }
         Ok(Operation::EndHold(EndHold { request }))
     }
 }
 
-pub(crate) fn end_hold_response(submitted: Result<Submitted, SubmitError>) -> Result<v1::EndHoldResponse, CallError> {
+pub(crate) fn end_hold_response(
+    submitted: Result<SubmitOutcome, SubmitError>,
+) -> Result<v1::EndHoldResponse, CallError> {
     let outcome = match submitted? {
         // Every attempt of `EndHold` reports how the hold ended, even if an earlier attempt ended it.
-        Submitted::Ambiguous(outcome @ Outcome::Released(_)) => outcome,
-        submitted => submitted.certain()?,
+        SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) => outcome,
+        submitted => submitted.into_certain()?,
     };
     match outcome {
         Outcome::Released(released) => {
-            let one = released.first();
-            let reason = convert::loss_reason(one.and_then(|one| one.reason)).into();
-            Ok(v1::EndHoldResponse { released: one.is_some_and(|one| one.released), reason })
+            let lock = released.first();
+            let reason = convert::loss_reason(lock.and_then(|lock| lock.reason)).into();
+            Ok(v1::EndHoldResponse { released: lock.is_some_and(|lock| lock.released), reason })
         }
-        Outcome::Refused(refusal) => Err(refusal.into()),
-        _ => Err(CallError::ForeignOutcome { command: "EndHold" }),
+        Outcome::Refused(rejection) => Err(rejection.into()),
+        _ => Err(CallError::UnexpectedOutcome { command: "EndHold" }),
     }
 }
 
 /// Waits until locks are lost that the client has.
-async fn until_lost(mut follower: Follower, end: Instant, held: State) -> State {
-    match timeout_at(end, follower.news()).await {
-        Ok(News::Lost { reason, note }) => lost(Some(reason), note),
+async fn wait_for_loss(mut subscription: HoldSubscription, deadline: Instant, held: State) -> State {
+    match timeout_at(deadline, subscription.wait_for_update()).await {
+        Ok(HoldUpdate::Lost { reason, note }) => lost_state(Some(reason), note),
         _ => held,
     }
 }
 
-fn note_of(state: &StateMachine, namespace: &str, name: &str, tokens: &std::ops::Range<u64>) -> Option<String> {
-    let loss = state.lock_head(namespace, name, 0)?.last_lost?;
+fn loss_note(state: &StateMachine, namespace: &str, name: &str, tokens: &std::ops::Range<u64>) -> Option<String> {
+    let loss = state.lock_truncated(namespace, name, 0)?.last_lost?;
     (tokens.contains(&loss.token.0) && !loss.note.is_empty()).then_some(loss.note)
 }
 
 /// The grants in the order of `names`, which may differ between the requests of a hold.
-fn holding(granted: &Granted, names: &[String], ttl_ms: u64) -> State {
+fn held_state(granted: &GrantOutcome, names: &[String], ttl_ms: u64) -> State {
     let mut grants = convert::grants(&granted.grants);
     grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
-    State::Held(v1::HoldHeld { grants, ttl_ms: safe(ttl_ms) })
+    State::Held(v1::HoldHeld { grants, ttl_ms: minus_drift(ttl_ms) })
 }
 
-fn lost(reason: Option<LossReason>, note: String) -> State {
+fn lost_state(reason: Option<LossReason>, note: String) -> State {
     State::Lost(v1::HoldLost { reason: convert::loss_reason(reason).into(), note })
 }
 
 /// What a client may count of a time.
-fn safe(ttl_ms: u64) -> u64 {
-    ttl_ms.saturating_sub((ttl_ms * MARGIN_PER_MILLE).div_ceil(1_000))
+fn minus_drift(ttl_ms: u64) -> u64 {
+    ttl_ms.saturating_sub((ttl_ms * DRIFT_MARGIN_PER_MILLE).div_ceil(1_000))
 }

@@ -17,14 +17,14 @@ use tracing::{info, warn};
 use crate::error::CallError;
 
 /// How often the memory is looked at. A hundred thousand locks may come meanwhile.
-const INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The share of the machine's or container's memory that a node takes by default, in percent. A checkpoint and a
 /// snapshot need some beside the tables.
 const DEFAULT_PERCENT: u64 = 60;
 /// With fewer locks and waits, something else takes the memory, and refusing locks would not help.
 const ROWS_MIN: usize = 10_000;
 /// The setting that errors name.
-const LIMIT: &str = "memory-mib";
+const SETTING_NAME: &str = "memory-mib";
 
 /// Whether there is memory for more locks.
 #[derive(Debug)]
@@ -40,45 +40,48 @@ pub(crate) struct MemoryLimit {
 /// The memory of the process does not show what was released: the process keeps it and uses it again. So the number at
 /// which the memory was full counts from then on.
 #[derive(Debug, Default)]
-struct RowLimit(Option<Full>);
+struct RowLimit(Option<FullWatermark>);
 
 /// A moment at which the memory was full.
 #[derive(Debug, Clone, Copy)]
-struct Full {
-    used: u64,
-    count: usize,
+struct FullWatermark {
+    used_bytes: u64,
+    row_count: usize,
 }
 
 impl RowLimit {
     /// Whether `count` locks and waits are all that fit, while the process uses `used` bytes.
-    fn is_reached(&mut self, used: u64, bytes_max: u64, count: usize) -> bool {
-        if used < bytes_max / 10 * 9 {
+    fn is_reached(&mut self, used_bytes: u64, bytes_max: u64, row_count: usize) -> bool {
+        if used_bytes < bytes_max / 10 * 9 {
             self.0 = None;
-        } else if used > bytes_max && count >= ROWS_MIN && self.0.is_none_or(|full| used > full.used + full.used / 50) {
-            self.0 = Some(Full { used, count });
+        } else if used_bytes > bytes_max
+            && row_count >= ROWS_MIN
+            && self.0.is_none_or(|full| used_bytes > full.used_bytes + full.used_bytes / 50)
+        {
+            self.0 = Some(FullWatermark { used_bytes, row_count });
         }
-        self.0.is_some_and(|full| count >= full.count - full.count / 20)
+        self.0.is_some_and(|full| row_count >= full.row_count - full.row_count / 20)
     }
 }
 
 impl MemoryLimit {
     /// Looks at the memory until `stop`. `bytes_max`: None is [`DEFAULT_PERCENT`].
-    pub(crate) fn watch(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
-        let default = || memory::most().map_or(u64::MAX, |most| most / 100 * DEFAULT_PERCENT);
+    pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
+        let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_PERCENT);
         let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
         if simulation::is_running() {
             // All simulated nodes share one process.
             return limit;
         }
-        let watched = Arc::clone(&limit);
+        let shared = Arc::clone(&limit);
         runtime::spawn(async move {
             let mut row_limit = RowLimit::default();
-            while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-                let Some(used) = memory::used() else { return };
-                let count = node.state().sizes().count();
-                let is_full = row_limit.is_reached(used, watched.bytes_max, count);
-                if watched.is_full.swap(is_full, Ordering::Relaxed) != is_full {
-                    let (used, max) = (used >> 20, watched.bytes_max >> 20);
+            while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+                let Some(used) = memory::used_bytes() else { return };
+                let count = node.state().sizes().grants_and_waits();
+                let is_full = row_limit.is_reached(used, shared.bytes_max, count);
+                if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
+                    let (used, max) = (used >> 20, shared.bytes_max >> 20);
                     if is_full {
                         warn!(
                             used,
@@ -91,7 +94,7 @@ impl MemoryLimit {
                         info!(used, max, count, "memory is available for new locks again");
                     }
                 }
-                watched.note_full_node(node.share_memory(is_full).filter(|full| *full != node.id()).unwrap_or(0));
+                shared.set_full_node(node.sync_memory_status(is_full).filter(|full| *full != node.id()).unwrap_or(0));
             }
         });
         limit
@@ -101,7 +104,7 @@ impl MemoryLimit {
         Self { bytes_max, is_full: AtomicBool::new(false), full_node: AtomicU64::new(0) }
     }
 
-    fn note_full_node(&self, full: u64) {
+    fn set_full_node(&self, full: u64) {
         let before = self.full_node.swap(full, Ordering::Relaxed);
         if full != 0 && full != before {
             warn!(
@@ -117,11 +120,11 @@ impl MemoryLimit {
     pub(crate) fn check(&self) -> Result<(), CallError> {
         if self.is_full.load(Ordering::Relaxed) {
             let max = usize::try_from(self.bytes_max >> 20).unwrap_or(usize::MAX);
-            return Err(CallError::LimitReached { limit: LIMIT, max });
+            return Err(CallError::LimitReached { limit: SETTING_NAME, max });
         }
         match self.full_node.load(Ordering::Relaxed) {
             0 => Ok(()),
-            node => Err(CallError::NodeFull { limit: LIMIT, node }),
+            node => Err(CallError::NodeFull { limit: SETTING_NAME, node }),
         }
     }
 }
@@ -131,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_released_makes_room_though_the_process_keeps_its_memory() {
+    fn released_locks_free_capacity_although_memory_usage_stays_high() {
         let mut limit = RowLimit::default();
         let mut is_full = |used, count| limit.is_reached(used, 1_000, count);
         assert!(!is_full(1_100, 50), "it is not the locks");
@@ -145,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn new_locks_are_refused_while_another_node_has_no_memory() {
+    fn new_locks_are_rejected_while_another_node_is_full() {
         let limit = MemoryLimit::new(u64::MAX);
         assert_eq!(limit.check(), Ok(()));
-        limit.note_full_node(3);
-        let refused = limit.check().unwrap_err();
-        assert!(refused.to_string().contains("node 3") && refused.to_string().contains("memory-mib"), "{refused}");
-        limit.note_full_node(0);
+        limit.set_full_node(3);
+        let error = limit.check().unwrap_err();
+        assert!(error.to_string().contains("node 3") && error.to_string().contains("memory-mib"), "{error}");
+        limit.set_full_node(0);
         assert_eq!(limit.check(), Ok(()));
     }
 }

@@ -11,20 +11,20 @@
 
 mod access;
 mod acquire;
-mod awaited;
+mod authorization;
 mod by_owner;
 mod call_metrics;
 mod cancel;
 mod cluster;
-mod followers;
+mod contended;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod generated_ids;
 mod history;
 mod hold;
+mod hold_subscribers;
 mod lease;
 mod limits;
-mod masks;
 mod memory;
 mod node_health;
 mod orphans;
@@ -32,10 +32,10 @@ mod pages;
 mod principal_locks;
 mod quotas;
 mod read;
+mod redaction;
 mod registry;
 mod release;
-mod renewals;
-mod rights;
+mod renewal_batcher;
 mod session;
 mod submit;
 mod time;
@@ -54,80 +54,80 @@ use leasehold_state_machine::{Limits, RequestId, RequestView};
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::acquire::{AcquireAnswer, acquire_name};
-pub(crate) use self::by_owner::{CompareOutcome, NewTtl, Unlocked};
-pub(crate) use self::call_metrics::Call;
+pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
+pub(crate) use self::by_owner::{CompareOutcome, NewTtl, UnlockOutcome};
+pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
-use self::cancel::Cancels;
-pub(crate) use self::followers::{Followed, Followers, News};
-use self::generated_ids::RequestIds;
+use self::cancel::CancelQueue;
+use self::generated_ids::RequestIdGenerator;
 pub(crate) use self::hold::{PendingHold, end_hold_response};
+pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
 use self::memory::MemoryLimit;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
 use self::quotas::Quotas;
 pub(crate) use self::release::PendingRelease;
-use self::renewals::Renewals;
-pub(crate) use self::time::CallTime;
-pub(crate) use self::waits::{WaitEnd, Waits};
-pub(crate) use self::watch::Watch;
-use crate::auth::Passwords;
+use self::renewal_batcher::RenewalBatcher;
+pub(crate) use self::time::CallTiming;
+pub(crate) use self::waits::{WaitEnd, WaitRegistry};
+pub(crate) use self::watch::AuthorizedWatch;
+use crate::auth::PasswordRegistry;
 use crate::error::CallError;
 use crate::options::FrontendOptions;
 use crate::watch::EventHub;
 
 /// The handler of all calls of one node.
-pub(crate) struct Calls {
+pub(crate) struct CallHandler {
     node: Node,
     options: Arc<FrontendOptions>,
     health: NodeHealth,
-    waits: Arc<Waits>,
-    followers: Arc<Followers>,
+    waits: Arc<WaitRegistry>,
+    hold_subscribers: Arc<HoldSubscribers>,
     hub: Arc<EventHub>,
     memory: Arc<MemoryLimit>,
-    request_ids: Arc<RequestIds>,
-    cancels: Cancels,
-    renewals: Renewals,
-    passwords: Passwords,
+    request_ids: Arc<RequestIdGenerator>,
+    cancel_queue: CancelQueue,
+    renewal_batcher: RenewalBatcher,
+    passwords: PasswordRegistry,
     pub(crate) quotas: Quotas,
     /// When the calls began to be counted, in monotonic time.
-    started: Duration,
+    started_at: Duration,
     /// What long answers take that clients of streams have not read, about.
     pub(crate) unread_bytes: AtomicUsize,
 }
 
-impl Calls {
+impl CallHandler {
     /// Starts the background tasks of the calls, for example for cancels and renewals. They end with `stop`.
     pub(crate) fn start(
         node: Node,
         options: Arc<FrontendOptions>,
         health: NodeHealth,
-        waits: Arc<Waits>,
-        followers: Arc<Followers>,
+        waits: Arc<WaitRegistry>,
+        hold_subscribers: Arc<HoldSubscribers>,
         hub: Arc<EventHub>,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let cancels = Cancels::start(node.clone(), options.call_default, options.call_max, stop.clone());
-        let renewals = Renewals::start(node.clone(), stop.clone());
-        let request_ids = RequestIds::new(node.id(), random::rng().random());
-        orphans::watch(node.clone(), request_ids.client(), stop.clone());
+        let cancel_queue = CancelQueue::start(node.clone(), options.call_default, options.call_max, stop.clone());
+        let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
+        let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
+        orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
         let unread_bytes = AtomicUsize::new(0);
-        let passwords = Passwords::start(node.clone(), &options, stop.clone());
-        let memory = MemoryLimit::watch(node.clone(), options.memory_max, stop.clone());
+        let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
+        let memory = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
         Arc::new(Self {
             node,
             options,
             health,
             waits,
-            followers,
+            hold_subscribers,
             hub,
             memory,
             request_ids,
-            cancels,
-            renewals,
+            cancel_queue,
+            renewal_batcher,
             passwords,
             quotas,
-            started: Clock::system().monotonic(),
+            started_at: Clock::system().monotonic(),
             unread_bytes,
         })
     }
@@ -143,7 +143,7 @@ impl Calls {
     }
 
     /// The passwords of this node's configuration.
-    pub(crate) fn passwords(&self) -> &Passwords {
+    pub(crate) fn passwords(&self) -> &PasswordRegistry {
         &self.passwords
     }
 
@@ -159,10 +159,10 @@ impl Calls {
 
     /// Refuses to take new locks while the node may not be the one whose locks count. A repeated request that has its
     /// locks gets its answer.
-    fn check_grants(&self, request: RequestId) -> Result<(), CallError> {
-        match self.health.check_grants() {
+    fn check_can_grant(&self, request: RequestId) -> Result<(), CallError> {
+        match self.health.check_can_grant() {
             Err(_) if matches!(self.node.state().request(request), RequestView::Granted { .. }) => Ok(()),
-            checked => checked,
+            result => result,
         }
     }
 }

@@ -14,27 +14,27 @@ pub(super) struct Page<M> {
     size: usize,
     bytes: usize,
     /// Whether items follow those of the page. None: not known yet.
-    more: Option<bool>,
+    has_more: Option<bool>,
 }
 
 impl<M: Message> Page<M> {
     /// A page of at most `size` items.
     pub(super) fn new(size: usize) -> Self {
-        Self { items: Vec::new(), size, bytes: 0, more: None }
+        Self { items: Vec::new(), size, bytes: 0, has_more: None }
     }
 
     /// How many items to look up next, at most `chunk`. None: the page is full, or no items are left.
-    pub(super) fn wanted(&self, chunk: usize) -> Option<usize> {
-        let full = self.items.len() >= self.size || self.bytes >= PAGE_BYTES_MAX || self.more == Some(false);
-        (!full).then(|| chunk.min(self.size - self.items.len()))
+    pub(super) fn next_chunk_size(&self, chunk_max: usize) -> Option<usize> {
+        let is_full = self.items.len() >= self.size || self.bytes >= PAGE_BYTES_MAX || self.has_more == Some(false);
+        (!is_full).then(|| chunk_max.min(self.size - self.items.len()))
     }
 
     /// Adds items that were looked up. `more`: others follow them.
-    pub(super) fn fill(&mut self, items: impl IntoIterator<Item = M>, more: bool) {
-        self.more = Some(more);
+    pub(super) fn fill(&mut self, items: impl IntoIterator<Item = M>, has_more: bool) {
+        self.has_more = Some(has_more);
         for item in items {
             if self.bytes >= PAGE_BYTES_MAX {
-                self.more = Some(true);
+                self.has_more = Some(true);
                 return;
             }
             self.bytes += item.encoded_len();
@@ -44,42 +44,42 @@ impl<M: Message> Page<M> {
 
     /// The items, and whether another page follows.
     pub(super) fn into_parts(self) -> (Vec<M>, bool) {
-        (self.items, self.more == Some(true))
+        (self.items, self.has_more == Some(true))
     }
 }
 
 /// The token of the next page: a version digit, and the last name of this page in hexadecimal. So it is safe in any
 /// header.
-pub(super) fn token(last: &str) -> String {
+pub(super) fn encode_token(last: &str) -> String {
     use std::fmt::Write;
     let mut token = String::with_capacity(1 + 2 * last.len());
     token.push('1');
     for byte in last.bytes() {
         // Writing to a String cannot fail.
-        let _always = write!(token, "{byte:02x}");
+        let _infallible = write!(token, "{byte:02x}");
     }
     token
 }
 
 /// The error about a token that no page had.
-pub(super) fn foreign() -> CallError {
+pub(super) fn invalid_token_error() -> CallError {
     CallError::invalid("page_token", "not a valid page token: use `next_page_token` from the previous page")
 }
 
 /// The last name of the page before. None: the first page is asked for.
-pub(super) fn start(token: &str) -> Result<Option<String>, CallError> {
+pub(super) fn decode_token(token: &str) -> Result<Option<String>, CallError> {
     if token.is_empty() {
         return Ok(None);
     }
-    let digits = token.strip_prefix('1').ok_or_else(foreign)?;
+    let digits = token.strip_prefix('1').ok_or_else(invalid_token_error)?;
     if digits.len() % 2 != 0 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Err(foreign());
+        return Err(invalid_token_error());
     }
     let bytes: Option<Vec<u8>> = (0..digits.len())
         .step_by(2)
         .map(|i| digits.get(i..i + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
         .collect();
-    String::from_utf8(bytes.ok_or_else(foreign)?).map(Some).map_err(|_| foreign())
+    String::from_utf8(bytes.ok_or_else(invalid_token_error)?).map(Some).map_err(|_| invalid_token_error())
 }
 
 #[cfg(test)]
@@ -89,39 +89,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_tokens_lead_back_to_their_name() {
+    fn page_token_round_trips() {
         for name in ["a", "ä/ö", "x y", ""] {
-            assert_eq!(start(&token(name)).unwrap().as_deref(), Some(name));
+            assert_eq!(decode_token(&encode_token(name)).unwrap().as_deref(), Some(name));
         }
-        assert_eq!(start("").unwrap(), None);
+        assert_eq!(decode_token("").unwrap(), None);
     }
 
     #[test]
-    fn foreign_page_tokens_are_refused() {
+    fn malformed_page_tokens_are_rejected() {
         for bad in ["x", "1zz", "2", "0061", "1ff", "161f1", "1+1", "1é1"] {
-            let refused = matches!(start(bad), Err(CallError::Invalid { field, .. }) if field == "page_token");
-            assert!(refused, "{bad}");
+            let is_rejected =
+                matches!(decode_token(bad), Err(CallError::Invalid { field, .. }) if field == "page_token");
+            assert!(is_rejected, "{bad}");
         }
     }
 
     #[test]
-    fn a_page_ends_by_size_by_bytes_or_with_the_list() {
+    fn page_ends_at_item_limit_byte_limit_or_end_of_list() {
         let item = |bytes: usize| LockInfo { name: "x".repeat(bytes), ..Default::default() };
         let mut by_size = Page::new(3);
-        assert_eq!(by_size.wanted(2), Some(2));
+        assert_eq!(by_size.next_chunk_size(2), Some(2));
         by_size.fill([item(1), item(1)], true);
-        assert_eq!(by_size.wanted(2), Some(1));
+        assert_eq!(by_size.next_chunk_size(2), Some(1));
         by_size.fill([item(1)], true);
-        assert_eq!((by_size.wanted(2), by_size.into_parts().1), (None, true));
+        assert_eq!((by_size.next_chunk_size(2), by_size.into_parts().1), (None, true));
 
         let mut by_bytes = Page::new(100);
         by_bytes.fill([item(PAGE_BYTES_MAX), item(1)], false);
-        assert_eq!(by_bytes.wanted(2), None);
-        let (items, more) = by_bytes.into_parts();
-        assert_eq!((items.len(), more), (1, true), "what no longer fitted is for the next page");
+        assert_eq!(by_bytes.next_chunk_size(2), None);
+        let (items, has_more) = by_bytes.into_parts();
+        assert_eq!((items.len(), has_more), (1, true), "what no longer fitted is for the next page");
 
         let mut all = Page::new(100);
         all.fill([item(1)], false);
-        assert_eq!((all.wanted(2), all.into_parts().1), (None, false));
+        assert_eq!((all.next_chunk_size(2), all.into_parts().1), (None, false));
     }
 }

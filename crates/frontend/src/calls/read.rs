@@ -1,37 +1,37 @@
 //! Reads of locks and tokens: linearizable, unless the caller asks for `stale` (M62).
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{LISTED_MAX, LogTime, Refusal, Role, StateMachine};
+use leasehold_state_machine::{LISTED_MAX, LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 
 use super::pages::{self, Page};
-use super::{CallTime, Calls};
-use crate::auth::Caller;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::{convert, validate};
 
 /// Locks that are read while the tables are locked. Apply waits meanwhile.
-pub(super) const CHUNK: usize = 16;
+pub(super) const LOCKS_PER_CHUNK: usize = 16;
 
-impl Calls {
+impl CallHandler {
     /// One lock.
     pub(crate) async fn get(
         &self,
         message: v1::GetRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::GetResponse, CallError> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
-        let clock = self.ready_to_read(message.stale, time, &caller, &namespace).await?;
+        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let (view, passed, revision) = {
-            let state = self.readable(&caller, &namespace)?;
-            let view = state.lock_head(&namespace, &message.name, LISTED_MAX);
-            (view, passed(&state, clock), revision(&state))
+            let state = self.authorized_state(&client, &namespace)?;
+            let view = state.lock_truncated(&namespace, &message.name, LISTED_MAX);
+            (view, elapsed_ms(&state, clock), applied_index(&state))
         };
         let view = view.unwrap_or_else(|| convert::free_lock(namespace, message.name));
-        let mut lock = [convert::lock(view.later(passed), revision)];
-        self.mask_locks(&caller, &mut lock);
+        let mut lock = [convert::lock(view.advanced_by(passed), revision)];
+        self.redact_locks(&client, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
 
@@ -39,11 +39,11 @@ impl Calls {
     pub(crate) async fn list(
         &self,
         message: v1::ListRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ListResponse, CallError> {
         if message.longest_wait_first {
-            return self.list_awaited(message, time, caller).await;
+            return self.list_contended(message, time, client).await;
         }
         if message.all_namespaces {
             return Err(CallError::invalid("all_namespaces", "requires longest_wait_first"));
@@ -51,24 +51,27 @@ impl Calls {
         let namespace = validate::namespace(message.namespace)?;
         validate::prefix(&message.prefix)?;
         let size = validate::page_size(message.page_size)?;
-        let mut after = pages::start(&message.page_token)?;
-        let clock = self.ready_to_read(message.stale, time, &caller, &namespace).await?;
+        let mut after = pages::decode_token(&message.page_token)?;
+        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let mut page = Page::new(size);
-        while let Some(wanted) = page.wanted(CHUNK) {
+        while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
             let (views, passed, revision) = {
-                let state = self.readable(&caller, &namespace)?;
+                let state = self.authorized_state(&client, &namespace)?;
                 // One more than wanted tells whether a page follows.
-                let views = state.locks(&namespace, &message.prefix, after.as_deref(), wanted + 1);
-                (views, passed(&state, clock), revision(&state))
+                let views = state.locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
+                (views, elapsed_ms(&state, clock), applied_index(&state))
             };
-            let more = views.len() > wanted;
-            after = views.iter().take(wanted).next_back().map(|view| view.name.clone()).or(after);
-            page.fill(views.into_iter().take(wanted).map(|view| convert::lock(view.later(passed), revision)), more);
+            let more = views.len() > chunk_size;
+            after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
+            page.fill(
+                views.into_iter().take(chunk_size).map(|view| convert::lock(view.advanced_by(passed), revision)),
+                more,
+            );
             tokio::task::consume_budget().await;
         }
         let (mut locks, more) = page.into_parts();
-        self.mask_locks(&caller, &mut locks);
-        let next = locks.last().filter(|_| more).map(|lock: &v1::LockInfo| pages::token(&lock.name));
+        self.redact_locks(&client, &mut locks);
+        let next = locks.last().filter(|_| more).map(|lock: &v1::LockInfo| pages::encode_token(&lock.name));
         Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), ..Default::default() })
     }
 
@@ -76,57 +79,57 @@ impl Calls {
     pub(crate) async fn check_token(
         &self,
         message: v1::CheckTokenRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::CheckTokenResponse, CallError> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let token = validate::token("token", message.token)?;
-        let clock = self.ready_to_read(message.stale, time, &caller, &namespace).await?;
-        let state = self.readable(&caller, &namespace)?;
-        let view = state.check_token(&namespace, &message.name, token).later(passed(&state, clock));
-        Ok(convert::token(view, revision(&state)))
+        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let state = self.authorized_state(&client, &namespace)?;
+        let view = state.check_token(&namespace, &message.name, token).advanced_by(elapsed_ms(&state, clock));
+        Ok(convert::check_token_response(view, applied_index(&state)))
     }
 
     /// Makes the reads after it linearizable, unless they are `stale`. Returns the leader's clock, if the leader told
     /// it.
-    pub(super) async fn ready_to_read(
+    pub(super) async fn prepare_read(
         &self,
         stale: bool,
-        time: CallTime,
-        caller: &Caller,
+        time: CallTiming,
+        client: &ClientContext,
         namespace: &str,
     ) -> Result<Option<LogTime>, CallError> {
         // This node may not know yet that the caller was let in.
-        if stale && self.readable(caller, namespace).is_ok() {
+        if stale && self.authorized_state(client, namespace).is_ok() {
             return Ok(None);
         }
-        let clock = self.barrier(time).await?;
+        let clock = self.read_barrier(time).await?;
         // A cluster that is restored would show itself as an empty one.
         if self.node.state().cluster().is_none() {
-            return Err(Refusal::NotFounded.into());
+            return Err(Rejection::NotFounded.into());
         }
         Ok(clock)
     }
 
     /// The tables, for a caller that may read a namespace. Right and answer are of the same moment.
-    pub(super) fn readable(
+    pub(super) fn authorized_state(
         &self,
-        caller: &Caller,
+        client: &ClientContext,
         namespace: &str,
     ) -> Result<RwLockReadGuard<'_, StateMachine>, CallError> {
         let state = self.node.state();
-        caller.check(&state, Role::Read, namespace)?;
+        client.check_role(&state, Role::Read, namespace)?;
         Ok(state)
     }
 }
 
 /// The milliseconds by which the leader's clock was ahead of the tables, which know only the time of their last entry.
 /// Views subtract it from the times left, so that no caller counts on time that has passed.
-pub(super) fn passed(state: &StateMachine, clock: Option<LogTime>) -> u64 {
+pub(super) fn elapsed_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
     clock.map_or(0, |clock| state.now().ms_until(clock))
 }
 
-pub(super) fn revision(state: &StateMachine) -> u64 {
+pub(super) fn applied_index(state: &StateMachine) -> u64 {
     state.applied().map_or(0, |entry| entry.index)
 }

@@ -12,98 +12,98 @@ use crate::error::CallError;
 
 /// Each call waits under a key `K` for one message `T`.
 #[derive(Debug)]
-pub(crate) struct Registry<K, T> {
-    pub(super) table: Mutex<Table<K, T>>,
+pub(crate) struct CallRegistry<K, T> {
+    pub(super) table: Mutex<RegistryTable<K, T>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Table<K, T> {
+pub(super) struct RegistryTable<K, T> {
     /// By key and number.
     pub(super) calls: BTreeMap<(K, u64), oneshot::Sender<T>>,
     max: usize,
-    next: u64,
+    last_id: u64,
     closed: bool,
 }
 
 /// A call that is registered until it is told, or this is dropped.
 #[derive(Debug)]
-pub(crate) struct Registered<K: Ord, T> {
-    registry: Arc<Registry<K, T>>,
+pub(crate) struct RegisteredCall<K: Ord, T> {
+    registry: Arc<CallRegistry<K, T>>,
     key: (K, u64),
     pub(super) receiver: oneshot::Receiver<T>,
 }
 
-impl<K: Copy + Ord, T: Clone> Registry<K, T> {
+impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
     /// Takes at most `max` calls at the same time.
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { table: Mutex::new(Table { calls: BTreeMap::new(), max, next: 0, closed: false }) })
+        Arc::new(Self { table: Mutex::new(RegistryTable { calls: BTreeMap::new(), max, last_id: 0, closed: false }) })
     }
 
     /// Registers a call. `first` may refuse it, or make room.
-    pub(super) fn add(
+    pub(super) fn insert(
         self: &Arc<Self>,
         key: K,
-        first: impl FnOnce(&mut Table<K, T>) -> Result<(), CallError>,
-    ) -> Result<Registered<K, T>, CallError> {
+        before_insert: impl FnOnce(&mut RegistryTable<K, T>) -> Result<(), CallError>,
+    ) -> Result<RegisteredCall<K, T>, CallError> {
         let mut table = self.table.lock();
         if table.closed {
             return Err(CallError::Stopping);
         }
-        first(&mut table)?;
+        before_insert(&mut table)?;
         if table.calls.len() >= table.max {
             return Err(CallError::LimitReached { limit: "waits_max", max: table.max });
         }
-        table.next += 1;
-        let (key, (sender, receiver)) = ((key, table.next), oneshot::channel());
+        table.last_id += 1;
+        let (key, (sender, receiver)) = ((key, table.last_id), oneshot::channel());
         table.calls.insert(key, sender);
-        Ok(Registered { registry: Arc::clone(self), key, receiver })
+        Ok(RegisteredCall { registry: Arc::clone(self), key, receiver })
     }
 
     pub(crate) fn contains(&self, key: K) -> bool {
-        self.table.lock().find(key..=key).is_some()
+        self.table.lock().first_key_in(key..=key).is_some()
     }
 
     /// Goes through the events of one entry, unless no call waits.
-    pub(super) fn for_each(&self, events: &[Event], note: impl Fn(&mut Table<K, T>, &Event)) {
+    pub(super) fn for_each_event(&self, events: &[Event], handle: impl Fn(&mut RegistryTable<K, T>, &Event)) {
         if events.is_empty() {
             return;
         }
         let mut table = self.table.lock();
         if !table.calls.is_empty() {
-            events.iter().for_each(|event| note(&mut table, event));
+            events.iter().for_each(|event| handle(&mut table, event));
         }
     }
 
-    pub(crate) fn tell_all(&self, message: &T) {
+    pub(crate) fn notify_all(&self, message: &T) {
         let calls = std::mem::take(&mut self.table.lock().calls);
         for sender in calls.into_values() {
             // The call may have ended in this moment.
-            let _gone = sender.send(message.clone());
+            let _ignored = sender.send(message.clone());
         }
     }
 
     /// The same, and takes no more calls.
     pub(crate) fn close(&self, message: &T) {
         self.table.lock().closed = true;
-        self.tell_all(message);
+        self.notify_all(message);
     }
 }
 
-impl<K: Copy + Ord, T> Table<K, T> {
+impl<K: Copy + Ord, T> RegistryTable<K, T> {
     /// The first key in this range under which a call waits.
-    pub(super) fn find(&self, keys: RangeInclusive<K>) -> Option<K> {
+    pub(super) fn first_key_in(&self, keys: RangeInclusive<K>) -> Option<K> {
         self.calls.range((*keys.start(), 0)..=(*keys.end(), u64::MAX)).next().map(|((key, _), _)| *key)
     }
 
     /// Tells all calls that wait under a key.
-    pub(super) fn tell(&mut self, key: K, message: impl Fn() -> T) {
+    pub(super) fn notify(&mut self, key: K, message: impl Fn() -> T) {
         while let Some((&call, _)) = self.calls.range((key, 0)..=(key, u64::MAX)).next() {
-            let _gone = self.calls.remove(&call).map(|sender| sender.send(message()));
+            let _ignored = self.calls.remove(&call).map(|sender| sender.send(message()));
         }
     }
 }
 
-impl<K: Ord, T> Drop for Registered<K, T> {
+impl<K: Ord, T> Drop for RegisteredCall<K, T> {
     fn drop(&mut self) {
         self.registry.table.lock().calls.remove(&self.key);
     }

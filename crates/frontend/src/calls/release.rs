@@ -4,41 +4,41 @@
 //! the leader went away, or by a client without an answer. Then the first send may be what ended the grant.
 //!
 //! The tables know all grants that were released lately, but of the others only how the last one of each lock ended. So
-//! this node looks other reasons up among the recent events (`watch`). Below [`LEVEL_RELEASES`] it does so for
+//! this node looks other reasons up among the recent events (`watch`). Below [`LEVEL_RELEASED_TOKENS`] it does so for
 //! releases, too.
 
-use leasehold_consensus::{SubmitError, Submitted};
+use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    FencingToken, ForceRelease, HeldLock, LEVEL_RELEASES, LossReason, Operation, Outcome, Release, Released,
-    StateMachine,
+    FencingToken, ForceRelease, HeldLock, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome, Release,
+    ReleaseOutcome, StateMachine,
 };
 
-use super::{CallTime, Calls};
-use crate::auth::Caller;
-use crate::auth::audit::Act;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
+use crate::auth::audit::AuditAction;
 use crate::error::CallError;
 use crate::watch::LossReasons;
 use crate::{convert, validate};
 
 /// The grants that a command is to end.
 #[derive(Debug)]
-pub(super) struct GrantsToEnd {
-    tokens: Tokens,
+pub(super) struct ReleaseTargets {
+    tokens: ReleaseTokens,
     /// Index of the last entry that this node had applied before the command was sent.
-    since: u64,
+    applied_at_submit: u64,
     /// The tables remember all releases since then.
-    remembered: bool,
+    tracks_releases: bool,
 }
 
 /// Most commands end one grant, which then costs no allocation.
 #[derive(Debug)]
-enum Tokens {
+enum ReleaseTokens {
     One(FencingToken),
     Many(Box<[FencingToken]>),
 }
 
-impl Tokens {
+impl ReleaseTokens {
     fn as_slice(&self) -> &[FencingToken] {
         match self {
             Self::One(token) => std::slice::from_ref(token),
@@ -47,28 +47,28 @@ impl Tokens {
     }
 }
 
-impl GrantsToEnd {
+impl ReleaseTargets {
     pub(super) fn new(locks: &[HeldLock], state: &StateMachine) -> Self {
         let tokens = match locks {
-            [lock] => Tokens::One(lock.token),
-            locks => Tokens::Many(locks.iter().map(|lock| lock.token).collect()),
+            [lock] => ReleaseTokens::One(lock.token),
+            locks => ReleaseTokens::Many(locks.iter().map(|lock| lock.token).collect()),
         };
-        let remembered = state.level() >= LEVEL_RELEASES;
-        Self { tokens, since: state.applied().map_or(0, |entry| entry.index), remembered }
+        let tracks_releases = state.level() >= LEVEL_RELEASED_TOKENS;
+        Self { tokens, applied_at_submit: state.applied().map_or(0, |entry| entry.index), tracks_releases }
     }
 
     /// Whether the outcome does not say how one of the grants ended.
-    fn lacks_reason(submitted: &Result<Submitted, SubmitError>) -> bool {
-        let Ok(Submitted::Certain(outcome) | Submitted::Ambiguous(outcome)) = submitted else { return false };
+    fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
+        let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
         match outcome {
-            Outcome::Released(released) => released.iter().any(ended_unexplained),
-            Outcome::ForceReleased(released) => ended_unexplained(released),
+            Outcome::Released(released) => released.iter().any(ended_without_reason),
+            Outcome::ForceReleased(released) => ended_without_reason(released),
             _ => false,
         }
     }
 }
 
-fn ended_unexplained(lock: &Released) -> bool {
+fn ended_without_reason(lock: &ReleaseOutcome) -> bool {
     !lock.released && !lock.still_held && lock.reason.is_none()
 }
 
@@ -76,134 +76,140 @@ fn ended_unexplained(lock: &Released) -> bool {
 #[derive(Debug)]
 pub(crate) struct PendingRelease {
     /// Whether the request had a list of locks.
-    listed: bool,
-    grants: GrantsToEnd,
+    has_lock_list: bool,
+    grants: ReleaseTargets,
 }
 
 impl PendingRelease {
-    /// Whether the answer needs [`Calls::explain_release`].
-    pub(crate) fn lacks_reason(submitted: &Result<Submitted, SubmitError>) -> bool {
-        GrantsToEnd::lacks_reason(submitted)
+    /// Whether the answer needs [`Calls::release_response_with_reasons`].
+    pub(crate) fn lacks_reason(submitted: &Result<SubmitOutcome, SubmitError>) -> bool {
+        ReleaseTargets::lacks_reason(submitted)
     }
 
     /// The answer to the caller.
-    pub(crate) fn answer(self, submitted: Result<Submitted, SubmitError>) -> Result<v1::ReleaseResponse, CallError> {
+    pub(crate) fn into_response(
+        self,
+        submitted: Result<SubmitOutcome, SubmitError>,
+    ) -> Result<v1::ReleaseResponse, CallError> {
         match resolve_release(submitted?)? {
             Outcome::Released(released) if released.len() == self.grants.tokens.as_slice().len() => {
-                Ok(convert::released(&released, self.listed))
+                Ok(convert::released(&released, self.has_lock_list))
             }
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Err(CallError::ForeignOutcome { command: "Release" }),
+            Outcome::Refused(rejection) => Err(rejection.into()),
+            _ => Err(CallError::UnexpectedOutcome { command: "Release" }),
         }
     }
 }
 
 /// Determines what an earlier attempt of a release did, from the reasons for which its grants ended.
-pub(super) fn resolve_release(submitted: Submitted) -> Result<Outcome, SubmitError> {
+pub(super) fn resolve_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
     match submitted {
-        Submitted::Ambiguous(Outcome::Released(mut locks)) => {
+        SubmitOutcome::Ambiguous(Outcome::Released(mut locks)) => {
             // If one is still held, no attempt released anything.
             if !locks.iter().any(|lock| lock.still_held) {
-                locks.iter_mut().for_each(|lock| credit_first_send(lock, LossReason::Released));
+                locks.iter_mut().for_each(|lock| attribute_to_first_attempt(lock, LossReason::Released));
             }
             Ok(Outcome::Released(locks))
         }
-        Submitted::Ambiguous(Outcome::ForceReleased(mut lock)) => {
-            credit_first_send(&mut lock, LossReason::Forced);
+        SubmitOutcome::Ambiguous(Outcome::ForceReleased(mut lock)) => {
+            attribute_to_first_attempt(&mut lock, LossReason::Forced);
             Ok(Outcome::ForceReleased(lock))
         }
-        submitted => submitted.certain(),
+        submitted => submitted.into_certain(),
     }
 }
 
 /// Of a command that was sent twice: a grant that the second send finds ended for `reason` was ended by the first.
-fn credit_first_send(lock: &mut Released, reason: LossReason) {
+fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
     if !lock.released && lock.reason == Some(reason) {
         (lock.released, lock.reason) = (true, None);
     }
 }
 
-impl Calls {
+impl CallHandler {
     /// Checks a request to release locks.
-    pub(crate) fn check_release(
+    pub(crate) fn validate_release(
         &self,
         mut message: v1::ReleaseRequest,
     ) -> Result<(Release, PendingRelease), CallError> {
         self.check_health()?;
-        let listed = !message.locks.is_empty();
+        let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::releases(&message)?;
-        let grants = GrantsToEnd::new(&locks, &self.node.state());
+        let grants = ReleaseTargets::new(&locks, &self.node.state());
         // For one lock it makes no difference.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
-        Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { listed, grants }))
+        Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, grants }))
     }
 
     /// Adds the reasons that an outcome lacks, by the recent events of this node.
-    pub(super) async fn explain(
+    pub(super) async fn fill_loss_reasons(
         &self,
-        grants: &GrantsToEnd,
-        submitted: Result<Submitted, SubmitError>,
-        time: CallTime,
-    ) -> Result<Submitted, SubmitError> {
-        if !GrantsToEnd::lacks_reason(&submitted) {
+        grants: &ReleaseTargets,
+        submitted: Result<SubmitOutcome, SubmitError>,
+        time: CallTiming,
+    ) -> Result<SubmitOutcome, SubmitError> {
+        if !ReleaseTargets::lacks_reason(&submitted) {
             return submitted;
         }
         let mut submitted = submitted?;
         // This node may not have applied yet what the leader has.
-        let applied = self.barrier(time).await.is_ok();
-        let LossReasons { reasons, after } = self.hub.loss_reasons(grants.tokens.as_slice()).await;
+        let is_caught_up = self.read_barrier(time).await.is_ok();
+        let LossReasons { reasons, complete_after } = self.hub.loss_reasons(grants.tokens.as_slice()).await;
         let outcome = match &mut submitted {
-            Submitted::Certain(outcome) => outcome,
+            SubmitOutcome::Certain(outcome) => outcome,
             // The state would remember a release by the earlier attempt.
-            Submitted::Ambiguous(outcome @ Outcome::Released(_)) if grants.remembered => outcome,
+            SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if grants.tracks_releases => outcome,
             // The events cover everything since the first attempt.
-            Submitted::Ambiguous(outcome) if applied && after.index <= grants.since => outcome,
-            Submitted::Ambiguous(_) => return Err(SubmitError::FateUnknown),
+            SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= grants.applied_at_submit => {
+                outcome
+            }
+            SubmitOutcome::Ambiguous(_) => return Err(SubmitError::OutcomeUnknown),
         };
         let released = match outcome {
             Outcome::Released(released) => released.as_mut_slice(),
             Outcome::ForceReleased(released) => std::slice::from_mut(released),
             _ => &mut [],
         };
-        for (lock, reason) in released.iter_mut().zip(reasons).filter(|(lock, _)| ended_unexplained(lock)) {
+        for (lock, reason) in released.iter_mut().zip(reasons).filter(|(lock, _)| ended_without_reason(lock)) {
             lock.reason = reason;
         }
         Ok(submitted)
     }
 
     /// Answers a release of a stream whose outcome lacks a reason.
-    pub(crate) async fn explain_release(
+    pub(crate) async fn release_response_with_reasons(
         &self,
         release: PendingRelease,
-        submitted: Result<Submitted, SubmitError>,
+        submitted: Result<SubmitOutcome, SubmitError>,
     ) -> Result<v1::ReleaseResponse, CallError> {
-        let submitted = self.explain(&release.grants, submitted, CallTime::begin(None, &self.options)).await;
-        release.answer(submitted)
+        let submitted =
+            self.fill_loss_reasons(&release.grants, submitted, CallTiming::start(None, &self.options)).await;
+        release.into_response(submitted)
     }
 
     /// Releases locks by their tokens.
     pub(crate) async fn release(
         &self,
         message: v1::ReleaseRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ReleaseResponse, CallError> {
-        let (release, pending) = self.check_release(message)?;
+        let (release, pending) = self.validate_release(message)?;
         let release = Operation::Release(release);
-        let mut submitted = self.node.submit_for(caller.principal, release, time.deadline()).await;
+        let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
         if PendingRelease::lacks_reason(&submitted) {
-            submitted = Box::pin(self.explain(&pending.grants, submitted, time)).await;
+            submitted = Box::pin(self.fill_loss_reasons(&pending.grants, submitted, time)).await;
         }
-        pending.answer(submitted)
+        pending.into_response(submitted)
     }
 
     /// Ends a grant by force.
     pub(crate) async fn force_release(
         &self,
         message: v1::ForceReleaseRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ForceReleaseResponse, CallError> {
         self.check_health()?;
         let namespace = validate::namespace(message.namespace)?;
@@ -211,27 +217,27 @@ impl Calls {
         validate::lock_name("name", &message.name)?;
         let token = validate::token("token", message.token)?;
         validate::reason(&message.reason, &limits)?;
-        let grants = GrantsToEnd::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
+        let grants = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
-        let act = self.begin_act(caller, Act::ForceRelease(force.clone()));
-        let ended = self.end_by_force(force, &grants, time, caller).await;
-        act.end(&ended, |ended| if ended.released { "done" } else { "not_held" });
+        let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
+        let ended = self.submit_force_release(force, &grants, time, client).await;
+        audit.finish(&ended, |ended| if ended.released { "done" } else { "not_held" });
         ended
     }
 
-    async fn end_by_force(
+    async fn submit_force_release(
         &self,
         force: ForceRelease,
-        grants: &GrantsToEnd,
-        time: CallTime,
-        caller: Caller,
+        grants: &ReleaseTargets,
+        time: CallTiming,
+        client: ClientContext,
     ) -> Result<v1::ForceReleaseResponse, CallError> {
-        let submitted = self.node.submit_for(caller.principal, Operation::ForceRelease(force), time.deadline()).await;
-        let submitted = Box::pin(self.explain(grants, submitted, time)).await?;
+        let submitted = self.node.submit_as(client.principal, Operation::ForceRelease(force), time.deadline()).await;
+        let submitted = Box::pin(self.fill_loss_reasons(grants, submitted, time)).await?;
         match resolve_release(submitted)? {
             Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Err(CallError::ForeignOutcome { command: "ForceRelease" }),
+            Outcome::Refused(rejection) => Err(rejection.into()),
+            _ => Err(CallError::UnexpectedOutcome { command: "ForceRelease" }),
         }
     }
 }

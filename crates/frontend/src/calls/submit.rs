@@ -1,15 +1,15 @@
 //! The part of the node that background tasks need, so that their tests can do without a node.
 
-use leasehold_consensus::{Node, SubmitError, Submitted};
-use leasehold_state_machine::{Operation, Outcome, Principal, Renewed};
+use leasehold_consensus::{Node, SubmitError, SubmitOutcome};
+use leasehold_state_machine::{Operation, Outcome, Principal, RenewOutcome};
 use tokio::time::Instant;
 
 /// Submits operations.
 pub(crate) trait Submit: Clone + Send + Sync + 'static {
-    /// See [`Node::submit_for`]. Without a caller, it is an operation of this node itself, or of an unnamed client.
+    /// See [`Node::submit_as`]. Without a caller, it is an operation of this node itself, or of an unnamed client.
     fn submit(
         &self,
-        caller: Option<Principal>,
+        principal: Option<Principal>,
         operation: Operation,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, SubmitError>> + Send;
@@ -18,18 +18,20 @@ pub(crate) trait Submit: Clone + Send + Sync + 'static {
 impl Submit for Node {
     async fn submit(
         &self,
-        caller: Option<Principal>,
+        principal: Option<Principal>,
         operation: Operation,
         deadline: Instant,
     ) -> Result<Outcome, SubmitError> {
-        match self.submit_for(caller, operation, deadline).await? {
+        match self.submit_as(principal, operation, deadline).await? {
             // A lease that has ended is gone whatever an earlier attempt did. It must not fail the whole batch.
-            Submitted::Ambiguous(Outcome::Renewed(leases))
-                if leases.iter().all(|lease| matches!(lease, Renewed::Alive { .. } | Renewed::Gone { .. })) =>
+            SubmitOutcome::Ambiguous(Outcome::Renewed(leases))
+                if leases
+                    .iter()
+                    .all(|lease| matches!(lease, RenewOutcome::Alive { .. } | RenewOutcome::Gone { .. })) =>
             {
                 Ok(Outcome::Renewed(leases))
             }
-            submitted => submitted.certain(),
+            submitted => submitted.into_certain(),
         }
     }
 }

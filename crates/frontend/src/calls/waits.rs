@@ -7,7 +7,7 @@
 //!
 //! - **A new leader is elected in time.** The call stays registered here, and ends when this node applies its grant or
 //!   its timeout. If the command had no outcome yet, the node resends it to the new leader under the same request id.
-//! - **No leader is known for `leaderless_max` (5 s).** `follow_leader` in `server/mod.rs` ends all waits with
+//! - **No leader is known for `leaderless_max` (5 s).** `monitor_leader` in `server/mod.rs` ends all waits with
 //!   [`WaitEnd::NoLeader`], and the client gets `WAIT_ADRIFT`. The request stays queued until its deadline, so a retry
 //!   with the same request id, on any node, keeps its position.
 //! - **The failed leader served the call.** The connection breaks, and the client retries in the same way.
@@ -18,21 +18,21 @@
 use std::sync::Arc;
 
 use leasehold_state_machine::{
-    Attempt, Ended, Event, EventKind, Granted, LossReason, RequestId, RequestView, StateMachine,
+    Attempt, EndedOutcome, Event, EventKind, GrantOutcome, LossReason, RequestId, RequestView, StateMachine,
 };
 
-use super::registry::{Registered, Registry, Table};
+use super::registry::{CallRegistry, RegisteredCall, RegistryTable};
 use crate::error::CallError;
 
 /// What ended a wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WaitEnd {
     /// The locks are held.
-    Granted(Granted),
+    Granted(GrantOutcome),
     /// The wait's deadline passed.
     Expired,
     /// The request was cancelled, its session ended, or it had been granted and lost since.
-    Ended(Ended),
+    Ended(EndedOutcome),
     /// A later attempt counts now.
     Superseded { by: Attempt },
     /// No leader was known for too long.
@@ -42,45 +42,49 @@ pub(crate) enum WaitEnd {
 }
 
 /// The waiting calls of a node, by request id. A call registers before it submits, so it misses nothing.
-pub(crate) type Waits = Registry<(RequestId, Attempt), WaitEnd>;
-pub(crate) type Wait = Registered<(RequestId, Attempt), WaitEnd>;
+pub(crate) type WaitRegistry = CallRegistry<(RequestId, Attempt), WaitEnd>;
+pub(crate) type RegisteredWait = RegisteredCall<(RequestId, Attempt), WaitEnd>;
 
-impl Table<(RequestId, Attempt), WaitEnd> {
+impl RegistryTable<(RequestId, Attempt), WaitEnd> {
     /// The attempt of the call that waits for a request. There is at most one.
     fn attempt_of(&self, request: RequestId) -> Option<Attempt> {
-        self.find((request, 0)..=(request, Attempt::MAX)).map(|(_, attempt)| attempt)
+        self.first_key_in((request, 0)..=(request, Attempt::MAX)).map(|(_, attempt)| attempt)
     }
 
     /// Takes in what happened to `attempt` of a request. An earlier attempt than the registered one does not matter,
     /// and a later one supersedes it.
-    fn note(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
-        let Some(waiting) = self.attempt_of(request) else { return };
-        if attempt > waiting {
-            self.tell((request, waiting), || WaitEnd::Superseded { by: attempt });
-        } else if attempt == waiting
+    fn record_attempt(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
+        let Some(registered_attempt) = self.attempt_of(request) else { return };
+        if attempt > registered_attempt {
+            self.notify((request, registered_attempt), || WaitEnd::Superseded { by: attempt });
+        } else if attempt == registered_attempt
             && let Some(end) = end()
         {
-            self.tell((request, waiting), || end.clone());
+            self.notify((request, registered_attempt), || end.clone());
         }
     }
 }
 
 /// The end of a wait whose event this node missed, because events were skipped or an answer was lost. An expiry can be
 /// that of the wait or of its session. If it was the session's, the next attempt is told so.
-pub(super) fn ended(ended: Ended) -> WaitEnd {
+pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
     match ended {
-        Ended { reason: LossReason::Expired, token: None } => WaitEnd::Expired,
+        EndedOutcome { reason: LossReason::Expired, token: None } => WaitEnd::Expired,
         other => WaitEnd::Ended(other),
     }
 }
 
-impl Waits {
+impl WaitRegistry {
     /// Registers a call. This ends an earlier call of the same request, unless that has a later attempt (M21).
-    pub(crate) fn register(self: &Arc<Self>, request: RequestId, attempt: Attempt) -> Result<Wait, CallError> {
-        self.add((request, attempt), |table| {
+    pub(crate) fn register(
+        self: &Arc<Self>,
+        request: RequestId,
+        attempt: Attempt,
+    ) -> Result<RegisteredWait, CallError> {
+        self.insert((request, attempt), |table| {
             match table.attempt_of(request) {
                 Some(by) if by > attempt => return Err(CallError::Superseded { by }),
-                Some(earlier) => table.tell((request, earlier), || WaitEnd::Superseded { by: attempt }),
+                Some(earlier) => table.notify((request, earlier), || WaitEnd::Superseded { by: attempt }),
                 None => {}
             }
             Ok(())
@@ -88,18 +92,18 @@ impl Waits {
     }
 
     /// Takes in the events of one entry.
-    pub(crate) fn applied(&self, events: &[Event]) {
-        self.for_each(events, |table, event| match &event.kind {
+    pub(crate) fn on_applied(&self, events: &[Event]) {
+        self.for_each_event(events, |table, event| match &event.kind {
             EventKind::Granted { request, attempt, granted, owner: _ } => {
-                table.note(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
+                table.record_attempt(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
             }
-            EventKind::Queued { request, attempt, .. } => table.note(*request, *attempt, || None),
+            EventKind::Queued { request, attempt, .. } => table.record_attempt(*request, *attempt, || None),
             EventKind::WaitEnded { request, attempt, timed_out: true, .. } => {
-                table.note(*request, *attempt, || Some(WaitEnd::Expired));
+                table.record_attempt(*request, *attempt, || Some(WaitEnd::Expired));
             }
             EventKind::WaitEnded { request, attempt, reason, timed_out: false, .. } => {
-                let ended = Ended { reason: *reason, token: None };
-                table.note(*request, *attempt, || Some(WaitEnd::Ended(ended)));
+                let ended = EndedOutcome { reason: *reason, token: None };
+                table.record_attempt(*request, *attempt, || Some(WaitEnd::Ended(ended)));
             }
             EventKind::Lost { .. }
             | EventKind::Converted { .. }
@@ -117,19 +121,21 @@ impl Waits {
             match state.request(request) {
                 // The acquire is still on its way, or its call will time out.
                 RequestView::Unknown => {}
-                RequestView::Waiting { attempt } => table.note(request, attempt, || None),
+                RequestView::Waiting { attempt } => table.record_attempt(request, attempt, || None),
                 RequestView::Granted { attempt, granted } => {
-                    table.note(request, attempt, || Some(WaitEnd::Granted(granted)));
+                    table.record_attempt(request, attempt, || Some(WaitEnd::Granted(granted)));
                 }
-                RequestView::Ended { attempt, ended: past } => table.note(request, attempt, || Some(ended(past))),
+                RequestView::Ended { attempt, ended: outcome } => {
+                    table.record_attempt(request, attempt, || Some(wait_end_from_outcome(outcome)))
+                }
             }
         }
     }
 }
 
-impl Wait {
+impl RegisteredWait {
     /// What ended the wait.
-    pub(crate) async fn ended(&mut self) -> WaitEnd {
+    pub(crate) async fn wait_for_end(&mut self) -> WaitEnd {
         // The sender leaves the table only after it was used.
         (&mut self.receiver).await.unwrap_or(WaitEnd::Stopping)
     }

@@ -8,101 +8,102 @@ use leasehold_state_machine::{Revision, Role, StateMachine};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
-use super::masks::mask;
-use super::read::revision;
-use super::{CallTime, Calls};
-use crate::auth::Caller;
+use super::read::applied_index;
+use super::redaction::redact_lease_ids;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
 use crate::error::CallError;
-use crate::quota::Share;
+use crate::quota::SharePermit;
 use crate::validate;
-use crate::watch::{EventHub, Filter, Target, Throttle, Watcher};
+use crate::watch::{EventHub, WatchFilter, WatchTarget, WatchThrottle, Watcher};
 
 /// A watch of one caller.
-pub(crate) struct Watch {
+pub(crate) struct AuthorizedWatch {
     watcher: Watcher,
     node: Node,
-    caller: Caller,
-    scope: Scope,
+    client: ClientContext,
+    scope: WatchScope,
     /// Changes with each change of anybody's rights.
-    access: Receiver<u64>,
+    access_version: Receiver<u64>,
     hub: Arc<EventHub>,
-    throttle: Throttle,
+    throttle: WatchThrottle,
     /// The next message waits until then.
     paused_until: Option<Instant>,
-    _share: Share,
+    _share: SharePermit,
 }
 
 /// What the caller must have a right to.
-enum Scope {
+enum WatchScope {
     Namespace(String),
     /// Who knows the id of a session that has ended, or of one that is yet to come, may watch for it.
     Session,
 }
 
-impl Scope {
-    fn of(filter: &Filter, state: &StateMachine) -> Self {
-        let Target::Session(session) = filter.target else { return Self::Namespace(filter.namespace.clone()) };
+impl WatchScope {
+    fn from_filter(filter: &WatchFilter, state: &StateMachine) -> Self {
+        let WatchTarget::Session(session) = filter.target else { return Self::Namespace(filter.namespace.clone()) };
         state.session(session).map_or(Self::Session, |session| Self::Namespace(session.namespace))
     }
 
-    fn check(&self, caller: &Caller, state: &StateMachine) -> Result<(), CallError> {
+    fn authorize(&self, client: &ClientContext, state: &StateMachine) -> Result<(), CallError> {
         match self {
-            Self::Namespace(namespace) => caller.check(state, Role::Read, namespace),
-            Self::Session => caller.check_known(state),
+            Self::Namespace(namespace) => client.check_role(state, Role::Read, namespace),
+            Self::Session => client.check_authenticated(state),
         }
     }
 }
 
-impl Calls {
+impl CallHandler {
     /// Begins a watch. `time` bounds only its beginning.
     pub(crate) async fn watch(
         &self,
         message: v1::WatchRequest,
-        time: CallTime,
-        caller: Caller,
-    ) -> Result<Watch, CallError> {
+        time: CallTiming,
+        client: ClientContext,
+    ) -> Result<AuthorizedWatch, CallError> {
         self.check_health()?;
         let (filter, after) = validate::watch(message)?;
         // Both begin before the first revision is known, so that the watch misses nothing meanwhile.
-        let access = self.hub.access();
+        let access_version = self.hub.access_version();
         let mut watcher = Watcher::register(&self.hub, filter.clone(), self.options.watch_progress)?;
         let after = match after {
             Some(after) => {
-                self.applied_at_least(after, time).await?;
+                self.wait_until_applied(after, time).await?;
                 after
             }
             None => {
-                self.barrier(time).await?;
-                Revision { index: revision(&self.node.state()), ordinal: u32::MAX }
+                self.read_barrier(time).await?;
+                Revision { index: applied_index(&self.node.state()), ordinal: u32::MAX }
             }
         };
-        let mut scope = Scope::of(&filter, &self.node.state());
-        if scope.check(&caller, &self.node.state()).is_err() {
+        let mut scope = WatchScope::from_filter(&filter, &self.node.state());
+        if scope.authorize(&client, &self.node.state()).is_err() {
             // This node may not know yet that the caller was let in.
-            self.barrier(time).await?;
+            self.read_barrier(time).await?;
             let state = self.node.state();
-            scope = Scope::of(&filter, &state);
-            scope.check(&caller, &state)?;
+            scope = WatchScope::from_filter(&filter, &state);
+            scope.authorize(&client, &state)?;
         }
-        let standing = self.standing(caller.principal);
-        let (_share, throttle) = (self.quotas.watches.take(standing)?, self.quotas.events.of(standing));
+        let quota_class = self.quota_class(client.principal);
+        let (_share, throttle) =
+            (self.quotas.watches.try_acquire(quota_class)?, self.quotas.events.throttle_for(quota_class));
         watcher.begin_after(after).await?;
         let (node, hub) = (self.node.clone(), Arc::clone(&self.hub));
-        Ok(Watch { watcher, node, caller, scope, access, hub, throttle, paused_until: None, _share })
+        Ok(AuthorizedWatch { watcher, node, client, scope, access_version, hub, throttle, paused_until: None, _share })
     }
 
     /// Waits until this node has applied the entry of a revision that another node told. Refuses a revision that the
     /// log does not reach: it is from another log, and its number will mean something else in this one.
-    async fn applied_at_least(&self, after: Revision, time: CallTime) -> Result<(), CallError> {
+    async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> Result<(), CallError> {
         if *self.node.applied().borrow() < after.index {
-            self.barrier(time).await?;
+            self.read_barrier(time).await?;
         }
         let applied = *self.node.applied().borrow();
         if applied < after.index { Err(CallError::RevisionAhead { revision: after, applied }) } else { Ok(()) }
     }
 }
 
-impl Watch {
+impl AuthorizedWatch {
     /// The next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
         if let Some(until) = self.paused_until {
@@ -117,22 +118,24 @@ impl Watch {
         let mut message = loop {
             tokio::select! {
                 biased;
-                Ok(()) = self.access.changed() => self.check()?,
+                Ok(()) = self.access_version.changed() => self.reauthorize()?,
                 message = self.watcher.next() => break message?,
             }
         };
         // A change of rights is told before the events that follow it. So none of them is in the message unless this
         // sees the change.
-        if self.access.has_changed().unwrap_or_default() {
-            self.access.mark_unchanged();
-            self.check()?;
+        if self.access_version.has_changed().unwrap_or_default() {
+            self.access_version.mark_unchanged();
+            self.reauthorize()?;
         }
-        mask(&self.node.state(), &self.caller, message.events.iter_mut().map(|event| &mut event.lease));
+        redact_lease_ids(&self.node.state(), &self.client, message.events.iter_mut().map(|event| &mut event.lease));
         self.paused_until = self.throttle.charge(message.events.len());
         Ok(message)
     }
 
-    fn check(&self) -> Result<(), CallError> {
-        self.scope.check(&self.caller, &self.node.state()).inspect_err(|error| self.caller.note(error, "watch"))
+    fn reauthorize(&self) -> Result<(), CallError> {
+        self.scope
+            .authorize(&self.client, &self.node.state())
+            .inspect_err(|error| self.client.audit_if_denied(error, "watch"))
     }
 }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{AccessEntry, LogTime, Role};
 
-use super::count;
+use super::saturating_u32;
 
 pub(crate) fn access_entry(entry: &AccessEntry, now: LogTime) -> v1::AccessEntry {
     let role = match entry.role {
@@ -15,7 +15,7 @@ pub(crate) fn access_entry(entry: &AccessEntry, now: LogTime) -> v1::AccessEntry
         name: entry.name.clone(),
         role: role.into(),
         namespaces: entry.namespaces.clone(),
-        tokens: count(entry.tokens.len()),
+        tokens: saturating_u32(entry.tokens.len()),
         configured: entry.configured,
         age_ms: entry.since.ms_until(now),
     }

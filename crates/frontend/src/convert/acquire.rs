@@ -3,7 +3,8 @@
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Cancelled, Deadlock, DeadlockStep, Ended, Granted, GrantedLock, Held, Released, ValueSet,
+    CancelOutcome, Deadlock, DeadlockStep, EndedOutcome, GrantOutcome, GrantedLock, HeldOutcome, ReleaseOutcome,
+    SetValueOutcome,
 };
 
 use super::lock::holder;
@@ -13,7 +14,7 @@ fn response(result: AcquireResult) -> v1::AcquireResponse {
     v1::AcquireResponse { result: Some(result) }
 }
 
-pub(crate) fn granted(granted: Granted) -> v1::AcquireResponse {
+pub(crate) fn granted(granted: GrantOutcome) -> v1::AcquireResponse {
     response(AcquireResult::Granted(v1::Granted {
         lease: granted.lease.to_string(),
         grants: grants(&granted.grants),
@@ -33,13 +34,13 @@ pub(super) fn grant(lock: GrantedLock) -> v1::Grant {
     v1::Grant { name: lock.name, mode, token: lock.token.0, permits, limit }
 }
 
-pub(crate) fn held(held: Held) -> v1::AcquireResponse {
-    let Held { name, holders, waiters, by_self, delay_left_ms } = held;
+pub(crate) fn held(held: HeldOutcome) -> v1::AcquireResponse {
+    let HeldOutcome { name, holders, waiters, by_self, delay_left_ms } = held;
     let holders = holders.into_iter().map(holder).collect();
     response(AcquireResult::Held(v1::Held { name, holders, waiters, by_self, delay_left_ms }))
 }
 
-pub(crate) fn ended(ended: Ended) -> v1::AcquireResponse {
+pub(crate) fn ended(ended: EndedOutcome) -> v1::AcquireResponse {
     let token = ended.token.map_or(0, |token| token.0);
     response(AcquireResult::Ended(v1::Ended { reason: loss_reason(Some(ended.reason)).into(), token }))
 }
@@ -57,44 +58,44 @@ pub(crate) fn deadlock(deadlock: Deadlock) -> v1::AcquireResponse {
     response(AcquireResult::Deadlock(v1::Deadlock { cycle: cycle.into_iter().map(step).collect(), more }))
 }
 
-pub(crate) fn cancelled(cancelled: Cancelled) -> v1::CancelAcquireResponse {
+pub(crate) fn cancelled(cancelled: CancelOutcome) -> v1::CancelAcquireResponse {
     let mut response = v1::CancelAcquireResponse::default();
     match cancelled {
-        Cancelled::LeftQueue => response.left_queue = true,
-        Cancelled::UndidGrant => response.undid_grant = true,
-        Cancelled::Kept { token, mode } => {
+        CancelOutcome::LeftQueue => response.left_queue = true,
+        CancelOutcome::UndidGrant => response.undid_grant = true,
+        CancelOutcome::Kept { token, mode } => {
             response.kept_token = token.0;
             response.kept_mode = wire_mode(mode).mode;
         }
-        Cancelled::Superseded | Cancelled::NotFound => {}
+        CancelOutcome::Superseded | CancelOutcome::NotFound => {}
     }
     response
 }
 
 /// `listed`: the request had a list of locks, so the answer has one.
-pub(crate) fn released(all: &[Released], listed: bool) -> v1::ReleaseResponse {
-    let gone = all.iter().find(|lock| !lock.released && !lock.still_held);
-    let one = |lock: &Released| v1::ReleasedLock {
+pub(crate) fn released(locks: &[ReleaseOutcome], has_lock_list: bool) -> v1::ReleaseResponse {
+    let first_ended = locks.iter().find(|lock| !lock.released && !lock.still_held);
+    let to_message = |lock: &ReleaseOutcome| v1::ReleasedLock {
         released: lock.released,
         reason: loss_reason(lock.reason).into(),
         still_held: lock.still_held,
     };
     v1::ReleaseResponse {
-        released: all.iter().all(|lock| lock.released),
-        reason: loss_reason(gone.and_then(|lock| lock.reason)).into(),
-        locks: if listed { all.iter().map(one).collect() } else { Vec::new() },
+        released: locks.iter().all(|lock| lock.released),
+        reason: loss_reason(first_ended.and_then(|lock| lock.reason)).into(),
+        locks: if has_lock_list { locks.iter().map(to_message).collect() } else { Vec::new() },
     }
 }
 
-pub(crate) fn force_released(released: Released) -> v1::ForceReleaseResponse {
+pub(crate) fn force_released(released: ReleaseOutcome) -> v1::ForceReleaseResponse {
     v1::ForceReleaseResponse { released: released.released, reason: loss_reason(released.reason).into() }
 }
 
-pub(crate) fn value_set(set: ValueSet) -> v1::SetValueResponse {
+pub(crate) fn value_set(set: SetValueOutcome) -> v1::SetValueResponse {
     match set {
-        ValueSet::Set { version } => v1::SetValueResponse { set: true, version, ..Default::default() },
-        ValueSet::Conflict { version } => v1::SetValueResponse { version, ..Default::default() },
-        ValueSet::NotHeld { reason } => {
+        SetValueOutcome::Set { version } => v1::SetValueResponse { set: true, version, ..Default::default() },
+        SetValueOutcome::Conflict { version } => v1::SetValueResponse { version, ..Default::default() },
+        SetValueOutcome::NotHeld { reason } => {
             v1::SetValueResponse { not_held: true, reason: loss_reason(reason).into(), ..Default::default() }
         }
     }
@@ -107,18 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_of_several_releases_is_that_of_the_first_which_was_gone() {
-        let one = |released, reason, still_held| Released { released, reason, still_held };
-        let kept = [one(false, None, true), one(false, Some(LossReason::Forced), false)];
-        let response = released(&kept, true);
+    fn multi_lock_release_reports_reason_of_first_ended_grant() {
+        let result = |released, reason, still_held| ReleaseOutcome { released, reason, still_held };
+        let results = [result(false, None, true), result(false, Some(LossReason::Forced), false)];
+        let response = released(&results, true);
         assert_eq!((response.released, response.reason()), (false, v1::LossReason::Forced));
         assert!(response.locks[0].still_held && !response.locks[1].still_held);
-        let response = released(&[one(true, None, false)], false);
+        let response = released(&[result(true, None, false)], false);
         assert!(response.released && response.locks.is_empty());
     }
 
     #[test]
-    fn permits_come_with_their_numbers_and_other_modes_without() {
+    fn only_permits_mode_sets_permits_and_limit() {
         let permits = wire_mode(Mode::Permits { permits: 2, limit: 5 });
         assert_eq!(permits, WireMode { mode: v1::Mode::Permits.into(), permits: 2, limit: 5 });
         assert_eq!(wire_mode(Mode::Shared), WireMode { mode: v1::Mode::Shared.into(), permits: 0, limit: 0 });

@@ -1,20 +1,20 @@
 //! The status of the cluster.
 
-use leasehold_consensus::{ClusterStatus, NodeState, RaisedLevel, Role};
+use leasehold_consensus::{ClusterStatus, LevelChange, NodeState, Role};
 use leasehold_proto::v1;
 
 pub(crate) fn cluster_status(status: ClusterStatus) -> v1::StatusResponse {
-    let last = status.nodes.iter().map(|node| node.applied).max().unwrap_or_default();
+    let highest_applied = status.nodes.iter().map(|node| node.applied).max().unwrap_or_default();
     v1::StatusResponse {
         cluster_id: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
         leader: status.leader,
         term: status.term,
         node_id: status.node_id,
-        nodes: status.nodes.into_iter().map(|state| node(state, last)).collect(),
+        nodes: status.nodes.into_iter().map(|state| node_status(state, highest_applied)).collect(),
         log_time_ms: status.log_time.0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         level: status.level,
-        trouble: status.trouble.unwrap_or_default(),
+        trouble: status.problem.unwrap_or_default(),
         failures_tolerated: status.failures_tolerated,
         advice: status.advice.unwrap_or_default(),
         waits: false,
@@ -22,8 +22,8 @@ pub(crate) fn cluster_status(status: ClusterStatus) -> v1::StatusResponse {
 }
 
 /// `last` is the last entry that any node has applied.
-fn node(node: NodeState, last: u64) -> v1::NodeStatus {
-    let catching_up = node.catching_up(last);
+fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
+    let catching_up = node.catch_up_percent(highest_applied);
     let role = match node.role {
         Role::Leader => v1::Role::Leader,
         Role::Follower => v1::Role::Follower,
@@ -42,12 +42,12 @@ fn node(node: NodeState, last: u64) -> v1::NodeStatus {
         peer_address: node.peer_address,
         role: role.into(),
         applied: node.applied,
-        up: node.up,
+        up: node.is_up,
         level_max: node.level_max,
-        agreed_at: agreement.agreed,
-        differs_at: agreement.differs,
+        agreed_at: agreement.agreed_index,
+        differs_at: agreement.mismatch_index,
         version: node.version,
-        member_id: node.member_id,
+        member_id: node.raft_id,
         catching_up,
         encryption: node.encryption,
         secrets: node.secrets,
@@ -57,6 +57,6 @@ fn node(node: NodeState, last: u64) -> v1::NodeStatus {
     }
 }
 
-pub(crate) fn raised(raised: RaisedLevel) -> v1::RaiseLevelResponse {
-    v1::RaiseLevelResponse { level: raised.level, level_before: raised.before }
+pub(crate) fn raise_level_response(raised: LevelChange) -> v1::RaiseLevelResponse {
+    v1::RaiseLevelResponse { level: raised.level, level_before: raised.previous }
 }

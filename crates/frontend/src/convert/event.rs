@@ -8,7 +8,7 @@ use super::{WireMode, loss_reason, revision, wire_mode};
 /// Appends what a watch tells of an event: one message for each lock whose name is `wanted`.
 ///
 /// Events about a session have no name. A lease that is no session shows in the events of its grants.
-pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, out: &mut Vec<v1::WatchEvent>) {
+pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> bool, out: &mut Vec<v1::WatchEvent>) {
     let base = |kind: v1::EventType| v1::WatchEvent {
         revision: Some(revision(event.revision)),
         at_ms: event.at.0,
@@ -19,7 +19,7 @@ pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, ou
     let lease_text = |lease: &Option<LeaseId>| lease.map(|lease| lease.to_string()).unwrap_or_default();
     match &event.kind {
         EventKind::Granted { granted, owner, .. } => {
-            out.extend(granted.grants.iter().filter(|lock| wanted(&lock.name)).map(|lock| v1::WatchEvent {
+            out.extend(granted.grants.iter().filter(|lock| name_filter(&lock.name)).map(|lock| v1::WatchEvent {
                 name: lock.name.clone(),
                 token: lock.token.0,
                 lease: granted.lease.to_string(),
@@ -28,7 +28,7 @@ pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, ou
             }));
         }
         EventKind::Queued { locks, owner, lease, .. } => {
-            out.extend(locks.iter().filter(|lock| wanted(&lock.name)).map(|lock| v1::WatchEvent {
+            out.extend(locks.iter().filter(|lock| name_filter(&lock.name)).map(|lock| v1::WatchEvent {
                 name: lock.name.clone(),
                 lease: lease_text(lease),
                 owner: owner.to_string(),
@@ -36,7 +36,7 @@ pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, ou
             }));
         }
         EventKind::WaitEnded { reason, names, owner, lease, .. } => {
-            out.extend(names.iter().filter(|name| wanted(name)).map(|name| v1::WatchEvent {
+            out.extend(names.iter().filter(|name| name_filter(name)).map(|name| v1::WatchEvent {
                 name: name.clone(),
                 lease: lease_text(lease),
                 owner: owner.to_string(),
@@ -44,16 +44,18 @@ pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, ou
                 ..base(v1::EventType::WaitEnded)
             }));
         }
-        EventKind::Lost { name, token, mode, lease, owner, reason, note } if wanted(name) => out.push(v1::WatchEvent {
-            name: name.clone(),
-            token: token.0,
-            lease: lease.to_string(),
-            owner: owner.to_string(),
-            reason: loss_reason(Some(*reason)).into(),
-            note: note.clone(),
-            ..base(loss_type(*reason)).with_mode(wire_mode(*mode))
-        }),
-        EventKind::Converted { name, replaced, token, mode, lease, owner } if wanted(name) => {
+        EventKind::Lost { name, token, mode, lease, owner, reason, note } if name_filter(name) => {
+            out.push(v1::WatchEvent {
+                name: name.clone(),
+                token: token.0,
+                lease: lease.to_string(),
+                owner: owner.to_string(),
+                reason: loss_reason(Some(*reason)).into(),
+                note: note.clone(),
+                ..base(loss_type(*reason)).with_mode(wire_mode(*mode))
+            })
+        }
+        EventKind::Converted { name, replaced, token, mode, lease, owner } if name_filter(name) => {
             out.push(v1::WatchEvent {
                 name: name.clone(),
                 token: token.0,
@@ -63,7 +65,7 @@ pub(crate) fn push_watch_events(event: &Event, wanted: impl Fn(&str) -> bool, ou
                 ..base(v1::EventType::Converted).with_mode(wire_mode(*mode))
             })
         }
-        EventKind::ValueSet { name, token, lease, version, value } if wanted(name) => out.push(v1::WatchEvent {
+        EventKind::ValueSet { name, token, lease, version, value } if name_filter(name) => out.push(v1::WatchEvent {
             name: name.clone(),
             token: token.0,
             lease: lease.to_string(),

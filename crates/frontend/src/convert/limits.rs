@@ -1,10 +1,10 @@
 //! Limits, with how much of them is used.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{ClusterUse, Limit, LimitRange, LimitUnit};
+use leasehold_state_machine::{ClusterUsage, Limit, LimitRange, LimitUnit};
 
 /// A limit of namespaces. Its caller adds how much is used.
-pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, own: bool) -> v1::LimitInfo {
+pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, is_overridden: bool) -> v1::LimitInfo {
     let LimitRange { lowest, highest, .. } = limit.range();
     let unit = match limit.unit() {
         LimitUnit::Count => v1::LimitUnit::Count,
@@ -18,15 +18,15 @@ pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, own:
         lowest,
         highest,
         default_value,
-        own,
+        own: is_overridden,
         used: None,
         used_by: String::new(),
     }
 }
 
 /// A limit of the whole cluster, which nobody can change.
-pub(crate) fn cluster_limit(limit: ClusterUse) -> v1::LimitInfo {
-    let ClusterUse { limit: name, used, max } = limit;
+pub(crate) fn cluster_limit(limit: ClusterUsage) -> v1::LimitInfo {
+    let ClusterUsage { limit: name, used, max } = limit;
     v1::LimitInfo {
         name: name.to_owned(),
         value: max,

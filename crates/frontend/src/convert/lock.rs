@@ -4,19 +4,19 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{GrantView, HolderView, LockView, TokenView, WaiterView};
 use prost::Message;
 
-use super::{WireMode, count, loss, loss_reason, wire_mode};
+use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
 
 /// The list of a lock's holders ends after so many bytes, and so does that of its waiters. Their numbers count all of
 /// them.
-const LISTED_BYTES_MAX: usize = 512 * 1024;
+const LIST_BYTES_MAX: usize = 512 * 1024;
 
 /// The first of `views`, as many as fit into an answer.
-fn listed<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
+fn convert_truncated<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
     let mut bytes = 0;
     let fits = |message: &M| {
         let before = bytes;
         bytes += message.encoded_len();
-        before < LISTED_BYTES_MAX
+        before < LIST_BYTES_MAX
     };
     views.into_iter().map(convert).take_while(fits).collect()
 }
@@ -43,10 +43,10 @@ pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
     v1::LockInfo {
         namespace: view.namespace,
         name: view.name,
-        holder_count: count(view.holder_count),
-        holders: listed(view.holders, holder),
-        waiters: listed(view.waiters, waiter),
-        waiter_count: count(view.waiter_count),
+        holder_count: saturating_u32(view.holder_count),
+        holders: convert_truncated(view.holders, holder),
+        waiters: convert_truncated(view.waiters, waiter),
+        waiter_count: saturating_u32(view.waiter_count),
         last_lost: last_lost.into(),
         last_lost_token,
         revision,
@@ -56,10 +56,10 @@ pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
 }
 
 /// A lock that a principal holds, `passed_ms` after the view was taken.
-pub(crate) fn principal_lock(view: GrantView, passed_ms: u64) -> v1::PrincipalLock {
+pub(crate) fn principal_lock(view: GrantView, elapsed_ms: u64) -> v1::PrincipalLock {
     let GrantView { namespace, name, holder: mut grant, waiter_count } = view;
-    (grant.held_ms, grant.left_ms) = (grant.held_ms + passed_ms, grant.left_ms.saturating_sub(passed_ms));
-    v1::PrincipalLock { namespace, name, holder: Some(holder(grant)), waiter_count: count(waiter_count) }
+    (grant.held_ms, grant.left_ms) = (grant.held_ms + elapsed_ms, grant.left_ms.saturating_sub(elapsed_ms));
+    v1::PrincipalLock { namespace, name, holder: Some(holder(grant)), waiter_count: saturating_u32(waiter_count) }
 }
 
 pub(super) fn holder(view: HolderView) -> v1::Holder {
@@ -92,20 +92,20 @@ fn waiter(view: WaiterView) -> v1::Waiter {
         lease: view.lease.map(|lease| lease.to_string()).unwrap_or_default(),
         actor: view.actor,
         metadata: view.metadata,
-        converts: view.converts.map_or(0, |token| token.0),
+        converts: view.converted_token.map_or(0, |token| token.0),
         permits,
         limit,
     }
 }
 
-pub(crate) fn token(view: TokenView, revision: u64) -> v1::CheckTokenResponse {
+pub(crate) fn check_token_response(view: TokenView, revision: u64) -> v1::CheckTokenResponse {
     let unknown = v1::CheckTokenResponse { revision, ..Default::default() };
     match view {
         TokenView::Current { mode, left_ms } => {
             v1::CheckTokenResponse { current: true, mode: wire_mode(mode).mode, left_ms, ..unknown }
         }
-        TokenView::Past { loss: lost } => v1::CheckTokenResponse { loss: lost.map(loss), ..unknown },
-        TokenView::Foreign => unknown,
+        TokenView::Ended { loss: lost } => v1::CheckTokenResponse { loss: lost.map(loss), ..unknown },
+        TokenView::Invalid => unknown,
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_with_very_many_holders_still_fits_into_an_answer() {
+    fn holder_list_is_truncated_to_byte_limit() {
         let holder = |token| HolderView {
             token: FencingToken(token),
             owner: "o".repeat(256),
@@ -141,7 +141,7 @@ mod tests {
             last_lost: None,
         };
         let lock = lock(view, 9);
-        assert!(lock.encoded_len() < LISTED_BYTES_MAX + 16 * 1024, "{}", lock.encoded_len());
+        assert!(lock.encoded_len() < LIST_BYTES_MAX + 16 * 1024, "{}", lock.encoded_len());
         assert_eq!((lock.holder_count, lock.holders[0].token), (5_000, 1));
     }
 }

@@ -16,11 +16,11 @@ pub(crate) use self::access::access_entry;
 pub(crate) use self::acquire::{
     cancelled, deadlock, ended, force_released, granted, grants, held, released, value_set, wait_ended,
 };
-pub(crate) use self::cluster::{cluster_status, raised};
+pub(crate) use self::cluster::{cluster_status, raise_level_response};
 pub(crate) use self::event::push_watch_events;
 pub(crate) use self::history::history_entry;
 pub(crate) use self::limits::{cluster_limit, namespace_limit};
-pub(crate) use self::lock::{free_lock, lock, principal_lock, token};
+pub(crate) use self::lock::{check_token_response, free_lock, lock, principal_lock};
 pub(crate) use self::session::session;
 
 /// A mode as messages have it. Only [`Mode::Permits`] has permits and a limit.
@@ -62,6 +62,6 @@ pub(crate) fn revision(revision: Revision) -> v1::Revision {
 }
 
 /// Counts have 32 bits on the wire. No table has nearly as many rows.
-fn count(length: usize) -> u32 {
+fn saturating_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{SessionGrantView, SessionView};
 
-use super::{WireMode, count, wire_mode};
+use super::{WireMode, saturating_u32, wire_mode};
 
 pub(crate) fn session(view: SessionView) -> v1::SessionInfo {
     v1::SessionInfo {
@@ -14,9 +14,9 @@ pub(crate) fn session(view: SessionView) -> v1::SessionInfo {
         ttl_ms: view.ttl_ms,
         left_ms: view.left_ms,
         open_ms: view.open_ms,
-        grant_count: count(view.grant_count),
+        grant_count: saturating_u32(view.grant_count),
         grants: view.grants.into_iter().map(grant).collect(),
-        wait_count: count(view.waits),
+        wait_count: saturating_u32(view.waits),
         forced: view.forced,
     }
 }

@@ -40,8 +40,8 @@ struct Unlock {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Int32(i32);
 
-pub(super) fn try_lock(store_name: String, body: &[u8]) -> Result<dapr::TryLockRequest, DaprError> {
-    let TryLock { resource_id, lock_owner, expiry_in_seconds, .. } = read(body)?;
+pub(super) fn parse_try_lock(store_name: String, body: &[u8]) -> Result<dapr::TryLockRequest, DaprError> {
+    let TryLock { resource_id, lock_owner, expiry_in_seconds, .. } = parse_object(body)?;
     Ok(dapr::TryLockRequest {
         store_name,
         resource_id: resource_id.unwrap_or_default(),
@@ -50,8 +50,8 @@ pub(super) fn try_lock(store_name: String, body: &[u8]) -> Result<dapr::TryLockR
     })
 }
 
-pub(super) fn unlock(store_name: String, body: &[u8]) -> Result<dapr::UnlockRequest, DaprError> {
-    let Unlock { resource_id, lock_owner, .. } = read(body)?;
+pub(super) fn parse_unlock(store_name: String, body: &[u8]) -> Result<dapr::UnlockRequest, DaprError> {
+    let Unlock { resource_id, lock_owner, .. } = parse_object(body)?;
     Ok(dapr::UnlockRequest {
         store_name,
         resource_id: resource_id.unwrap_or_default(),
@@ -60,7 +60,7 @@ pub(super) fn unlock(store_name: String, body: &[u8]) -> Result<dapr::UnlockRequ
 }
 
 /// Reads an object. No body at all is a message of defaults.
-fn read<'de, T: Default + Deserialize<'de>>(body: &'de [u8]) -> Result<T, DaprError> {
+fn parse_object<'de, T: Default + Deserialize<'de>>(body: &'de [u8]) -> Result<T, DaprError> {
     match body.iter().find(|byte| !byte.is_ascii_whitespace()) {
         None if body.is_empty() => return Ok(T::default()),
         Some(b'{') => {}
@@ -103,16 +103,16 @@ impl Visitor<'_> for Int32Visitor {
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Int32, E> {
-        let bad = || E::invalid_value(de::Unexpected::Str(value), &self);
+        let invalid = || E::invalid_value(de::Unexpected::Str(value), &self);
         // Only what JSON reads as a number, without blanks around it.
         if value.bytes().any(|byte| byte.is_ascii_whitespace()) {
-            return Err(bad());
+            return Err(invalid());
         }
-        let number: serde_json::Number = serde_json::from_str(value).map_err(|_| bad())?;
+        let number: serde_json::Number = serde_json::from_str(value).map_err(|_| invalid())?;
         match (number.as_i64(), number.as_f64()) {
-            (Some(whole), _) => self.visit_i64(whole),
+            (Some(integer), _) => self.visit_i64(integer),
             (None, Some(float)) => self.visit_f64(float),
-            (None, None) => Err(bad()),
+            (None, None) => Err(invalid()),
         }
     }
 
@@ -125,40 +125,44 @@ impl Visitor<'_> for Int32Visitor {
 mod tests {
     use super::*;
 
-    fn expiry(value: &str) -> Option<i32> {
+    fn parse_expiry(value: &str) -> Option<i32> {
         let body = format!(r#"{{"resourceId":"r","lockOwner":"o","expiryInSeconds":{value}}}"#);
-        let message = try_lock("store".into(), body.as_bytes()).ok()?;
+        let message = parse_try_lock("store".into(), body.as_bytes()).ok()?;
         assert_eq!((message.resource_id.as_str(), message.lock_owner.as_str()), ("r", "o"));
         Some(message.expiry_in_seconds)
     }
 
     #[test]
-    fn numbers_come_in_every_form_that_protobuf_allows() {
+    fn int32_accepts_all_protobuf_json_forms() {
         for fifteen in ["15", "\"15\"", "15.0", "1.5e1", "\"1.5e1\"", " 15 "] {
-            assert_eq!(expiry(fifteen), Some(15), "{fifteen}");
+            assert_eq!(parse_expiry(fifteen), Some(15), "{fifteen}");
         }
-        assert_eq!((expiry("null"), expiry("-1"), expiry("2147483647")), (Some(0), Some(-1), Some(i32::MAX)));
-        for bad in ["1.5", "\"\"", "\" 15\"", "\"x\"", "2147483648", "1e10", "\"2147483648\"", "true", "[15]", "{}"] {
-            assert_eq!(expiry(bad), None, "{bad}");
+        assert_eq!(
+            (parse_expiry("null"), parse_expiry("-1"), parse_expiry("2147483647")),
+            (Some(0), Some(-1), Some(i32::MAX))
+        );
+        for invalid in ["1.5", "\"\"", "\" 15\"", "\"x\"", "2147483648", "1e10", "\"2147483648\"", "true", "[15]", "{}"]
+        {
+            assert_eq!(parse_expiry(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn both_spellings_are_taken_and_what_is_unknown_is_not_looked_at() {
+    fn accepts_snake_and_camel_case_and_ignores_unknown_fields() {
         let body =
             br#"{"resource_id":"r","lock_owner":"o","expiry_in_seconds":3,"more":{"a":[1,null]},"storeName":"x"}"#;
-        let message = try_lock("store".into(), body).unwrap();
+        let message = parse_try_lock("store".into(), body).unwrap();
         assert_eq!((message.store_name.as_str(), message.resource_id.as_str()), ("store", "r"));
         assert_eq!((message.lock_owner.as_str(), message.expiry_in_seconds), ("o", 3));
-        let empty = unlock("store".into(), b"").unwrap();
+        let empty = parse_unlock("store".into(), b"").unwrap();
         assert_eq!((empty.resource_id.as_str(), empty.lock_owner.as_str()), ("", ""));
-        let null = unlock("store".into(), br#"{"resourceId":null,"lockOwner":"o"}"#).unwrap();
+        let null = parse_unlock("store".into(), br#"{"resourceId":null,"lockOwner":"o"}"#).unwrap();
         assert_eq!((null.resource_id.as_str(), null.lock_owner.as_str()), ("", "o"));
     }
 
     #[test]
-    fn what_is_no_message_is_malformed() {
-        for bad in [
+    fn invalid_body_returns_malformed_error() {
+        for invalid in [
             "{",
             "null",
             "[]",
@@ -170,9 +174,9 @@ mod tests {
             r#"{"resourceId":"a","resource_id":"b"}"#,
             "{\"resourceId\":\"\u{1}\"}",
         ] {
-            let refused = unlock("store".into(), bad.as_bytes()).unwrap_err();
-            assert!(matches!(refused, DaprError::Malformed(_)), "{bad}: {refused}");
+            let error = parse_unlock("store".into(), invalid.as_bytes()).unwrap_err();
+            assert!(matches!(error, DaprError::Malformed(_)), "{invalid}: {error}");
         }
-        assert!(unlock("store".into(), b"{\"resourceId\":\"\xff\"}").is_err(), "not UTF-8");
+        assert!(parse_unlock("store".into(), b"{\"resourceId\":\"\xff\"}").is_err(), "not UTF-8");
     }
 }

@@ -4,10 +4,10 @@ use axum::http::StatusCode;
 use tonic::{Code, Status};
 
 use crate::error::{CallError, status};
-use crate::options::{AppIdFrom, SEPARATOR};
+use crate::options::{AppIdSource, SEPARATOR};
 
 /// A message repeats at most so many characters of a caller's text.
-const SHOWN_MAX: usize = 64;
+const DISPLAYED_CHARS_MAX: usize = 64;
 
 /// Why a call failed. The variants are in the order of Dapr's checks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,59 +26,61 @@ pub(crate) enum DaprError {
     #[error("lock store {store} not found")]
     StoreNotFound { store: String },
     #[error("TryLock failed: {}", .0.message())]
-    TryLock(Failure),
+    TryLock(LockFailure),
     #[error("Unlock failed: {}", .0.message())]
-    Unlock(Failure),
+    Unlock(LockFailure),
 }
 
 /// Why a `TryLock` or an `Unlock` failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum LockFailure {
     /// The resource contains [`SEPARATOR`].
-    Separator,
+    ContainsSeparator,
     /// The store needs an app-id, and the call has none.
-    NoAppId { from: AppIdFrom },
+    MissingAppId { from: AppIdSource },
     /// The app-id is not valid.
-    BadAppId { from: AppIdFrom, problem: String },
+    InvalidAppId { from: AppIdSource, problem: String },
     /// A field is beyond a limit.
-    Field { field: &'static str, problem: String },
+    InvalidField { field: &'static str, problem: String },
     /// The lock service failed.
     Call(CallError),
 }
 
 /// A caller's text, as a message repeats it.
-pub(super) fn shown(text: &str) -> String {
-    if text.chars().nth(SHOWN_MAX).is_none() {
+pub(super) fn quote_truncated(text: &str) -> String {
+    if text.chars().nth(DISPLAYED_CHARS_MAX).is_none() {
         return format!("{text:?}");
     }
-    format!("{:?}…", text.chars().take(SHOWN_MAX).collect::<String>())
+    format!("{:?}…", text.chars().take(DISPLAYED_CHARS_MAX).collect::<String>())
 }
 
-impl Failure {
+impl LockFailure {
     fn message(&self) -> String {
         match self {
-            Self::Separator => {
+            Self::ContainsSeparator => {
                 format!("resource_id must not contain '{SEPARATOR}', which separates the parts of a lock name")
             }
-            Self::NoAppId { from } => {
-                let remedy = match from {
-                    AppIdFrom::Header => "send the dapr-app-id header, or set a default in dapr.stores.app-id",
-                    AppIdFrom::Token => "set dapr.tokens.app-id for the token, or a default in dapr.stores.app-id",
-                    AppIdFrom::Listener => "set dapr.listeners.app-id for the port, or a default in dapr.stores.app-id",
-                    AppIdFrom::Fixed => "set dapr.stores.app-id",
+            Self::MissingAppId { from } => {
+                let hint = match from {
+                    AppIdSource::Header => "send the dapr-app-id header, or set a default in dapr.stores.app-id",
+                    AppIdSource::Token => "set dapr.tokens.app-id for the token, or a default in dapr.stores.app-id",
+                    AppIdSource::Listener => {
+                        "set dapr.listeners.app-id for the port, or a default in dapr.stores.app-id"
+                    }
+                    AppIdSource::Fixed => "set dapr.stores.app-id",
                 };
-                format!("this call has no app-id, which the store needs to isolate applications: {remedy}")
+                format!("this call has no app-id, which the store needs to isolate applications: {hint}")
             }
-            Self::BadAppId { from, problem } => format!("the app-id from the {from} {problem}"),
-            Self::Field { field, problem } => format!("{field} {problem}"),
-            Self::Call(CallError::Invalid { field, problem }) => format!("{} {problem}", daprs_name(field)),
+            Self::InvalidAppId { from, problem } => format!("the app-id from the {from} {problem}"),
+            Self::InvalidField { field, problem } => format!("{field} {problem}"),
+            Self::Call(CallError::Invalid { field, problem }) => format!("{} {problem}", dapr_field_name(field)),
             Self::Call(error) => status::message(error),
         }
     }
 }
 
 /// What Dapr calls a field of an `AcquireRequest`.
-fn daprs_name(field: &str) -> &str {
+fn dapr_field_name(field: &str) -> &str {
     match field {
         "locks[0].name" | "name" => "resource_id (including the store's prefix)",
         "owner" => "lock_owner",
@@ -89,7 +91,7 @@ fn daprs_name(field: &str) -> &str {
 
 impl DaprError {
     /// `errorCode` in the JSON.
-    pub(crate) fn code(&self) -> &'static str {
+    pub(crate) fn error_code(&self) -> &'static str {
         match self {
             Self::Malformed(_)
             | Self::ExpiryNotPositive { .. }
@@ -103,15 +105,15 @@ impl DaprError {
     }
 
     /// The error of the lock service that is behind it.
-    pub(super) fn failed_call(&self) -> Option<&CallError> {
+    pub(super) fn call_error(&self) -> Option<&CallError> {
         match self {
-            Self::TryLock(Failure::Call(error)) | Self::Unlock(Failure::Call(error)) => Some(error),
+            Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => Some(error),
             _ => None,
         }
     }
 
-    pub(crate) fn http(&self) -> StatusCode {
-        match self.grpc() {
+    pub(crate) fn http_status(&self) -> StatusCode {
+        match self.grpc_code() {
             Code::InvalidArgument => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
@@ -119,7 +121,7 @@ impl DaprError {
         }
     }
 
-    fn grpc(&self) -> Code {
+    fn grpc_code(&self) -> Code {
         match self {
             Self::Malformed(_)
             | Self::ExpiryNotPositive { .. }
@@ -128,22 +130,22 @@ impl DaprError {
             | Self::StoreNotFound { .. } => Code::InvalidArgument,
             Self::NotConfigured => Code::FailedPrecondition,
             Self::TryLock(_) | Self::Unlock(_) => {
-                let denied = self.failed_call().filter(|error| error.denied().is_some());
+                let denied = self.call_error().filter(|error| error.denial_reason().is_some());
                 denied.map_or(Code::Internal, status::code)
             }
         }
     }
 
-    pub(crate) fn status(&self) -> Status {
-        Status::new(self.grpc(), self.to_string())
+    pub(crate) fn to_grpc_status(&self) -> Status {
+        Status::new(self.grpc_code(), self.to_string())
     }
 
     /// The reason, for a counter.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::TryLock(Failure::Call(error)) | Self::Unlock(Failure::Call(error)) => status::reason(error),
+            Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => status::reason(error),
             Self::TryLock(_) | Self::Unlock(_) => "INVALID_FIELD",
-            other => other.code(),
+            other => other.error_code(),
         }
     }
 }

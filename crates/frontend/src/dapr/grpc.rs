@@ -8,94 +8,102 @@ use leasehold_proto::dapr::unlock_response::Status as Unlock;
 use leasehold_state_machine::Principal;
 use tonic::{Request, Response, Status};
 
-use super::Locks;
-use super::caller::{APP_ID_HEADER, Caller, UNAUTHENTICATED};
-use super::counted_call::CountedCall;
+use super::DaprLocks;
+use super::client::{APP_ID_HEADER, DaprClient, UNAUTHENTICATED_MESSAGE};
 use super::error::DaprError;
-use super::locks::Authenticated;
+use super::locks::DaprIdentity;
+use super::tracked_call::TrackedCall;
 use crate::accept::call_limits::{self, REQUEST_BYTES_MAX};
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
-use crate::calls::{CallTime, Unlocked};
-use crate::metrics::Door;
+use crate::calls::{CallTiming, UnlockOutcome};
+use crate::metrics::Api;
 
-pub(crate) struct Service {
-    locks: Arc<Locks>,
-    listener_app: Option<Arc<str>>,
+pub(crate) struct DaprGrpcService {
+    locks: Arc<DaprLocks>,
+    listener_app_id: Option<Arc<str>>,
 }
 
-/// The service on one port. `listener_app`: the application that connects there, if the port has one.
-pub(crate) fn grpc_service(locks: Arc<Locks>, listener_app: Option<Arc<str>>) -> DaprServer<Service> {
-    DaprServer::new(Service { locks, listener_app }).max_decoding_message_size(REQUEST_BYTES_MAX)
+/// The service on one port. `listener_app_id`: the application that connects there, if the port has one.
+pub(crate) fn grpc_service(locks: Arc<DaprLocks>, listener_app_id: Option<Arc<str>>) -> DaprServer<DaprGrpcService> {
+    DaprServer::new(DaprGrpcService { locks, listener_app_id }).max_decoding_message_size(REQUEST_BYTES_MAX)
 }
 
-impl Service {
-    async fn begin<T>(&self, request: &Request<T>, call: &'static str) -> Result<(CountedCall, CallTime), Status> {
+impl DaprGrpcService {
+    async fn begin_call<T>(
+        &self,
+        request: &Request<T>,
+        call: &'static str,
+    ) -> Result<(TrackedCall, CallTiming), Status> {
         let metadata = request.metadata();
-        let time = CallTime::of_unary(metadata, self.locks.calls().options());
+        let time = CallTiming::from_metadata(metadata, self.locks.calls().options());
         let bytes = |name| metadata.get(name).map(|value| value.as_encoded_bytes());
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
-        let mut allowed = self.locks.authenticate(token, time).await;
-        if call_limits::proves_secret(request) {
-            allowed.get_or_insert_default().principal = Some(Principal::Secret);
+        let mut authenticated = self.locks.authenticate(token, time).await;
+        if call_limits::has_proven_secret(request) {
+            authenticated.get_or_insert_default().principal = Some(Principal::Secret);
         }
-        let is_allowed = allowed.is_some();
-        let Authenticated { principal, app } = allowed.unwrap_or_default();
-        let caller = Caller {
-            who: auth::Caller { door: Door::DaprGrpc, address: call_limits::address(request), principal },
-            token_app: app,
-            listener_app: self.listener_app.clone(),
-            header_app: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
+        let is_authenticated = authenticated.is_some();
+        let DaprIdentity { principal, app } = authenticated.unwrap_or_default();
+        let client = DaprClient {
+            identity: auth::ClientContext {
+                api: Api::DaprGrpc,
+                address: call_limits::remote_address(request),
+                principal,
+            },
+            token_app_id: app,
+            listener_app_id: self.listener_app_id.clone(),
+            header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
         };
-        let counted = CountedCall::begin(caller, call);
-        if !is_allowed {
-            counted.deny(token.is_some());
-            return Err(Status::unauthenticated(UNAUTHENTICATED));
+        let tracked = TrackedCall::begin(client, call);
+        if !is_authenticated {
+            tracked.deny(token.is_some());
+            return Err(Status::unauthenticated(UNAUTHENTICATED_MESSAGE));
         }
-        Ok((counted, time))
+        Ok((tracked, time))
     }
 }
 
-fn fail<T>(counted: CountedCall, error: &DaprError) -> Result<Response<T>, Status> {
-    counted.fail(error);
-    Err(error.status())
+fn fail<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>, Status> {
+    tracked.fail(error);
+    Err(error.to_grpc_status())
 }
 
 /// The result of an unlock, as Dapr numbers it.
-pub(super) fn unlock_status(unlocked: Unlocked) -> Unlock {
+pub(super) fn unlock_status(unlocked: UnlockOutcome) -> Unlock {
     match unlocked {
-        Unlocked::Released => Unlock::Success,
-        Unlocked::NotHeld => Unlock::LockDoesNotExist,
-        Unlocked::HeldByOther => Unlock::LockBelongsToOthers,
+        UnlockOutcome::Released => Unlock::Success,
+        UnlockOutcome::NotHeld => Unlock::LockDoesNotExist,
+        UnlockOutcome::HeldByOther => Unlock::LockBelongsToOthers,
     }
 }
 
 /// The result of an unlock, for a counter.
-pub(super) fn unlock_result(unlocked: Unlocked) -> &'static str {
+pub(super) fn unlock_result_label(unlocked: UnlockOutcome) -> &'static str {
     match unlocked {
-        Unlocked::Released => "ok",
-        Unlocked::NotHeld => "not_held",
-        Unlocked::HeldByOther => "held_by_other",
+        UnlockOutcome::Released => "ok",
+        UnlockOutcome::NotHeld => "not_held",
+        UnlockOutcome::HeldByOther => "held_by_other",
     }
 }
 
 /// The result of a try, for a counter.
-pub(super) fn try_result(success: bool) -> &'static str {
+pub(super) fn try_lock_result_label(success: bool) -> &'static str {
     if success { "ok" } else { "held" }
 }
 
 #[tonic::async_trait]
-impl Dapr for Service {
+impl Dapr for DaprGrpcService {
     async fn try_lock_alpha1(
         &self,
         request: Request<dapr::TryLockRequest>,
     ) -> Result<Response<dapr::TryLockResponse>, Status> {
-        let (counted, time) = self.begin(&request, "try_lock").await?;
-        match self.locks.try_lock(counted.caller(), request.into_inner(), time).await {
-            Ok(answer) => {
-                counted.end(try_result(answer.success()));
-                Ok(Response::new(dapr::TryLockResponse { success: answer.hand_out() }))
+        let (tracked, time) = self.begin_call(&request, "try_lock").await?;
+        match self.locks.try_lock(tracked.client(), request.into_inner(), time).await {
+            Ok(outcome) => {
+                tracked.end(try_lock_result_label(outcome.success()));
+                Ok(Response::new(dapr::TryLockResponse { success: outcome.deliver() }))
             }
-            Err(error) => fail(counted, &error),
+            Err(error) => fail(tracked, &error),
         }
     }
 
@@ -103,13 +111,13 @@ impl Dapr for Service {
         &self,
         request: Request<dapr::UnlockRequest>,
     ) -> Result<Response<dapr::UnlockResponse>, Status> {
-        let (counted, time) = self.begin(&request, "unlock").await?;
-        match self.locks.unlock(counted.caller(), request.into_inner(), time).await {
+        let (tracked, time) = self.begin_call(&request, "unlock").await?;
+        match self.locks.unlock(tracked.client(), request.into_inner(), time).await {
             Ok(unlocked) => {
-                counted.end(unlock_result(unlocked));
+                tracked.end(unlock_result_label(unlocked));
                 Ok(Response::new(dapr::UnlockResponse { status: unlock_status(unlocked).into() }))
             }
-            Err(error) => fail(counted, &error),
+            Err(error) => fail(tracked, &error),
         }
     }
 
@@ -117,9 +125,9 @@ impl Dapr for Service {
         &self,
         request: Request<dapr::GetMetadataRequest>,
     ) -> Result<Response<dapr::GetMetadataResponse>, Status> {
-        let (counted, _) = self.begin(&request, "get_metadata").await?;
-        let metadata = self.locks.metadata(counted.caller());
-        counted.end("ok");
+        let (tracked, _) = self.begin_call(&request, "get_metadata").await?;
+        let metadata = self.locks.metadata(tracked.client());
+        tracked.end("ok");
         Ok(Response::new(metadata))
     }
 }

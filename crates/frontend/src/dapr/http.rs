@@ -20,50 +20,50 @@ use leasehold_consensus::Readiness;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
-use super::caller::{APP_ID_HEADER, Caller, UNAUTHENTICATED};
-use super::counted_call::CountedCall;
+use super::client::{APP_ID_HEADER, DaprClient, UNAUTHENTICATED_MESSAGE};
 use super::error::DaprError;
-use super::grpc::{try_result, unlock_result, unlock_status};
-use super::locks::Authenticated;
-use super::{Locks, body};
+use super::grpc::{try_lock_result_label, unlock_result_label, unlock_status};
+use super::locks::DaprIdentity;
+use super::tracked_call::TrackedCall;
+use super::{DaprLocks, body};
 use crate::accept::connections::Peer;
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
-use crate::calls::{CallTime, NodeHealth};
-use crate::metrics::Door;
+use crate::calls::{CallTiming, NodeHealth};
+use crate::metrics::Api;
 
 /// The body of a request has at most so many bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// HTTP ends a call so much after its own deadline has passed.
-const CALL_GRACE: Duration = Duration::from_secs(5);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 /// Dapr's routes on one port.
 #[derive(Clone)]
-struct Port {
-    locks: Arc<Locks>,
+struct ListenerState {
+    locks: Arc<DaprLocks>,
     health: NodeHealth,
-    listener_app: Option<Arc<str>>,
+    listener_app_id: Option<Arc<str>>,
 }
 
 #[derive(Debug, Serialize)]
-struct Failed {
+struct ErrorBody {
     #[serde(rename = "errorCode")]
     code: &'static str,
     message: String,
 }
 
 #[derive(Debug, Serialize)]
-struct TryLocked {
+struct TryLockBody {
     success: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct Unlocked {
+struct UnlockBody {
     status: i32,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Metadata {
+struct MetadataBody {
     id: String,
     runtime_version: String,
     components: Vec<Component>,
@@ -78,18 +78,18 @@ struct Component {
     capabilities: Vec<String>,
 }
 
-/// The routes on one port. `listener_app`: the application that connects there, if the port has one.
-pub(crate) fn routes(locks: Arc<Locks>, health: NodeHealth, listener_app: Option<Arc<str>>) -> Router {
-    let request_max = locks.calls().options().call_default + CALL_GRACE;
+/// The routes on one port. `listener_app_id`: the application that connects there, if the port has one.
+pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id: Option<Arc<str>>) -> Router {
+    let request_timeout = locks.calls().options().call_default + TIMEOUT_MARGIN;
     let routes = Router::new()
-        .route("/v1.0-alpha1/lock/{store}", post(lock))
+        .route("/v1.0-alpha1/lock/{store}", post(try_lock))
         .route("/v1.0-alpha1/unlock/{store}", post(unlock))
         .route("/v1.0/metadata", get(metadata))
         .route("/v1.0/healthz", get(healthz).options(healthz))
-        .route("/v1.0/healthz/outbound", get(outbound).options(outbound))
+        .route("/v1.0/healthz/outbound", get(healthz_outbound).options(healthz_outbound))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, request_max))
-        .with_state(Port { locks, health, listener_app });
+        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, request_timeout))
+        .with_state(ListenerState { locks, health, listener_app_id });
     // The layer wraps a second copy of the routes, because a layer sees a request only after its route was chosen.
     let with_single_slashes =
         Router::new().fallback_service(routes.clone()).layer(map_request(remove_repeated_slashes));
@@ -118,100 +118,105 @@ async fn remove_repeated_slashes(mut request: Request) -> Request {
 }
 
 /// A caller without a good token.
-struct Unauthenticated;
+struct UnauthenticatedError;
 
-impl IntoResponse for Unauthenticated {
+impl IntoResponse for UnauthenticatedError {
     fn into_response(self) -> Response {
-        (StatusCode::UNAUTHORIZED, UNAUTHENTICATED).into_response()
+        (StatusCode::UNAUTHORIZED, UNAUTHENTICATED_MESSAGE).into_response()
     }
 }
 
-impl Port {
-    async fn begin(&self, peer: Peer, headers: &HeaderMap, call: &'static str) -> Result<CountedCall, Unauthenticated> {
+impl ListenerState {
+    async fn begin_call(
+        &self,
+        peer: Peer,
+        headers: &HeaderMap,
+        call: &'static str,
+    ) -> Result<TrackedCall, UnauthenticatedError> {
         let bytes = |name| headers.get(name).map(HeaderValue::as_bytes);
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
-        let allowed = self.locks.authenticate(token, self.time()).await;
-        let is_allowed = allowed.is_some();
-        let Authenticated { principal, app } = allowed.unwrap_or_default();
-        let caller = Caller {
-            who: auth::Caller { door: Door::DaprHttp, address: Some(peer.address), principal },
-            token_app: app,
-            listener_app: self.listener_app.clone(),
-            header_app: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
+        let authenticated = self.locks.authenticate(token, self.call_time()).await;
+        let is_authenticated = authenticated.is_some();
+        let DaprIdentity { principal, app } = authenticated.unwrap_or_default();
+        let client = DaprClient {
+            identity: auth::ClientContext { api: Api::DaprHttp, address: Some(peer.address), principal },
+            token_app_id: app,
+            listener_app_id: self.listener_app_id.clone(),
+            header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
         };
-        let counted = CountedCall::begin(caller, call);
-        if !is_allowed {
-            counted.deny(token.is_some());
-            return Err(Unauthenticated);
+        let tracked = TrackedCall::begin(client, call);
+        if !is_authenticated {
+            tracked.deny(token.is_some());
+            return Err(UnauthenticatedError);
         }
-        Ok(counted)
+        Ok(tracked)
     }
 
-    fn time(&self) -> CallTime {
-        CallTime::begin(None, self.locks.calls().options())
+    fn call_time(&self) -> CallTiming {
+        CallTiming::start(None, self.locks.calls().options())
     }
 }
 
-async fn lock(
-    State(port): State<Port>,
+async fn try_lock(
+    State(state): State<ListenerState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Result<Response, Unauthenticated> {
-    let counted = port.begin(peer, &headers, "try_lock").await?;
-    let tried = async {
-        let (store, body) = sent(store, body)?;
-        port.locks.try_lock(counted.caller(), body::try_lock(store, &body)?, port.time()).await
+) -> Result<Response, UnauthenticatedError> {
+    let tracked = state.begin_call(peer, &headers, "try_lock").await?;
+    let attempt = async {
+        let (store, body) = extract_store_and_body(store, body)?;
+        state.locks.try_lock(tracked.client(), body::parse_try_lock(store, &body)?, state.call_time()).await
     };
-    match tried.await {
-        Ok(answer) => {
-            counted.end(try_result(answer.success()));
-            let success = answer.success();
-            Ok(respond(&TryLocked { success }, move || {
-                answer.hand_out();
+    match attempt.await {
+        Ok(outcome) => {
+            tracked.end(try_lock_result_label(outcome.success()));
+            let success = outcome.success();
+            Ok(respond_with_callback(&TryLockBody { success }, move || {
+                outcome.deliver();
             }))
         }
-        Err(error) => Ok(fail(counted, &error)),
+        Err(error) => Ok(fail(tracked, &error)),
     }
 }
 
 async fn unlock(
-    State(port): State<Port>,
+    State(state): State<ListenerState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     store: Result<Path<String>, PathRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
-) -> Result<Response, Unauthenticated> {
-    let counted = port.begin(peer, &headers, "unlock").await?;
+) -> Result<Response, UnauthenticatedError> {
+    let tracked = state.begin_call(peer, &headers, "unlock").await?;
     let unlocked = async {
-        let (store, body) = sent(store, body)?;
-        port.locks.unlock(counted.caller(), body::unlock(store, &body)?, port.time()).await
+        let (store, body) = extract_store_and_body(store, body)?;
+        state.locks.unlock(tracked.client(), body::parse_unlock(store, &body)?, state.call_time()).await
     };
     match unlocked.await {
         Ok(unlocked) => {
-            counted.end(unlock_result(unlocked));
-            Ok(Json(Unlocked { status: unlock_status(unlocked).into() }).into_response())
+            tracked.end(unlock_result_label(unlocked));
+            Ok(Json(UnlockBody { status: unlock_status(unlocked).into() }).into_response())
         }
-        Err(error) => Ok(fail(counted, &error)),
+        Err(error) => Ok(fail(tracked, &error)),
     }
 }
 
 async fn metadata(
-    State(port): State<Port>,
+    State(state): State<ListenerState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
-) -> Result<Json<Metadata>, Unauthenticated> {
-    let counted = port.begin(peer, &headers, "get_metadata").await?;
-    let metadata = port.locks.metadata(counted.caller());
-    counted.end("ok");
-    let component = |one: leasehold_proto::dapr::RegisteredComponents| Component {
-        name: one.name,
-        r#type: one.r#type,
-        version: one.version,
-        capabilities: one.capabilities,
+) -> Result<Json<MetadataBody>, UnauthenticatedError> {
+    let tracked = state.begin_call(peer, &headers, "get_metadata").await?;
+    let metadata = state.locks.metadata(tracked.client());
+    tracked.end("ok");
+    let component = |registered: leasehold_proto::dapr::RegisteredComponents| Component {
+        name: registered.name,
+        r#type: registered.r#type,
+        version: registered.version,
+        capabilities: registered.capabilities,
     };
-    Ok(Json(Metadata {
+    Ok(Json(MetadataBody {
         id: metadata.id,
         runtime_version: metadata.runtime_version,
         components: metadata.registered_components.into_iter().map(component).collect(),
@@ -219,26 +224,26 @@ async fn metadata(
     }))
 }
 
-async fn healthz(State(port): State<Port>) -> Response {
-    health(&port.health, "ERR_HEALTH_NOT_READY")
+async fn healthz(State(state): State<ListenerState>) -> Response {
+    health_response(&state.health, "ERR_HEALTH_NOT_READY")
 }
 
-async fn outbound(State(port): State<Port>) -> Response {
-    health(&port.health, "ERR_OUTBOUND_HEALTH_NOT_READY")
+async fn healthz_outbound(State(state): State<ListenerState>) -> Response {
+    health_response(&state.health, "ERR_OUTBOUND_HEALTH_NOT_READY")
 }
 
-fn health(health: &NodeHealth, code: &'static str) -> Response {
+fn health_response(health: &NodeHealth, code: &'static str) -> Response {
     match health.readiness() {
         Readiness::Ready => StatusCode::NO_CONTENT.into_response(),
-        Readiness::NotReady(why) | Readiness::Restricted(why) | Readiness::Closed(why) => {
-            let failed = Failed { code, message: format!("this node is not ready: {why}") };
-            (StatusCode::INTERNAL_SERVER_ERROR, Json(failed)).into_response()
+        Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+            let error_body = ErrorBody { code, message: format!("this node is not ready: {reason}") };
+            (StatusCode::INTERNAL_SERVER_ERROR, Json(error_body)).into_response()
         }
     }
 }
 
 /// The store and the body of a request.
-fn sent(
+fn extract_store_and_body(
     store: Result<Path<String>, PathRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<(String, Bytes), DaprError> {
@@ -250,16 +255,16 @@ fn sent(
     Ok((store, body))
 }
 
-fn fail(counted: CountedCall, error: &DaprError) -> Response {
-    counted.fail(error);
-    let failed = Failed { code: error.code(), message: error.to_string() };
-    (error.http(), Json(failed)).into_response()
+fn fail(tracked: TrackedCall, error: &DaprError) -> Response {
+    tracked.fail(error);
+    let error_body = ErrorBody { code: error.error_code(), message: error.to_string() };
+    (error.http_status(), Json(error_body)).into_response()
 }
 
 /// A response that calls `on_sent` when the connection takes the body. If it never does, `on_sent` is dropped uncalled.
-fn respond(answer: &TryLocked, on_sent: impl FnOnce() + Send + 'static) -> Response {
+fn respond_with_callback(payload: &TryLockBody, on_sent: impl FnOnce() + Send + 'static) -> Response {
     // This cannot fail: the answer has one bool.
-    let json = Bytes::from(serde_json::to_vec(answer).unwrap_or_default());
+    let json = Bytes::from(serde_json::to_vec(payload).unwrap_or_default());
     let headers =
         [(CONTENT_TYPE, HeaderValue::from_static("application/json")), (CONTENT_LENGTH, HeaderValue::from(json.len()))];
     let body = Body::from_stream(stream::once(async move {

@@ -8,16 +8,16 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::{dapr, v1};
 use leasehold_state_machine::{Limit, Principal};
 
-use super::caller::Caller;
-use super::error::{DaprError, Failure, shown};
-use crate::auth::{Password, find_token, named_by};
-use crate::calls::{CallTime, Calls, CancelGuard, Unlocked};
+use super::client::DaprClient;
+use super::error::{DaprError, LockFailure, quote_truncated};
+use crate::auth::{PasswordPrincipal, find_token, principal_for_token};
+use crate::calls::{CallHandler, CallTiming, CancelGuard, UnlockOutcome};
 use crate::error::CallError;
-use crate::options::{DaprOptions, DaprStore, DaprToken, KeyPrefix, SEPARATOR, lower_case};
+use crate::options::{DaprOptions, DaprStore, DaprToken, KeyPrefix, SEPARATOR, lowercase_per_char};
 use crate::validate;
 
 /// The first part of all lock names.
-const LOCK: &str = "lock";
+const LOCK_NAME_PREFIX: &str = "lock";
 /// The type of our stores in the metadata.
 const COMPONENT_TYPE: &str = "lock.leasehold";
 /// The version of our stores in the metadata.
@@ -25,34 +25,34 @@ const COMPONENT_VERSION: &str = "v1";
 const MS_PER_SECOND: u64 = 1_000;
 
 /// Dapr's locks on one node.
-pub(crate) struct Locks {
+pub(crate) struct DaprLocks {
     options: DaprOptions,
-    calls: Arc<Calls>,
+    calls: Arc<CallHandler>,
     node_id: u64,
 }
 
 /// A caller that may go on.
 #[derive(Debug, Default)]
-pub(super) struct Authenticated {
+pub(super) struct DaprIdentity {
     pub(super) principal: Option<Principal>,
     /// The application of its token.
     pub(super) app: Option<String>,
 }
 
 /// The answer to a `TryLock`. Until it is handed out, dropping it gives up the lock.
-pub(crate) struct TryLocked {
+pub(crate) struct TryLockOutcome {
     success: bool,
     guard: Option<CancelGuard>,
 }
 
-impl TryLocked {
+impl TryLockOutcome {
     /// Whether the lock was taken.
     pub(crate) fn success(&self) -> bool {
         self.success
     }
 
     /// The answer. From here on, the expiry or an unlock ends the hold.
-    pub(crate) fn hand_out(self) -> bool {
+    pub(crate) fn deliver(self) -> bool {
         if let Some(guard) = self.guard {
             guard.disarm();
         }
@@ -60,101 +60,104 @@ impl TryLocked {
     }
 }
 
-impl Locks {
-    pub(crate) fn new(calls: Arc<Calls>, node_id: u64) -> Arc<Self> {
+impl DaprLocks {
+    pub(crate) fn new(calls: Arc<CallHandler>, node_id: u64) -> Arc<Self> {
         let options = calls.options().dapr.clone();
         Arc::new(Self { options, calls, node_id })
     }
 
-    pub(crate) fn calls(&self) -> &Arc<Calls> {
+    pub(crate) fn calls(&self) -> &Arc<CallHandler> {
         &self.calls
     }
 
     /// Whom a token names. None: this node knows at once that nobody has it.
-    pub(super) async fn authenticate(&self, sent: Option<&[u8]>, time: CallTime) -> Option<Authenticated> {
-        let sent = sent.unwrap_or_default();
+    pub(super) async fn authenticate(&self, presented: Option<&[u8]>, time: CallTiming) -> Option<DaprIdentity> {
+        let presented = presented.unwrap_or_default();
         let tokens = &self.options.tokens;
-        if let Some(DaprToken { token, app_id }) = find_token(tokens, sent) {
-            let password = Password::of_dapr(app_id.as_deref(), token, &self.options);
+        if let Some(DaprToken { token, app_id }) = find_token(tokens, presented) {
+            let password = PasswordPrincipal::from_dapr(app_id.as_deref(), token, &self.options);
             let principal = self.calls.passwords().principal(password.hash, time.deadline()).await;
-            return Some(Authenticated { principal, app: app_id.clone() });
+            return Some(DaprIdentity { principal, app: app_id.clone() });
         }
-        let principal = if sent.is_empty() { None } else { named_by(sent, &self.calls.node().state()) };
-        let is_let_in = match &principal {
+        let principal =
+            if presented.is_empty() { None } else { principal_for_token(presented, &self.calls.node().state()) };
+        let is_accepted = match &principal {
             // The command or the read will tell whether somebody has this token.
             _ if tokens.is_empty() => true,
-            Some(principal) => self.calls.knows(principal, time).await,
+            Some(principal) => self.calls.principal_exists(principal, time).await,
             None => false,
         };
-        is_let_in.then_some(Authenticated { principal, app: None })
+        is_accepted.then_some(DaprIdentity { principal, app: None })
     }
 
     /// Takes a lock, if it is free.
     pub(super) async fn try_lock(
         &self,
-        caller: &Caller,
+        client: &DaprClient,
         request: dapr::TryLockRequest,
-        time: CallTime,
-    ) -> Result<TryLocked, DaprError> {
-        caller.who.count();
+        time: CallTiming,
+    ) -> Result<TryLockOutcome, DaprError> {
+        client.identity.count_if_anonymous();
         let dapr::TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds } = request;
         let expiry = u64::try_from(expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
-        let expiry = expiry.ok_or_else(|| DaprError::ExpiryNotPositive { store: shown(&store_name) })?;
-        let store = self.store(&store_name, &resource_id, &lock_owner)?;
-        let app = caller.app_id(store).map_err(DaprError::TryLock)?;
+        let expiry = expiry.ok_or_else(|| DaprError::ExpiryNotPositive { store: quote_truncated(&store_name) })?;
+        let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
+        let app = client.app_id(store).map_err(DaprError::TryLock)?;
         let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::TryLock)?;
         let message = v1::AcquireRequest {
             namespace: store.namespace.clone(),
             locks: vec![v1::LockRequest { name, ..Default::default() }],
             owner: lock_owner,
             ttl_ms: expiry * MS_PER_SECOND,
-            metadata: self.description(caller, store, app.as_deref()),
+            metadata: self.grant_metadata(client, store, app.as_deref()),
             ..Default::default()
         };
-        let failed = |error| DaprError::TryLock(Failure::Call(error));
-        let (response, guard) = self.calls.acquire(message, time, caller.who).await.map_err(failed)?.into_parts();
+        let to_dapr_error = |error| DaprError::TryLock(LockFailure::Call(error));
+        let (response, guard) =
+            self.calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
         match response.result {
-            Some(AcquireResult::Granted(_)) => Ok(TryLocked { success: true, guard }),
-            Some(AcquireResult::Held(_)) => Ok(TryLocked { success: false, guard }),
+            Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, guard }),
+            Some(AcquireResult::Held(_)) => Ok(TryLockOutcome { success: false, guard }),
             // The command was resent, and the grant of its first attempt has ended since.
-            Some(AcquireResult::Ended(_)) => Err(failed(SubmitError::FateUnknown.into())),
+            Some(AcquireResult::Ended(_)) => Err(to_dapr_error(SubmitError::OutcomeUnknown.into())),
             // The others end waits, and this is a try-lock.
-            _ => Err(failed(CallError::ForeignOutcome { command: "Acquire" })),
+            _ => Err(to_dapr_error(CallError::UnexpectedOutcome { command: "Acquire" })),
         }
     }
 
     /// Releases a lock, if the owner in the request holds it.
     pub(super) async fn unlock(
         &self,
-        caller: &Caller,
+        client: &DaprClient,
         request: dapr::UnlockRequest,
-        time: CallTime,
-    ) -> Result<Unlocked, DaprError> {
-        caller.who.count();
+        time: CallTiming,
+    ) -> Result<UnlockOutcome, DaprError> {
+        client.identity.count_if_anonymous();
         let dapr::UnlockRequest { store_name, resource_id, lock_owner } = request;
-        let store = self.store(&store_name, &resource_id, &lock_owner)?;
-        let app = caller.app_id(store).map_err(DaprError::Unlock)?;
+        let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
+        let app = client.app_id(store).map_err(DaprError::Unlock)?;
         let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::Unlock)?;
-        let (long, max) = (lock_owner.len(), validate::longest(Limit::OwnerBytesMax));
-        if long > max as usize {
-            let problem = format!("is {long} bytes long, but the limit is {max}");
-            return Err(DaprError::Unlock(Failure::Field { field: "lock_owner", problem }));
+        let (length, max) = (lock_owner.len(), validate::highest_limit_value(Limit::OwnerBytesMax));
+        if length > max as usize {
+            let problem = format!("is {length} bytes long, but the limit is {max}");
+            return Err(DaprError::Unlock(LockFailure::InvalidField { field: "lock_owner", problem }));
         }
-        let unlocked = self.calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, caller.who).await;
-        unlocked.map_err(|error| DaprError::Unlock(Failure::Call(error)))
+        let unlocked = self.calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, client.identity).await;
+        unlocked.map_err(|error| DaprError::Unlock(LockFailure::Call(error)))
     }
 
     /// The stores of this node, and the application that this caller counts as.
-    pub(super) fn metadata(&self, caller: &Caller) -> dapr::GetMetadataResponse {
+    pub(super) fn metadata(&self, client: &DaprClient) -> dapr::GetMetadataResponse {
         let component = |store: &DaprStore| dapr::RegisteredComponents {
             name: store.name.clone(),
             r#type: COMPONENT_TYPE.into(),
             version: COMPONENT_VERSION.into(),
             capabilities: Vec::new(),
         };
-        let of_store = || self.options.stores.first().and_then(|store| caller.app_id(store).ok().flatten());
-        let id =
-            of_store().or_else(|| caller.checked_header_app().ok().flatten()).unwrap_or_else(|| "leasehold".into());
+        let store_app_id = || self.options.stores.first().and_then(|store| client.app_id(store).ok().flatten());
+        let id = store_app_id()
+            .or_else(|| client.validated_header_app_id().ok().flatten())
+            .unwrap_or_else(|| "leasehold".into());
         dapr::GetMetadataResponse {
             id,
             registered_components: self.options.stores.iter().map(component).collect(),
@@ -164,27 +167,27 @@ impl Locks {
     }
 
     /// The store of a request. Checks the fields in the order in which Dapr does.
-    fn store(&self, name: &str, resource: &str, owner: &str) -> Result<&DaprStore, DaprError> {
+    fn validate_and_find_store(&self, name: &str, resource: &str, owner: &str) -> Result<&DaprStore, DaprError> {
         if self.options.stores.is_empty() {
             return Err(DaprError::NotConfigured);
         }
         if resource.is_empty() {
-            return Err(DaprError::ResourceEmpty { store: shown(name) });
+            return Err(DaprError::ResourceEmpty { store: quote_truncated(name) });
         }
         if owner.is_empty() {
-            return Err(DaprError::OwnerEmpty { store: shown(name) });
+            return Err(DaprError::OwnerEmpty { store: quote_truncated(name) });
         }
         let store = self.options.stores.iter().find(|store| store.name == name);
-        store.ok_or_else(|| DaprError::StoreNotFound { store: shown(name) })
+        store.ok_or_else(|| DaprError::StoreNotFound { store: quote_truncated(name) })
     }
 
     /// The metadata of a grant: where its holder came from.
-    fn description(&self, caller: &Caller, store: &DaprStore, app: Option<&str>) -> String {
-        let mut text = format!("{} store={}", caller.who.door.name(), store.name);
+    fn grant_metadata(&self, client: &DaprClient, store: &DaprStore, app: Option<&str>) -> String {
+        let mut text = format!("{} store={}", client.identity.api.name(), store.name);
         if let Some(app) = app {
             text += &format!(" app={app}");
         }
-        if let Some(peer) = caller.who.address {
+        if let Some(peer) = client.identity.address {
             text += &format!(" {peer}");
         }
         let max = self.calls.limits(&store.namespace).metadata_bytes_max as usize;
@@ -196,47 +199,47 @@ impl Locks {
 }
 
 /// The name of the lock that a resource of a store stands for.
-pub(super) fn lock_name(store: &DaprStore, app: Option<&str>, resource: &str) -> Result<String, Failure> {
+pub(super) fn lock_name(store: &DaprStore, app: Option<&str>, resource: &str) -> Result<String, LockFailure> {
     if resource.contains(SEPARATOR) {
-        return Err(Failure::Separator);
+        return Err(LockFailure::ContainsSeparator);
     }
     let lowered;
     let prefix = match &store.key_prefix {
-        KeyPrefix::AppId => app.ok_or(Failure::NoAppId { from: store.app_id_from })?,
+        KeyPrefix::AppId => app.ok_or(LockFailure::MissingAppId { from: store.app_id_from })?,
         KeyPrefix::Name => &store.name,
         KeyPrefix::Text(text) => {
-            lowered = lower_case(text);
+            lowered = lowercase_per_char(text);
             &lowered
         }
-        KeyPrefix::None => return Ok(format!("{LOCK}{SEPARATOR}{resource}")),
+        KeyPrefix::None => return Ok(format!("{LOCK_NAME_PREFIX}{SEPARATOR}{resource}")),
     };
-    Ok(format!("{LOCK}{SEPARATOR}{prefix}{SEPARATOR}{resource}"))
+    Ok(format!("{LOCK_NAME_PREFIX}{SEPARATOR}{prefix}{SEPARATOR}{resource}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::AppIdFrom;
+    use crate::options::AppIdSource;
 
     #[test]
-    fn the_prefix_is_the_stores_choice() {
-        let mut store = DaprStore::open_to_all("locks");
+    fn lock_name_uses_key_prefix_of_store() {
+        let mut store = DaprStore::with_dev_defaults("locks");
         let name = |store: &DaprStore, app| lock_name(store, app, "r1");
         assert_eq!(name(&store, Some("orders")), Ok("lock||orders||r1".into()));
-        assert_eq!(name(&store, None), Err(Failure::NoAppId { from: AppIdFrom::Header }));
+        assert_eq!(name(&store, None), Err(LockFailure::MissingAppId { from: AppIdSource::Header }));
         store.key_prefix = KeyPrefix::Name;
         assert_eq!(name(&store, None), Ok("lock||locks||r1".into()));
         store.key_prefix = KeyPrefix::None;
         assert_eq!(name(&store, None), Ok("lock||r1".into()));
         store.key_prefix = KeyPrefix::from("shared".to_owned());
         assert_eq!(name(&store, None), Ok("lock||shared||r1".into()));
-        assert_eq!(lock_name(&store, None, "a||b"), Err(Failure::Separator));
+        assert_eq!(lock_name(&store, None, "a||b"), Err(LockFailure::ContainsSeparator));
     }
 
     /// The expected names are those that a sidecar makes of its component's `keyPrefix`.
     #[test]
-    fn every_spelling_of_a_prefix_is_the_lock_that_a_sidecar_takes() {
-        let mut store = DaprStore::open_to_all("Locks");
+    fn key_prefix_case_handling_matches_dapr_sidecar() {
+        let mut store = DaprStore::with_dev_defaults("Locks");
         let mut name = |prefix: &str| {
             store.key_prefix = KeyPrefix::from(prefix.to_owned());
             lock_name(&store, Some("Orders"), "Job").unwrap()

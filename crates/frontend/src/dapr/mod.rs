@@ -11,15 +11,15 @@
 //! by fencing tokens, together with those of other clients.
 
 mod body;
-mod caller;
-mod counted_call;
+mod client;
 mod error;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod grpc;
 mod http;
 mod locks;
+mod tracked_call;
 
 pub(crate) use self::grpc::grpc_service;
 pub(crate) use self::http::routes;
-pub(crate) use self::locks::Locks;
+pub(crate) use self::locks::DaprLocks;

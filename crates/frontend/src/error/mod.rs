@@ -6,7 +6,7 @@ pub(crate) mod status;
 use std::time::Duration;
 
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
-use leasehold_state_machine::{Attempt, Denial, Denied, LeaseId, Refusal, Revision};
+use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Rejection, Revision};
 
 /// Why a call failed. The `status` module says what each variant becomes on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum CallError {
     },
     /// The state machine refused the command. Nothing was done.
     #[error(transparent)]
-    Refused(Refusal),
+    Rejected(Rejection),
     /// The client lacks permission. Nothing was done.
     #[error(transparent)]
     Denied(Box<Denial>),
@@ -32,10 +32,10 @@ pub enum CallError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// This node is behind the log, and takes no calls for now. Nothing was done.
-    #[error("this node is not ready: {why}; nothing was done")]
+    #[error("this node is not ready: {reason}; nothing was done")]
     NotReady {
         /// What the node says.
-        why: String,
+        reason: String,
     },
     /// A later attempt took over the request id.
     #[error("superseded by attempt {by} of the same request")]
@@ -46,30 +46,30 @@ pub enum CallError {
     /// A wait ended because this node has known no leader for too long. Its place in the queue is kept until its
     /// deadline.
     #[error("lost contact with the leader while waiting; the request stays queued until its deadline")]
-    WaitAdrift,
+    WaitLeaderLost,
     /// The same for a call without a request id. Its client could not come back to its place in the queue.
     #[error(
         "lost contact with the leader while waiting; the request is being removed from the queue because it has no \
          request id"
     )]
-    WaitLost,
+    WaitDropped,
     /// A watch ended because this node has known no leader for too long. Other nodes may go on without this one.
     #[error(
         "the watch lost contact with the leader; connect to another node and resume after the last received revision"
     )]
-    WatchAdrift,
+    WatchLeaderLost,
     /// A wait took longer than any call may. Its place in the queue is kept until its deadline.
     #[error("the wait exceeded the maximum call duration; the request stays queued until its deadline")]
     WaitTooLong,
     /// The caller's deadline ended the call. Its wait is being cancelled.
     #[error("the call's deadline expired while waiting; the request is being removed from the queue")]
-    CallerDeadline,
+    ClientDeadline,
     /// The caller's deadline ended the call. Its wait goes on with its session.
     #[error(
         "the call's deadline expired; the request stays queued until its wait times out: retry with the same request \
          id, or cancel it"
     )]
-    CallerDeadlineKept,
+    ClientDeadlineStillQueued,
     /// The session is open with another namespace, ttl, owner or metadata, or by another caller. Nothing was done.
     #[error(
         "session {session} is already open with a different namespace, ttl, owner or metadata, or by another \
@@ -82,9 +82,9 @@ pub enum CallError {
     /// This node does not remember what followed a revision.
     #[error(
         "this node no longer has the events after revision {}; the oldest revision from which a watch can resume is \
-         {}: read the current state and watch from there, or try another node", shown(.revision), shown(.oldest)
+         {}: read the current state and watch from there, or try another node", format_revision(.revision), format_revision(.oldest)
     )]
-    RevisionGone {
+    RevisionCompacted {
         /// The revision that was asked for, or that the watch had reached.
         revision: Revision,
         /// The oldest revision after which a watch can begin here.
@@ -93,7 +93,7 @@ pub enum CallError {
     /// The log does not reach as far as this revision.
     #[error(
         "the log ends at index {applied}, before revision {}: is the revision from another cluster, or from before a \
-         restore? Read the current state and watch from there", shown(.revision)
+         restore? Read the current state and watch from there", format_revision(.revision)
     )]
     RevisionAhead {
         /// The revision that was asked for.
@@ -105,7 +105,7 @@ pub enum CallError {
     #[error(
         "the watch fell behind: it received all events up to revision {}, but this node only has events after \
          revision {}; connect to another node and resume after the last received revision, or read the current state \
-         and start a new watch", shown(.revision), shown(.oldest)
+         and start a new watch", format_revision(.revision), format_revision(.oldest)
     )]
     WatchTooSlow {
         /// All events up to this were sent, or did not concern the watch.
@@ -124,19 +124,19 @@ pub enum CallError {
     TransferLeader(#[from] TransferLeaderError),
     /// A node was not removed from the cluster. The text says what to do.
     #[error("{0}; nothing was done")]
-    NotRemoved(String),
+    NodeNotRemoved(String),
     /// A change of access names a caller that there is not. The text says whether anything was done.
     #[error("{0}")]
-    NoCaller(String),
+    UnknownPrincipal(String),
     /// A change of access does not fit the callers that there are.
     #[error("{0}; nothing was done")]
-    CallerConflict(String),
+    PrincipalConflict(String),
     /// Tokens cannot be required yet: whoever reaches the peer port of such a node can write into the log.
     #[error(
         "the peer ports of all nodes must reject plaintext before tokens can be required; restart these nodes with \
          `--plaintext deny`: {nodes}; nothing was done"
     )]
-    PeersInPlaintext {
+    PlaintextPeers {
         /// The nodes that still take it, or do not say.
         nodes: String,
     },
@@ -146,7 +146,7 @@ pub enum CallError {
          if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \
          ...`; nothing was done"
     )]
-    OperatorNeeded,
+    AdminRequired,
     /// The node is stopping.
     #[error("this node is stopping")]
     Stopping,
@@ -168,7 +168,7 @@ pub enum CallError {
     },
     /// The connection has as many long calls as it may. Nothing was done.
     #[error(
-        "this connection has reached its limit of {max} {what} (the remaining capacity is reserved for renewals \
+        "this connection has reached its limit of {max} {resource} (the remaining capacity is reserved for renewals \
          and releases); nothing was done. Use a `Connect` stream, which supports thousands of waits and watches, or \
          open another connection"
     )]
@@ -176,7 +176,7 @@ pub enum CallError {
         /// The name of the limit.
         limit: &'static str,
         /// What is open.
-        what: &'static str,
+        resource: &'static str,
         /// Its value.
         max: usize,
     },
@@ -187,20 +187,20 @@ pub enum CallError {
         id: u64,
     },
     /// The lock changed hands after each look at it, before the command that followed. Nothing was done.
-    #[error("gave up after {looks} attempts because the lock changed hands during each one; nothing was done")]
-    Moving {
+    #[error("gave up after {attempts} attempts because the lock changed hands during each one; nothing was done")]
+    TooManyConflicts {
         /// How many looks there were.
-        looks: usize,
+        attempts: usize,
     },
     /// The outcome of another command came back. This is a defect.
     #[error("internal error: {command} returned the outcome of another command")]
-    ForeignOutcome {
+    UnexpectedOutcome {
         /// The command that was submitted.
         command: &'static str,
     },
 }
 
-fn shown(revision: &Revision) -> String {
+fn format_revision(revision: &Revision) -> String {
     match revision.ordinal {
         u32::MAX => format!("{} (entire revision)", revision.index),
         ordinal => format!("{}.{ordinal}", revision.index),
@@ -222,12 +222,12 @@ impl From<Denial> for CallError {
     }
 }
 
-impl From<Refusal> for CallError {
+impl From<Rejection> for CallError {
     /// An invalid field is the same error whether the node or `apply` finds it.
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Invalid { field, problem } => Self::Invalid { field, problem },
-            other => Self::Refused(other),
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Invalid { field, problem } => Self::Invalid { field, problem },
+            other => Self::Rejected(other),
         }
     }
 }
@@ -239,7 +239,7 @@ impl CallError {
     }
 
     /// Adds the lock to a denial, for the audit log.
-    pub(crate) fn for_lock(mut self, lock: Option<&str>) -> Self {
+    pub(crate) fn with_lock(mut self, lock: Option<&str>) -> Self {
         if let Self::Denied(denial) = &mut self {
             denial.lock = lock.map(str::to_owned);
         }
@@ -249,82 +249,82 @@ impl CallError {
     /// When to send the same request again. None: that does not help.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
-        const SOON: Duration = Duration::from_millis(100);
+        const DEFAULT_RETRY_DELAY: Duration = Duration::from_millis(100);
         match self {
             Self::Submit(error) | Self::RaiseLevel(RaiseLevelError::Submit(error)) => match error {
                 SubmitError::NoLeader { retry_after, .. } => Some(*retry_after),
                 SubmitError::NotReady { .. }
                 | SubmitError::Busy { .. }
-                | SubmitError::Behind
+                | SubmitError::StaleDeadline
                 | SubmitError::Stopping
-                | SubmitError::FateUnknown => Some(SOON),
-                SubmitError::TooLarge { .. } | SubmitError::Level { .. } | SubmitError::Denied(_) => None,
+                | SubmitError::OutcomeUnknown => Some(DEFAULT_RETRY_DELAY),
+                SubmitError::TooLarge { .. } | SubmitError::LevelTooLow { .. } | SubmitError::Denied(_) => None,
             },
             Self::Read(error)
             | Self::TransferLeader(TransferLeaderError::Read(error))
             | Self::RaiseLevel(RaiseLevelError::Read(error)) => match error {
                 ReadError::NoLeader { retry_after, .. } => Some(*retry_after),
-                ReadError::NotReady { .. } | ReadError::Stopping => Some(SOON),
+                ReadError::NotReady { .. } | ReadError::Stopping => Some(DEFAULT_RETRY_DELAY),
             },
-            Self::Refused(Refusal::NotFounded | Refusal::Quiet { .. })
-            | Self::RaiseLevel(RaiseLevelError::Refused(Refusal::NotFounded))
+            Self::Rejected(Rejection::NotFounded | Rejection::Quiet { .. })
+            | Self::RaiseLevel(RaiseLevelError::Rejected(Rejection::NotFounded))
             | Self::NotReady { .. }
-            | Self::WaitAdrift
-            | Self::WaitLost
-            | Self::WatchAdrift
+            | Self::WaitLeaderLost
+            | Self::WaitDropped
+            | Self::WatchLeaderLost
             | Self::WaitTooLong
-            | Self::Moving { .. }
-            | Self::Stopping => Some(SOON),
+            | Self::TooManyConflicts { .. }
+            | Self::Stopping => Some(DEFAULT_RETRY_DELAY),
             Self::Denied(_)
-            | Self::Refused(
-                Refusal::TooLate { .. }
-                | Refusal::Invalid { .. }
-                | Refusal::LimitReached { .. }
-                | Refusal::WrongToken { .. }
-                | Refusal::BodyMismatch
-                | Refusal::AlreadyAnswered { .. }
-                | Refusal::Superseded { .. }
-                | Refusal::NoSession { .. }
-                | Refusal::LimitConflict { .. }
-                | Refusal::NotHeld { .. }
-                | Refusal::Level { .. }
-                | Refusal::Denied(_),
+            | Self::Rejected(
+                Rejection::TooLate { .. }
+                | Rejection::Invalid { .. }
+                | Rejection::LimitReached { .. }
+                | Rejection::WrongToken { .. }
+                | Rejection::BodyMismatch
+                | Rejection::AlreadyAnswered { .. }
+                | Rejection::Superseded { .. }
+                | Rejection::NoSession { .. }
+                | Rejection::LimitConflict { .. }
+                | Rejection::NotHeld { .. }
+                | Rejection::Level { .. }
+                | Rejection::Denied(_),
             )
             | Self::RaiseLevel(
-                RaiseLevelError::Silent { .. }
+                RaiseLevelError::Unreachable { .. }
                 | RaiseLevelError::Unsupported { .. }
-                | RaiseLevelError::Lower { .. }
-                | RaiseLevelError::Refused(_),
+                | RaiseLevelError::Downgrade { .. }
+                | RaiseLevelError::Rejected(_),
             )
             | Self::TransferLeader(_)
-            | Self::NotRemoved(_)
-            | Self::PeersInPlaintext { .. }
-            | Self::NoCaller(_)
-            | Self::CallerConflict(_)
-            | Self::OperatorNeeded
+            | Self::NodeNotRemoved(_)
+            | Self::PlaintextPeers { .. }
+            | Self::UnknownPrincipal(_)
+            | Self::PrincipalConflict(_)
+            | Self::AdminRequired
             | Self::SessionMismatch { .. }
-            | Self::RevisionGone { .. }
+            | Self::RevisionCompacted { .. }
             | Self::RevisionAhead { .. }
             | Self::WatchTooSlow { .. }
             | Self::WatchStopped
-            | Self::CallerDeadlineKept
+            | Self::ClientDeadlineStillQueued
             | Self::Invalid { .. }
             | Self::Superseded { .. }
-            | Self::CallerDeadline
+            | Self::ClientDeadline
             | Self::LimitReached { .. }
             | Self::NodeFull { .. }
             | Self::ConnectionFull { .. }
             | Self::DuplicateOperation { .. }
-            | Self::ForeignOutcome { .. } => None,
+            | Self::UnexpectedOutcome { .. } => None,
         }
     }
 
     /// Why the caller has no right to this. None: that is not what failed.
-    pub(crate) fn denied(&self) -> Option<&Denied> {
+    pub(crate) fn denial_reason(&self) -> Option<&DenialReason> {
         match self {
-            Self::Denied(denial) => Some(&denial.why),
-            Self::Refused(Refusal::Denied(denied)) => Some(denied),
-            Self::OperatorNeeded => Some(&Denied::Unnamed),
+            Self::Denied(denial) => Some(&denial.reason),
+            Self::Rejected(Rejection::Denied(denied)) => Some(denied),
+            Self::AdminRequired => Some(&DenialReason::Unnamed),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_proto::v1;
-use leasehold_state_machine::{Denied, Refusal, Revision};
+use leasehold_state_machine::{DenialReason, Rejection, Revision};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -16,79 +16,81 @@ use crate::convert;
 const DOMAIN: &str = "leasehold";
 
 /// The code, the reason, and the name of the field or limit.
-fn parts(error: &CallError) -> (Code, &'static str, String) {
-    let none = String::new;
+fn status_parts(error: &CallError) -> (Code, &'static str, String) {
+    let no_field = String::new;
     match error {
         CallError::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
-        CallError::Refused(refusal) => refused(refusal),
-        CallError::Denied(denial) => denied(&denial.why),
-        CallError::Submit(error) | CallError::RaiseLevel(RaiseLevelError::Submit(error)) => submit(error),
-        CallError::Read(error) | CallError::RaiseLevel(RaiseLevelError::Read(error)) => read(error),
-        CallError::RaiseLevel(RaiseLevelError::Refused(refusal)) => refused(refusal),
-        CallError::RaiseLevel(RaiseLevelError::Silent { .. }) => (Code::FailedPrecondition, "MEMBER_SILENT", none()),
+        CallError::Rejected(rejection) => rejection_parts(rejection),
+        CallError::Denied(denial) => denial_parts(&denial.reason),
+        CallError::Submit(error) | CallError::RaiseLevel(RaiseLevelError::Submit(error)) => submit_error_parts(error),
+        CallError::Read(error) | CallError::RaiseLevel(RaiseLevelError::Read(error)) => read_error_parts(error),
+        CallError::RaiseLevel(RaiseLevelError::Rejected(rejection)) => rejection_parts(rejection),
+        CallError::RaiseLevel(RaiseLevelError::Unreachable { .. }) => {
+            (Code::FailedPrecondition, "MEMBER_SILENT", no_field())
+        }
         CallError::RaiseLevel(RaiseLevelError::Unsupported { .. }) => {
             (Code::FailedPrecondition, "LEVEL_UNSUPPORTED", "level".into())
         }
-        CallError::RaiseLevel(RaiseLevelError::Lower { .. }) => {
+        CallError::RaiseLevel(RaiseLevelError::Downgrade { .. }) => {
             (Code::FailedPrecondition, "LEVEL_LOWER", "level".into())
         }
-        CallError::TransferLeader(error) => not_transferred(error),
-        CallError::NotRemoved(_) => (Code::FailedPrecondition, "NOT_REMOVED", none()),
-        CallError::NoCaller(_) => (Code::NotFound, "NO_CALLER", "name".into()),
-        CallError::CallerConflict(_) => (Code::FailedPrecondition, "CALLER_CONFLICT", none()),
-        CallError::PeersInPlaintext { .. } => (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT", none()),
-        CallError::OperatorNeeded => (Code::Unauthenticated, "TOKEN_NEEDED", none()),
-        CallError::Stopping => (Code::Unavailable, "STOPPING", none()),
-        CallError::NotReady { .. } => (Code::Unavailable, "NOT_READY", none()),
-        CallError::Superseded { .. } => (Code::Aborted, "SUPERSEDED", none()),
-        CallError::WaitAdrift | CallError::WaitLost => (Code::Unavailable, "WAIT_ADRIFT", none()),
-        CallError::WatchAdrift => (Code::Unavailable, "WATCH_ADRIFT", none()),
-        CallError::WaitTooLong => (Code::Unavailable, "WAIT_TOO_LONG", none()),
-        CallError::CallerDeadline | CallError::CallerDeadlineKept => {
-            (Code::DeadlineExceeded, "CALLER_DEADLINE", none())
+        CallError::TransferLeader(error) => transfer_error_parts(error),
+        CallError::NodeNotRemoved(_) => (Code::FailedPrecondition, "NOT_REMOVED", no_field()),
+        CallError::UnknownPrincipal(_) => (Code::NotFound, "NO_CALLER", "name".into()),
+        CallError::PrincipalConflict(_) => (Code::FailedPrecondition, "CALLER_CONFLICT", no_field()),
+        CallError::PlaintextPeers { .. } => (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT", no_field()),
+        CallError::AdminRequired => (Code::Unauthenticated, "TOKEN_NEEDED", no_field()),
+        CallError::Stopping => (Code::Unavailable, "STOPPING", no_field()),
+        CallError::NotReady { .. } => (Code::Unavailable, "NOT_READY", no_field()),
+        CallError::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
+        CallError::WaitLeaderLost | CallError::WaitDropped => (Code::Unavailable, "WAIT_ADRIFT", no_field()),
+        CallError::WatchLeaderLost => (Code::Unavailable, "WATCH_ADRIFT", no_field()),
+        CallError::WaitTooLong => (Code::Unavailable, "WAIT_TOO_LONG", no_field()),
+        CallError::ClientDeadline | CallError::ClientDeadlineStillQueued => {
+            (Code::DeadlineExceeded, "CALLER_DEADLINE", no_field())
         }
         CallError::SessionMismatch { .. } => (Code::InvalidArgument, "BODY_MISMATCH", "session".into()),
-        CallError::RevisionGone { .. } => (Code::OutOfRange, "REVISION_GONE", "after".into()),
+        CallError::RevisionCompacted { .. } => (Code::OutOfRange, "REVISION_GONE", "after".into()),
         CallError::RevisionAhead { .. } => (Code::OutOfRange, "REVISION_AHEAD", "after".into()),
         CallError::WatchTooSlow { .. } => (Code::ResourceExhausted, "WATCH_TOO_SLOW", "watch_events_max".into()),
-        CallError::WatchStopped => (Code::Cancelled, "WATCH_STOPPED", none()),
+        CallError::WatchStopped => (Code::Cancelled, "WATCH_STOPPED", no_field()),
         CallError::LimitReached { limit, .. }
         | CallError::NodeFull { limit, .. }
         | CallError::ConnectionFull { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", (*limit).into()),
         CallError::DuplicateOperation { .. } => (Code::InvalidArgument, "DUPLICATE_OPERATION", "id".into()),
-        CallError::Moving { .. } => (Code::Aborted, "MOVING", none()),
-        CallError::ForeignOutcome { .. } => (Code::Internal, "INTERNAL", none()),
+        CallError::TooManyConflicts { .. } => (Code::Aborted, "MOVING", no_field()),
+        CallError::UnexpectedOutcome { .. } => (Code::Internal, "INTERNAL", no_field()),
     }
 }
 
-fn submit(error: &SubmitError) -> (Code, &'static str, String) {
-    let none = String::new;
+fn submit_error_parts(error: &SubmitError) -> (Code, &'static str, String) {
+    let no_field = String::new;
     match error {
-        SubmitError::NoLeader { .. } => (Code::Unavailable, "NO_LEADER", none()),
-        SubmitError::NotReady { .. } => (Code::Unavailable, "NOT_READY", none()),
-        SubmitError::Busy { .. } => (Code::Unavailable, "BUSY", none()),
-        SubmitError::Behind => (Code::Unavailable, "BEHIND", none()),
-        SubmitError::FateUnknown => (Code::DeadlineExceeded, "FATE_UNKNOWN", none()),
-        SubmitError::Denied(denial) => denied(&denial.why),
+        SubmitError::NoLeader { .. } => (Code::Unavailable, "NO_LEADER", no_field()),
+        SubmitError::NotReady { .. } => (Code::Unavailable, "NOT_READY", no_field()),
+        SubmitError::Busy { .. } => (Code::Unavailable, "BUSY", no_field()),
+        SubmitError::StaleDeadline => (Code::Unavailable, "BEHIND", no_field()),
+        SubmitError::OutcomeUnknown => (Code::DeadlineExceeded, "FATE_UNKNOWN", no_field()),
+        SubmitError::Denied(denial) => denial_parts(&denial.reason),
         SubmitError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", "entry_bytes".into()),
-        SubmitError::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", none()),
-        SubmitError::Stopping => (Code::Unavailable, "STOPPING", none()),
+        SubmitError::LevelTooLow { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
+        SubmitError::Stopping => (Code::Unavailable, "STOPPING", no_field()),
     }
 }
 
-fn not_transferred(error: &TransferLeaderError) -> (Code, &'static str, String) {
+fn transfer_error_parts(error: &TransferLeaderError) -> (Code, &'static str, String) {
     let reason = match error {
-        TransferLeaderError::Read(error) => return read(error),
-        TransferLeaderError::Unknown { .. } => "MEMBER_UNKNOWN",
-        TransferLeaderError::Silent { .. } => "MEMBER_SILENT",
-        TransferLeaderError::Behind { .. } => "MEMBER_BEHIND",
-        TransferLeaderError::Single | TransferLeaderError::NoVote { .. } => "CANNOT_LEAD",
+        TransferLeaderError::Read(error) => return read_error_parts(error),
+        TransferLeaderError::UnknownNode { .. } => "MEMBER_UNKNOWN",
+        TransferLeaderError::Unreachable { .. } => "MEMBER_SILENT",
+        TransferLeaderError::Lagging { .. } => "MEMBER_BEHIND",
+        TransferLeaderError::SingleNode | TransferLeaderError::NotVoter { .. } => "CANNOT_LEAD",
         TransferLeaderError::Failed { .. } | TransferLeaderError::Unsupported { .. } => "NOT_TRANSFERRED",
     };
     (Code::FailedPrecondition, reason, "node".into())
 }
 
-fn read(error: &ReadError) -> (Code, &'static str, String) {
+fn read_error_parts(error: &ReadError) -> (Code, &'static str, String) {
     match error {
         ReadError::NoLeader { .. } => (Code::Unavailable, "NO_LEADER", String::new()),
         ReadError::NotReady { .. } => (Code::Unavailable, "NOT_READY", String::new()),
@@ -97,50 +99,51 @@ fn read(error: &ReadError) -> (Code, &'static str, String) {
 }
 
 /// Why there is no leader, if this node knows.
-fn trouble_of(error: &CallError) -> Option<&str> {
+fn no_leader_cause(error: &CallError) -> Option<&str> {
     match error {
-        CallError::Submit(SubmitError::NoLeader { why, .. }) | CallError::Read(ReadError::NoLeader { why, .. }) => {
-            why.as_deref()
-        }
+        CallError::Submit(SubmitError::NoLeader { reason: cause, .. })
+        | CallError::Read(ReadError::NoLeader { reason: cause, .. }) => cause.as_deref(),
         _ => None,
     }
 }
 
 /// The revision from which the client of a watch can go on.
-fn revision_of(error: &CallError) -> Option<Revision> {
+fn resume_revision(error: &CallError) -> Option<Revision> {
     match error {
-        CallError::RevisionGone { oldest, .. } => Some(*oldest),
+        CallError::RevisionCompacted { oldest, .. } => Some(*oldest),
         CallError::WatchTooSlow { revision, .. } => Some(*revision),
         _ => None,
     }
 }
 
-fn refused(refusal: &Refusal) -> (Code, &'static str, String) {
-    let none = String::new;
-    match refusal {
-        Refusal::NotFounded => (Code::Unavailable, "NOT_FOUNDED", none()),
+fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
+    let no_field = String::new;
+    match rejection {
+        Rejection::NotFounded => (Code::Unavailable, "NOT_FOUNDED", no_field()),
         // As from a node that knows this before it asks the log.
-        Refusal::Quiet { .. } => (Code::Unavailable, "NOT_READY", none()),
-        Refusal::TooLate { .. } => (Code::DeadlineExceeded, "TOO_LATE", none()),
-        Refusal::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
-        Refusal::LimitReached { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", limit.clone()),
-        Refusal::WrongToken { .. } => (Code::FailedPrecondition, "WRONG_TOKEN", "token".into()),
-        Refusal::BodyMismatch => (Code::InvalidArgument, "BODY_MISMATCH", "request_id".into()),
-        Refusal::AlreadyAnswered { .. } => (Code::FailedPrecondition, "ALREADY_ANSWERED", "request_id".into()),
-        Refusal::Superseded { .. } => (Code::Aborted, "SUPERSEDED", none()),
-        Refusal::NoSession { .. } => (Code::NotFound, "NO_SESSION", "session".into()),
-        Refusal::LimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
-        Refusal::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
-        Refusal::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", none()),
-        Refusal::Denied(why) => denied(why),
+        Rejection::Quiet { .. } => (Code::Unavailable, "NOT_READY", no_field()),
+        Rejection::TooLate { .. } => (Code::DeadlineExceeded, "TOO_LATE", no_field()),
+        Rejection::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
+        Rejection::LimitReached { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", limit.clone()),
+        Rejection::WrongToken { .. } => (Code::FailedPrecondition, "WRONG_TOKEN", "token".into()),
+        Rejection::BodyMismatch => (Code::InvalidArgument, "BODY_MISMATCH", "request_id".into()),
+        Rejection::AlreadyAnswered { .. } => (Code::FailedPrecondition, "ALREADY_ANSWERED", "request_id".into()),
+        Rejection::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
+        Rejection::NoSession { .. } => (Code::NotFound, "NO_SESSION", "session".into()),
+        Rejection::LimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
+        Rejection::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
+        Rejection::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
+        Rejection::Denied(cause) => denial_parts(cause),
     }
 }
 
-fn denied(why: &Denied) -> (Code, &'static str, String) {
-    let (code, reason) = match why {
-        Denied::Unnamed => (Code::Unauthenticated, "TOKEN_NEEDED"),
-        Denied::Unknown => (Code::Unauthenticated, "TOKEN_UNKNOWN"),
-        Denied::Role { .. } | Denied::NotOwner | Denied::SecretNeeded => (Code::PermissionDenied, "ACCESS_DENIED"),
+fn denial_parts(cause: &DenialReason) -> (Code, &'static str, String) {
+    let (code, reason) = match cause {
+        DenialReason::Unnamed => (Code::Unauthenticated, "TOKEN_NEEDED"),
+        DenialReason::Unknown => (Code::Unauthenticated, "TOKEN_UNKNOWN"),
+        DenialReason::Role { .. } | DenialReason::NotOwner | DenialReason::SecretNeeded => {
+            (Code::PermissionDenied, "ACCESS_DENIED")
+        }
     };
     (code, reason, String::new())
 }
@@ -148,24 +151,24 @@ fn denied(why: &Denied) -> (Code, &'static str, String) {
 /// The text of an error, the same for all APIs.
 pub(crate) fn message(error: &CallError) -> String {
     match error {
-        CallError::Refused(Refusal::TooLate { .. }) => format!("{error}; nothing was done"),
+        CallError::Rejected(Rejection::TooLate { .. }) => format!("{error}; nothing was done"),
         other => other.to_string(),
     }
 }
 
 /// The code of an error, as gRPC has it.
 pub(crate) fn code(error: &CallError) -> Code {
-    parts(error).0
+    status_parts(error).0
 }
 
 /// The reason of an error, as in `google.rpc.ErrorInfo`.
 pub(crate) fn reason(error: &CallError) -> &'static str {
-    parts(error).1
+    status_parts(error).1
 }
 
 /// The status of a unary call.
-pub(crate) fn status(error: &CallError) -> Status {
-    let (code, reason, field) = parts(error);
+pub(crate) fn to_status(error: &CallError) -> Status {
+    let (code, reason, field) = status_parts(error);
     let message = message(error);
     let mut details = ErrorDetails::new();
     let mut metadata = HashMap::new();
@@ -173,13 +176,13 @@ pub(crate) fn status(error: &CallError) -> Status {
         let key = if code == Code::ResourceExhausted { "limit" } else { "field" };
         metadata.insert(key.to_owned(), field.clone());
     }
-    if let Some(revision) = revision_of(error) {
+    if let Some(revision) = resume_revision(error) {
         metadata.insert("revision_index".to_owned(), revision.index.to_string());
         metadata.insert("revision_ordinal".to_owned(), revision.ordinal.to_string());
     }
     // `trouble` is the legacy alias.
     for key in ["cause", "trouble"] {
-        metadata.extend(trouble_of(error).map(|cause| (key.to_owned(), cause.to_owned())));
+        metadata.extend(no_leader_cause(error).map(|cause| (key.to_owned(), cause.to_owned())));
     }
     details.set_error_info(reason, DOMAIN, metadata);
     if code == Code::InvalidArgument {
@@ -192,15 +195,15 @@ pub(crate) fn status(error: &CallError) -> Status {
 }
 
 /// The error of one operation of a `Connect` stream.
-pub(crate) fn answer(error: &CallError) -> v1::Error {
-    let (code, reason, field) = parts(error);
+pub(crate) fn to_stream_error(error: &CallError) -> v1::Error {
+    let (code, reason, field) = status_parts(error);
     v1::Error {
         code: code.into(),
         message: message(error),
         reason: reason.to_owned(),
         field,
         retry_after_ms: error.retry_after().map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
-        revision: revision_of(error).map(convert::revision),
+        revision: resume_revision(error).map(convert::revision),
     }
 }
 
@@ -213,77 +216,80 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_leader_is_unavailable_with_advice() {
-        let why = Some("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)".into());
-        let error = CallError::Submit(SubmitError::NoLeader { retry_after: Duration::from_millis(250), why });
-        let status = status(&error);
+    fn no_leader_maps_to_unavailable_with_cause_and_retry_delay() {
+        let cause = Some("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)".into());
+        let error = CallError::Submit(SubmitError::NoLeader { retry_after: Duration::from_millis(250), reason: cause });
+        let status = to_status(&error);
         assert_eq!(status.code(), Code::Unavailable);
         let info = status.get_details_error_info().unwrap();
         assert_eq!((info.reason.as_str(), info.domain.as_str()), ("NO_LEADER", "leasehold"));
         assert_eq!(info.metadata["trouble"], "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
         assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(Duration::from_millis(250)));
-        let answer = answer(&error);
-        assert_eq!((answer.code, answer.reason.as_str(), answer.retry_after_ms), (14, "NO_LEADER", 250));
-        let told = "no leader: no majority: 1 of 3 nodes is reachable (unreachable: 2, 3); nothing was done";
-        assert_eq!((status.message(), answer.message.as_str()), (told, told));
+        let stream_error = to_stream_error(&error);
+        assert_eq!(
+            (stream_error.code, stream_error.reason.as_str(), stream_error.retry_after_ms),
+            (14, "NO_LEADER", 250)
+        );
+        let expected = "no leader: no majority: 1 of 3 nodes is reachable (unreachable: 2, 3); nothing was done";
+        assert_eq!((status.message(), stream_error.message.as_str()), (expected, expected));
     }
 
     #[test]
-    fn an_unknown_fate_says_that_it_may_have_happened() {
-        let status = status(&CallError::Submit(SubmitError::FateUnknown));
+    fn unknown_outcome_message_warns_command_may_be_applied() {
+        let status = to_status(&CallError::Submit(SubmitError::OutcomeUnknown));
         assert_eq!(status.code(), Code::DeadlineExceeded);
         assert!(status.message().contains("may have been applied"), "{}", status.message());
         assert_eq!(status.get_details_error_info().unwrap().reason, "FATE_UNKNOWN");
     }
 
     #[test]
-    fn too_late_says_that_nothing_was_done() {
-        let error = CallError::Refused(Refusal::TooLate { not_after: LogTime(1), now: LogTime(2) });
-        let status = status(&error);
+    fn too_late_reports_no_effect_and_is_not_retryable() {
+        let error = CallError::Rejected(Rejection::TooLate { not_after: LogTime(1), now: LogTime(2) });
+        let status = to_status(&error);
         assert_eq!(status.code(), Code::DeadlineExceeded);
         assert!(status.message().contains("nothing was done"), "{}", status.message());
         assert!(!error.is_retryable());
     }
 
     #[test]
-    fn bad_input_names_its_field_in_both_shapes() {
+    fn invalid_field_is_named_in_status_and_stream_error() {
         let error = CallError::invalid("locks[0].name", "is empty");
-        let status = status(&error);
+        let status = to_status(&error);
         assert_eq!(status.code(), Code::InvalidArgument);
         assert_eq!(status.get_details_bad_request().unwrap().field_violations[0].field, "locks[0].name");
-        assert_eq!(answer(&error).field, "locks[0].name");
+        assert_eq!(to_stream_error(&error).field, "locks[0].name");
     }
 
     #[test]
-    fn the_machines_refusals_keep_their_meaning() {
-        let code = |refusal: Refusal| parts(&CallError::Refused(refusal)).0;
-        assert_eq!(code(Refusal::WrongToken { token: FencingToken(1), name: "a".into() }), Code::FailedPrecondition);
-        assert_eq!(code(Refusal::LimitReached { limit: "leases_max".into(), max: 1 }), Code::ResourceExhausted);
-        assert_eq!(code(Refusal::BodyMismatch), Code::InvalidArgument);
-        assert_eq!(code(Refusal::Superseded { attempt: 1, by: 2 }), Code::Aborted);
-        assert_eq!(code(Refusal::NotFounded), Code::Unavailable);
-        assert_eq!(code(Refusal::NoSession { session: LeaseId(1), reason: None }), Code::NotFound);
-        assert_eq!(code(Refusal::LimitConflict { name: "a".into(), limit: 2, asked: 3 }), Code::FailedPrecondition);
-        assert_eq!(code(Refusal::Level { needed: 2, level: 1 }), Code::FailedPrecondition);
+    fn state_machine_rejections_map_to_grpc_codes() {
+        let code = |rejection: Rejection| status_parts(&CallError::Rejected(rejection)).0;
+        assert_eq!(code(Rejection::WrongToken { token: FencingToken(1), name: "a".into() }), Code::FailedPrecondition);
+        assert_eq!(code(Rejection::LimitReached { limit: "leases_max".into(), max: 1 }), Code::ResourceExhausted);
+        assert_eq!(code(Rejection::BodyMismatch), Code::InvalidArgument);
+        assert_eq!(code(Rejection::Superseded { attempt: 1, by: 2 }), Code::Aborted);
+        assert_eq!(code(Rejection::NotFounded), Code::Unavailable);
+        assert_eq!(code(Rejection::NoSession { session: LeaseId(1), reason: None }), Code::NotFound);
+        assert_eq!(code(Rejection::LimitConflict { name: "a".into(), limit: 2, asked: 3 }), Code::FailedPrecondition);
+        assert_eq!(code(Rejection::Level { needed: 2, level: 1 }), Code::FailedPrecondition);
     }
 
     #[test]
-    fn a_watch_is_told_where_to_go_on_in_both_shapes() {
+    fn watch_errors_include_resume_revision() {
         let at = |index| Revision { index, ordinal: 4 };
-        let gone = CallError::RevisionGone { revision: at(3), oldest: at(9) };
-        let status = status(&gone);
+        let compacted = CallError::RevisionCompacted { revision: at(3), oldest: at(9) };
+        let status = to_status(&compacted);
         assert_eq!(status.code(), Code::OutOfRange);
         assert!(status.message().contains("9.4"), "{}", status.message());
         let metadata = status.get_details_error_info().unwrap().metadata;
         assert_eq!((metadata["revision_index"].as_str(), metadata["revision_ordinal"].as_str()), ("9", "4"));
-        assert_eq!(answer(&gone).revision, Some(v1::Revision { index: 9, ordinal: 4 }));
+        assert_eq!(to_stream_error(&compacted).revision, Some(v1::Revision { index: 9, ordinal: 4 }));
         let slow = CallError::WatchTooSlow { revision: at(3), oldest: at(9) };
-        assert_eq!(answer(&slow).revision, Some(v1::Revision { index: 3, ordinal: 4 }));
-        assert_eq!((parts(&slow).0, parts(&slow).1), (Code::ResourceExhausted, "WATCH_TOO_SLOW"));
+        assert_eq!(to_stream_error(&slow).revision, Some(v1::Revision { index: 3, ordinal: 4 }));
+        assert_eq!((status_parts(&slow).0, status_parts(&slow).1), (Code::ResourceExhausted, "WATCH_TOO_SLOW"));
     }
 
     #[test]
-    fn every_reason_is_explained() {
+    fn every_reason_is_documented() {
         let page = include_str!("../../../../docs/reference/errors.md");
         let source = include_str!("status.rs").split("#[cfg(test)]").next().unwrap();
         let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
@@ -295,9 +301,9 @@ mod tests {
     }
 
     #[test]
-    fn both_levels_are_named() {
-        let error = CallError::Submit(SubmitError::Level { needed: 2, level: 1 });
-        let status = status(&error);
+    fn level_error_includes_required_and_current_level() {
+        let error = CallError::Submit(SubmitError::LevelTooLow { needed: 2, level: 1 });
+        let status = to_status(&error);
         assert_eq!(status.get_details_error_info().unwrap().reason, "LEVEL_TOO_LOW");
         assert!(
             status.message().contains("level 2") && status.message().contains("at level 1"),

@@ -6,10 +6,10 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::access_service_server::AccessService;
 
 use super::unary::admin_handlers;
-use crate::calls::Calls;
+use crate::calls::CallHandler;
 
 pub(super) struct AccessHandler {
-    pub(super) calls: Arc<Calls>,
+    pub(super) calls: Arc<CallHandler>,
 }
 
 #[tonic::async_trait]

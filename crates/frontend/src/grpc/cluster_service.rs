@@ -9,25 +9,25 @@ use tonic::{Request, Response, Status};
 
 use super::unary::{admin_handlers, authenticate};
 use crate::accept::call_limits;
-use crate::calls::{CallTime, Calls};
+use crate::calls::{CallHandler, CallTiming};
 use crate::error::status;
-use crate::metrics::Door;
+use crate::metrics::Api;
 
 pub(super) struct ClusterHandler {
-    pub(super) calls: Arc<Calls>,
+    pub(super) calls: Arc<CallHandler>,
     pub(super) stop: CancellationToken,
 }
 
 #[tonic::async_trait]
 impl ClusterService for ClusterHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        if self.calls.check_status(&authenticate(Door::Grpc, &request, &self.calls)).is_err() {
+        if self.calls.authorize_status(&authenticate(Api::Grpc, &request, &self.calls)).is_err() {
             return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));
         }
-        let permit = call_limits::permit_status_wait(&request).filter(|_| request.get_ref().wait_ms > 0);
+        let permit = call_limits::try_acquire_status_wait_permit(&request).filter(|_| request.get_ref().wait_ms > 0);
         if permit.is_some() {
-            let moved = self.calls.node_has_moved(request.get_ref());
-            let _stopped = self.stop.run_until_cancelled(moved).await;
+            let changed = self.calls.wait_for_address_change(request.get_ref());
+            let _stopped = self.stop.run_until_cancelled(changed).await;
         }
         let status = self.calls.cluster_status().await;
         Ok(Response::new(v1::StatusResponse { waits: permit.is_some(), ..status }))
@@ -42,9 +42,9 @@ impl ClusterService for ClusterHandler {
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
-        let time = CallTime::of_unary(request.metadata(), self.calls.options());
-        let caller = authenticate(Door::Grpc, &request, &self.calls);
-        let saved = self.calls.backup(time, caller).await.inspect_err(|error| caller.note(error, "backup"));
-        saved.map(Response::new).map_err(|error| status::status(&error))
+        let time = CallTiming::from_metadata(request.metadata(), self.calls.options());
+        let caller = authenticate(Api::Grpc, &request, &self.calls);
+        let saved = self.calls.backup(time, caller).await.inspect_err(|error| caller.audit_if_denied(error, "backup"));
+        saved.map(Response::new).map_err(|error| status::to_status(&error))
     }
 }

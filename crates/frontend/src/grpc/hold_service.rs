@@ -8,18 +8,18 @@ use tonic::{Request, Response, Status};
 
 use super::unary::{begin, counted_handlers, finish};
 use crate::accept::call_limits;
-use crate::calls::Calls;
+use crate::calls::CallHandler;
 
 pub(super) struct HoldHandler {
-    pub(super) calls: Arc<Calls>,
+    pub(super) calls: Arc<CallHandler>,
 }
 
 #[tonic::async_trait]
 impl HoldService for HoldHandler {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::HoldResponse>, Status> {
-        let waits = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
-        let permit = if waits { call_limits::permit_wait(&request) } else { Ok(None) };
-        let (call, time, caller, message) = begin(&self.calls, if waits { "hold_wait" } else { "hold" }, request);
+        let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
+        let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
+        let (call, time, caller, message) = begin(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
         // Held until the call is answered, or breaks off.
         let _permit = match permit {
             Ok(permit) => permit,

@@ -12,35 +12,35 @@ use tonic::{Request, Response, Status, Streaming};
 use super::connect;
 use super::unary::{authenticate, begin, counted_handlers, finish};
 use crate::accept::{call_limits, gate};
-use crate::calls::{self, Calls};
+use crate::calls::{self, CallHandler};
 use crate::error::status;
-use crate::metrics::Door;
+use crate::metrics::Api;
 
 pub(super) struct LockHandler {
-    pub(super) calls: Arc<Calls>,
+    pub(super) calls: Arc<CallHandler>,
     pub(super) stop: CancellationToken,
 }
 
 #[tonic::async_trait]
 impl LockService for LockHandler {
-    type ConnectStream = connect::Responses;
+    type ConnectStream = connect::ResponseStream;
     type WatchStream = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
     async fn connect(
         &self,
         request: Request<Streaming<v1::ConnectRequest>>,
     ) -> Result<Response<Self::ConnectStream>, Status> {
-        let permit = call_limits::permit_stream(&request).map_err(|error| status::status(&error))?;
-        let caller = authenticate(Door::Connect, &request, &self.calls);
-        let share = self.calls.quotas.streams.take(self.calls.standing(caller.principal));
-        let share = share.map_err(|error| status::status(&error))?;
-        let (calls, slot) = (Arc::clone(&self.calls), call_limits::slot(&request));
+        let permit = call_limits::acquire_stream_permit(&request).map_err(|error| status::to_status(&error))?;
+        let caller = authenticate(Api::Connect, &request, &self.calls);
+        let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(caller.principal));
+        let share = share.map_err(|error| status::to_status(&error))?;
+        let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
         // The gate has seen only the call, so each operation of an unauthenticated stream queues here.
         let requests = Box::pin(request.into_inner().then(move |message| {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
-            let standing = calls.standing(caller.principal);
-            let queued = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, standing, operations));
+            let quota_class = calls.quota_class(caller.principal);
+            let queued = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, quota_class, operations));
             async move {
                 if let Some(queued) = queued {
                     queued.wait().await;
@@ -48,7 +48,7 @@ impl LockService for LockHandler {
                 message
             }
         }));
-        let responses = connect::serve(Arc::clone(&self.calls), requests, caller, permit, self.stop.clone());
+        let responses = connect::serve_stream(Arc::clone(&self.calls), requests, caller, permit, self.stop.clone());
         let mut response = Response::new(responses);
         // A client that has lost its way notices by this that it is at another cluster.
         if let Some(cluster) = self.calls.node().state().cluster().and_then(|cluster| cluster.to_string().parse().ok())
@@ -59,8 +59,9 @@ impl LockService for LockHandler {
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Result<Response<v1::AcquireResponse>, Status> {
-        let name = calls::acquire_name(request.get_ref());
-        let permit = if request.get_ref().wait_ms.is_some() { call_limits::permit_wait(&request) } else { Ok(None) };
+        let name = calls::acquire_call_label(request.get_ref());
+        let permit =
+            if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, caller, message) = begin(&self.calls, name, request);
         // Held until the call is answered, or breaks off.
         let _permit = match permit {
@@ -69,8 +70,8 @@ impl LockService for LockHandler {
         };
         match self.calls.acquire(message, time, caller).await {
             Ok(acquired) => {
-                call.end(acquired.result());
-                Ok(Response::new(acquired.hand_out()))
+                call.finish_with_label(acquired.result_label());
+                Ok(Response::new(acquired.into_response()))
             }
             Err(error) => finish(call, &caller, Err(error)),
         }
@@ -93,7 +94,7 @@ impl LockService for LockHandler {
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let permit = call_limits::permit_wait(&request);
+        let permit = call_limits::acquire_wait_permit(&request);
         let (call, time, caller, message) = begin(&self.calls, "watch", request);
         let permit = match permit {
             Ok(permit) => permit,
@@ -101,11 +102,11 @@ impl LockService for LockHandler {
         };
         let watcher = finish(call, &caller, self.calls.watch(message, time, caller).await)?.into_inner();
         // The watch goes on as fast as its client reads. Its first error ends it.
-        let messages = futures_util::stream::unfold(Some((watcher, permit)), |watching| async {
-            let (mut watcher, permit) = watching?;
+        let messages = futures_util::stream::unfold(Some((watcher, permit)), |state| async {
+            let (mut watcher, permit) = state?;
             Some(match watcher.next().await {
                 Ok(message) => (Ok(message), Some((watcher, permit))),
-                Err(error) => (Err(status::status(&error)), None),
+                Err(error) => (Err(status::to_status(&error)), None),
             })
         });
         Ok(Response::new(messages.boxed()))

@@ -21,7 +21,7 @@ use self::cluster_service::ClusterHandler;
 use self::hold_service::HoldHandler;
 use self::lock_service::LockHandler;
 use crate::accept::call_limits::REQUEST_BYTES_MAX;
-use crate::calls::Calls;
+use crate::calls::CallHandler;
 
 /// A message on a stream is read up to this length, so that its operations can be refused one by one. A longer one ends
 /// the stream.
@@ -29,7 +29,7 @@ const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The services of this API. Streams and long-lived status calls end with `stop`.
-pub(crate) fn routes(calls: Arc<Calls>, stop: CancellationToken) -> Routes {
+pub(crate) fn routes(calls: Arc<CallHandler>, stop: CancellationToken) -> Routes {
     let cluster = ClusterServiceServer::new(ClusterHandler { calls: Arc::clone(&calls), stop: stop.clone() });
     let access = AccessServiceServer::new(AccessHandler { calls: Arc::clone(&calls) });
     let holds = HoldServiceServer::new(HoldHandler { calls: Arc::clone(&calls) });

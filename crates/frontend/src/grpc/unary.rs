@@ -8,37 +8,45 @@ use leasehold_state_machine::Principal;
 use tonic::{Request, Response, Status};
 
 use crate::accept::call_limits;
-use crate::auth::{Caller, bearer_token, named_by};
-use crate::calls::{Call, CallTime, Calls};
+use crate::auth::{ClientContext, bearer_token, principal_for_token};
+use crate::calls::{CallHandler, CallTimer, CallTiming};
 use crate::error::{CallError, status};
-use crate::metrics::Door;
+use crate::metrics::Api;
 
 /// The future that a unary handler returns.
 pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>, Status>>;
 
 /// The caller of a gRPC call.
-pub(super) fn authenticate<T>(door: Door, request: &Request<T>, calls: &Calls) -> Caller {
+pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandler) -> ClientContext {
     let authorization = request.metadata().get("authorization").map(|value| value.as_encoded_bytes());
     let principal = match authorization.and_then(bearer_token) {
-        _ if call_limits::proves_secret(request) => Some(Principal::Secret),
-        Some(token) => named_by(token, &calls.node().state()),
+        _ if call_limits::has_proven_secret(request) => Some(Principal::Secret),
+        Some(token) => principal_for_token(token, &calls.node().state()),
         None => None,
     };
-    Caller { door, address: call_limits::address(request), principal }
+    ClientContext { api, address: call_limits::remote_address(request), principal }
 }
 
 /// Begins to count and time a call, and finds out who calls.
-pub(super) fn begin<T>(calls: &Calls, name: &'static str, request: Request<T>) -> (Call, CallTime, Caller, T) {
-    let caller = authenticate(Door::Grpc, &request, calls);
-    caller.count();
-    let time = CallTime::of_unary(request.metadata(), calls.options());
-    (Call::begin(Door::Grpc, name), time, caller, request.into_inner())
+pub(super) fn begin<T>(
+    calls: &CallHandler,
+    name: &'static str,
+    request: Request<T>,
+) -> (CallTimer, CallTiming, ClientContext, T) {
+    let caller = authenticate(Api::Grpc, &request, calls);
+    caller.count_if_anonymous();
+    let time = CallTiming::from_metadata(request.metadata(), calls.options());
+    (CallTimer::start(Api::Grpc, name), time, caller, request.into_inner())
 }
 
 /// Counts a call that has ended, and makes its response.
-pub(super) fn finish<T>(call: Call, caller: &Caller, result: Result<T, CallError>) -> Result<Response<T>, Status> {
+pub(super) fn finish<T>(
+    call: CallTimer,
+    caller: &ClientContext,
+    result: Result<T, CallError>,
+) -> Result<Response<T>, Status> {
     call.finish(caller, &result);
-    result.map(Response::new).map_err(|error| status::status(&error))
+    result.map(Response::new).map_err(|error| status::to_status(&error))
 }
 
 /// Defines handlers that forward to the method of [`Calls`] with the same name, and count the call under that name.
@@ -67,11 +75,11 @@ macro_rules! admin_handlers {
             Self: 'f,
         {
             Box::pin(async move {
-                let time = $crate::calls::CallTime::of_unary(request.metadata(), self.calls.options());
-                let caller = $crate::grpc::unary::authenticate($crate::metrics::Door::Grpc, &request, &self.calls);
+                let time = $crate::calls::CallTiming::from_metadata(request.metadata(), self.calls.options());
+                let caller = $crate::grpc::unary::authenticate($crate::metrics::Api::Grpc, &request, &self.calls);
                 let result = self.calls.$method(request.into_inner(), time, caller).await;
-                $(let result = result.inspect_err(|error| caller.note(error, $audited));)?
-                result.map(tonic::Response::new).map_err(|error| $crate::error::status::status(&error))
+                $(let result = result.inspect_err(|error| caller.audit_if_denied(error, $audited));)?
+                result.map(tonic::Response::new).map_err(|error| $crate::error::status::to_status(&error))
             })
         }
     )+};

@@ -16,17 +16,17 @@ use foldhash::quality::FixedState;
 
 /// The page runs only what this node sent, talks only to it, and is shown in no page of another site. No text can
 /// become a script or markup.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 macro_rules! files {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("console/", $name)))),*] };
 }
 
-const PAGE: &str = include_str!("console/index.html");
+const INDEX_HTML: &str = include_str!("console/index.html");
 
 /// What the page loads, by name.
-const FILES: &[(&str, &str)] = files! {
+const ASSETS: &[(&str, &str)] = files! {
     "api.js" "app.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "history.js" "holder.js" "hooks.js"
     "icon.svg" "keys.js" "list.js" "lock.js" "poll.js" "preact.js" "root.js" "route.js" "search.js" "sessions.js"
     "steady.js" "style.css" "text.js" "words.js"
@@ -35,33 +35,33 @@ const FILES: &[(&str, &str)] = files! {
 /// `/`, and the files of the page under `/console/`.
 pub(crate) fn router() -> Router {
     Router::new()
-        .route("/", get(|headers: HeaderMap| async move { answer("index.html", PAGE, &headers) }))
-        .route("/console/{name}", get(file))
+        .route("/", get(|headers: HeaderMap| async move { asset_response("index.html", INDEX_HTML, &headers) }))
+        .route("/console/{name}", get(serve_asset))
 }
 
-async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
-    match FILES.iter().find(|(file, _)| *file == name) {
-        Some((name, text)) => answer(name, text, &headers),
+async fn serve_asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
+    match ASSETS.iter().find(|(file, _)| *file == name) {
+        Some((name, text)) => asset_response(name, text, &headers),
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// A browser asks each time whether a file has changed, so that an upgraded node never meets the scripts of the one
 /// before.
-fn answer(name: &str, text: &'static str, headers: &HeaderMap) -> Response {
-    let tag = format!("\"{:016x}\"", FixedState::with_seed(0).hash_one(text));
-    let known = headers.get(IF_NONE_MATCH).and_then(|known| known.to_str().ok());
-    let is_known = known.is_some_and(|known| known.contains(&tag));
-    let common = [
+fn asset_response(name: &str, text: &'static str, headers: &HeaderMap) -> Response {
+    let etag = format!("\"{:016x}\"", FixedState::with_seed(0).hash_one(text));
+    let if_none_match = headers.get(IF_NONE_MATCH).and_then(|if_none_match| if_none_match.to_str().ok());
+    let is_cached = if_none_match.is_some_and(|if_none_match| if_none_match.contains(&etag));
+    let common_headers = [
         (CACHE_CONTROL, "no-cache"),
-        (CONTENT_SECURITY_POLICY, POLICY),
+        (CONTENT_SECURITY_POLICY, CSP),
         (CONTENT_TYPE, content_type(name)),
         (REFERRER_POLICY, "no-referrer"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (X_FRAME_OPTIONS, "DENY"),
     ];
-    let (status, body) = if is_known { (StatusCode::NOT_MODIFIED, "") } else { (StatusCode::OK, text) };
-    (status, common, [(ETAG, tag)], body).into_response()
+    let (status, body) = if is_cached { (StatusCode::NOT_MODIFIED, "") } else { (StatusCode::OK, text) };
+    (status, common_headers, [(ETAG, etag)], body).into_response()
 }
 
 fn content_type(name: &str) -> &'static str {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_page_and_its_files_are_served() {
+    async fn index_and_assets_are_served() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = tokio::spawn(async { axum::serve(listener, router()).await });
@@ -93,35 +93,44 @@ mod tests {
             let mut connection = TcpStream::connect(address).await.unwrap();
             let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
             connection.write_all(request.as_bytes()).await.unwrap();
-            let mut answer = String::new();
-            connection.read_to_string(&mut answer).await.unwrap();
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(kind), "{path}: {answer}");
+            let mut response = String::new();
+            connection.read_to_string(&mut response).await.unwrap();
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(kind),
+                "{path}: {response}"
+            );
         }
         server.abort();
     }
 
     #[test]
-    fn every_file_of_the_folder_is_served() {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console");
-        let files = folder.read_dir().unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+    fn asset_list_matches_console_directory() {
+        let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console");
+        let files = directory.read_dir().unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
         let mut files: Vec<String> = files.filter(|file| file != "index.html").collect();
         files.sort();
-        assert_eq!(files, FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        assert_eq!(files, ASSETS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     }
 
     #[test]
-    fn the_page_has_only_what_its_policy_allows() {
-        assert!(!PAGE.contains("<script>") && !PAGE.contains("<style") && !PAGE.contains("style="), "{PAGE}");
-        assert!(PAGE.contains("src=\"console/app.js\"") && PAGE.contains("href=\"console/style.css\""), "{PAGE}");
+    fn index_has_no_inline_scripts_or_styles() {
+        assert!(
+            !INDEX_HTML.contains("<script>") && !INDEX_HTML.contains("<style") && !INDEX_HTML.contains("style="),
+            "{INDEX_HTML}"
+        );
+        assert!(
+            INDEX_HTML.contains("src=\"console/app.js\"") && INDEX_HTML.contains("href=\"console/style.css\""),
+            "{INDEX_HTML}"
+        );
     }
 
     #[test]
-    fn a_browser_that_has_a_file_is_not_sent_it_again() {
-        let first = answer("style.css", "a{}", &HeaderMap::new());
+    fn matching_etag_returns_not_modified() {
+        let first = asset_response("style.css", "a{}", &HeaderMap::new());
         assert_eq!(first.status(), StatusCode::OK);
         assert_eq!(first.headers()[CONTENT_TYPE], "text/css; charset=utf-8");
-        let known = HeaderMap::from_iter([(IF_NONE_MATCH, first.headers()[ETAG].clone())]);
-        assert_eq!(answer("style.css", "a{}", &known).status(), StatusCode::NOT_MODIFIED);
-        assert_eq!(answer("style.css", "b{}", &known).status(), StatusCode::OK);
+        let conditional = HeaderMap::from_iter([(IF_NONE_MATCH, first.headers()[ETAG].clone())]);
+        assert_eq!(asset_response("style.css", "a{}", &conditional).status(), StatusCode::NOT_MODIFIED);
+        assert_eq!(asset_response("style.css", "b{}", &conditional).status(), StatusCode::OK);
     }
 }

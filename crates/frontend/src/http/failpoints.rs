@@ -38,7 +38,7 @@ async fn list() -> Json<Vec<Failpoint>> {
 async fn set(Path(name): Path<String>, action: String) -> (StatusCode, String) {
     match registry::set(&name, &action) {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
-        Err(error @ SetError::Unknown(_)) => (StatusCode::NOT_FOUND, format!("{error}\n")),
+        Err(error @ SetError::UnknownFailpoint(_)) => (StatusCode::NOT_FOUND, format!("{error}\n")),
         Err(error) => (StatusCode::BAD_REQUEST, format!("{error}\n")),
     }
 }

@@ -24,9 +24,9 @@ use crate::options::FrontendOptions;
 
 /// No route reads the body of its request.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-const REQUEST_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The text format of Prometheus.
-const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 #[derive(Debug, Serialize)]
 struct Version {
@@ -37,7 +37,7 @@ struct Version {
 }
 
 #[derive(Clone)]
-struct Shared {
+struct RouterState {
     health: NodeHealth,
     node: Node,
     security: Option<Security>,
@@ -46,46 +46,46 @@ struct Shared {
 
 /// `/livez`, `/readyz`, `/version`, `/metrics`.
 pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) -> Router {
-    let (security, open_in_plaintext) = (options.security.clone(), options.open_in_plaintext);
+    let (security, open_in_plaintext) = (options.security.clone(), options.is_plaintext_exposed);
     Router::new()
         // `get` includes HEAD. HAProxy checks with OPTIONS by default.
         .route("/livez", get(livez).options(livez))
         .route("/readyz", get(readyz).options(readyz))
         .route("/version", get(version))
-        .route("/metrics", get(tell_metrics))
+        .route("/metrics", get(serve_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_MAX))
-        .with_state(Shared { health, node, security, open_in_plaintext })
+        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT))
+        .with_state(RouterState { health, node, security, open_in_plaintext })
 }
 
 async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
-    match shared.health.readiness() {
+async fn readyz(State(state): State<RouterState>) -> impl IntoResponse {
+    match state.health.readiness() {
         Readiness::Ready => (StatusCode::OK, "ok\n".to_owned()),
-        Readiness::NotReady(why) | Readiness::Restricted(why) | Readiness::Closed(why) => {
-            let why = shared.node.explain(why).await;
-            (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n"))
+        Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+            let reason = state.node.explain_not_ready(reason).await;
+            (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
         }
     }
 }
 
-async fn tell_metrics(State(shared): State<Shared>) -> impl IntoResponse {
-    let ready = shared.health.readiness() == Readiness::Ready;
-    let text = node_metrics::page(&shared.node, ready).await
-        + &limit_use::metric(&shared.node).await
-        + &node_metrics::encryption(shared.security.as_ref(), shared.open_in_plaintext)
-        + &node_metrics::callers();
-    ([(CONTENT_TYPE, METRICS_TYPE)], text)
+async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
+    let ready = state.health.readiness() == Readiness::Ready;
+    let text = node_metrics::render(&state.node, ready).await
+        + &limit_use::render(&state.node).await
+        + &node_metrics::render_encryption(state.security.as_ref(), state.open_in_plaintext)
+        + &node_metrics::render_access();
+    ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 
-async fn version(State(shared): State<Shared>) -> Json<Version> {
+async fn version(State(state): State<RouterState>) -> Json<Version> {
     Json(Version {
         name: "leasehold",
         version: env!("CARGO_PKG_VERSION"),
         build: build_id::get(),
-        node_id: shared.node.id(),
+        node_id: state.node.id(),
     })
 }

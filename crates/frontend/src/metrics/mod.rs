@@ -23,19 +23,19 @@ use tokio_util::sync::CancellationToken;
 const CALLS: &str = "leasehold_calls_total";
 const CALL_SECONDS: &str = "leasehold_call_seconds";
 const CONNECTIONS: &str = "leasehold_connections";
-const CONNECTIONS_REFUSED: &str = "leasehold_connections_refused_total";
-const REDIS_REFUSED: &str = "leasehold_redis_refused_total";
+const CONNECTIONS_REJECTED: &str = "leasehold_connections_refused_total";
+const REDIS_REJECTED: &str = "leasehold_redis_refused_total";
 const REDIS_UNCHECKED: &str = "leasehold_redis_unchecked_total";
 
 /// Upper bounds of the latency buckets, in seconds: from less than a durable append takes to more than an election
 /// takes.
-const BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
+const LATENCY_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The API through which a call comes: the label `api`, and its legacy alias `door`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Door {
+pub(crate) enum Api {
     /// A unary call of `LockService`.
     Grpc,
     /// An operation on a `Connect` stream.
@@ -52,7 +52,7 @@ pub(crate) enum Door {
     WebSocket,
 }
 
-impl Door {
+impl Api {
     /// The name in metrics, logs and the metadata of grants.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -77,32 +77,32 @@ impl Door {
 }
 
 /// The doors whose calls take rights.
-const GUARDED: [Door; 7] =
-    [Door::Grpc, Door::Connect, Door::DaprGrpc, Door::DaprHttp, Door::Redis, Door::Http, Door::WebSocket];
+const ALL_APIS: [Api; 7] =
+    [Api::Grpc, Api::Connect, Api::DaprGrpc, Api::DaprHttp, Api::Redis, Api::Http, Api::WebSocket];
 
 /// Numbers of calls, by door. Those of unnamed callers are counted for each call, so it must cost next to nothing.
 #[derive(Debug)]
-pub(crate) struct ByDoor([AtomicU64; GUARDED.len()]);
+pub(crate) struct ApiCounters([AtomicU64; ALL_APIS.len()]);
 
 /// Anonymous calls that need a permission, since the process started.
-pub(crate) static UNNAMED: ByDoor = ByDoor::new();
+pub(crate) static ANONYMOUS_CALLS: ApiCounters = ApiCounters::new();
 /// Calls that were denied for lack of permission, since the process started.
-pub(crate) static DENIED: ByDoor = ByDoor::new();
+pub(crate) static DENIED_CALLS: ApiCounters = ApiCounters::new();
 
-impl ByDoor {
+impl ApiCounters {
     const fn new() -> Self {
-        Self([const { AtomicU64::new(0) }; GUARDED.len()])
+        Self([const { AtomicU64::new(0) }; ALL_APIS.len()])
     }
 
-    pub(crate) fn count(&self, door: Door) {
-        if let Some(number) = self.0.get(door as usize) {
+    pub(crate) fn increment(&self, api: Api) {
+        if let Some(number) = self.0.get(api as usize) {
             number.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// The name of each API, and its count.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        GUARDED.into_iter().map(Door::name).zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        ALL_APIS.into_iter().map(Api::name).zip(self.0.iter().map(|number| number.load(Ordering::Relaxed)))
     }
 }
 
@@ -113,7 +113,7 @@ static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 pub(crate) fn install() {
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new();
-        let builder = builder.set_buckets_for_metric(Matcher::Full(CALL_SECONDS.into()), &BUCKETS).ok()?;
+        let builder = builder.set_buckets_for_metric(Matcher::Full(CALL_SECONDS.into()), &LATENCY_BUCKETS).ok()?;
         let recorder = builder.build_recorder();
         let handle = recorder.handle();
         // If the process has another recorder already, `/metrics` is empty.
@@ -126,13 +126,13 @@ pub(crate) fn install() {
         );
         describe_gauge!(CONNECTIONS, "Open connections, by API");
         describe_counter!(
-            CONNECTIONS_REFUSED,
+            CONNECTIONS_REJECTED,
             "Client connections rejected because of the connection limit or the open file limit"
         );
-        describe_counter!(REDIS_REFUSED, "Redis commands and scripts that were rejected and had no effect, by kind");
+        describe_counter!(REDIS_REJECTED, "Redis commands and scripts that were rejected and had no effect, by kind");
         describe_counter!(REDIS_UNCHECKED, "Unsafe Redis operations that a policy setting allowed, by operation");
         // A counter that begins with its first event hides this event from `increase`.
-        counter!(CONNECTIONS_REFUSED).increment(0);
+        counter!(CONNECTIONS_REJECTED).increment(0);
         Some(handle)
     });
 }
@@ -143,7 +143,7 @@ pub(crate) fn render() -> String {
 }
 
 /// Sorts samples into their buckets now and then, until `stop`. Otherwise they pile up while nothing reads `/metrics`.
-pub(crate) async fn keep_up(stop: CancellationToken) {
+pub(crate) async fn run_upkeep(stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(UPKEEP_INTERVAL)).await.is_some() {
         if let Some(Some(handle)) = RECORDER.get() {
             handle.run_upkeep();
@@ -152,80 +152,80 @@ pub(crate) async fn keep_up(stop: CancellationToken) {
 }
 
 /// The handles for one call of one door. There are few, and they live as long as the process.
-struct Meter {
-    ok: Counter,
-    seconds: Histogram,
+struct CallMetrics {
+    ok_count: Counter,
+    latency: Histogram,
 }
 
 /// Kept, because the look-up of a metric by its labels allocates, and there are ten thousands of calls a second.
-static METERS: LazyLock<RwLock<Meters>> = LazyLock::new(RwLock::default);
+static CALL_METRICS: LazyLock<RwLock<CallMetricsMap>> = LazyLock::new(RwLock::default);
 
 /// The hash needs no seed, because clients cannot choose the keys.
-type Meters = HashMap<(Door, &'static str), &'static Meter, FixedState>;
+type CallMetricsMap = HashMap<(Api, &'static str), &'static CallMetrics, FixedState>;
 
-impl Meter {
-    fn of(door: Door, call: &'static str) -> &'static Self {
-        if let Some(meter) = METERS.read().get(&(door, call)) {
-            return meter;
+impl CallMetrics {
+    fn get_or_register(api: Api, call: &'static str) -> &'static Self {
+        if let Some(handles) = CALL_METRICS.read().get(&(api, call)) {
+            return handles;
         }
-        METERS.write().entry((door, call)).or_insert_with(|| {
-            let ok = calls_counter(door, call, "ok");
-            let seconds = histogram!(CALL_SECONDS, "door" => door.name(), "call" => call, "api" => door.name());
-            Box::leak(Box::new(Self { ok, seconds }))
+        CALL_METRICS.write().entry((api, call)).or_insert_with(|| {
+            let ok_count = calls_counter(api, call, "ok");
+            let latency = histogram!(CALL_SECONDS, "door" => api.name(), "call" => call, "api" => api.name());
+            Box::leak(Box::new(Self { ok_count, latency }))
         })
     }
 }
 
-fn calls_counter(door: Door, call: &'static str, result: &'static str) -> Counter {
-    counter!(CALLS, "door" => door.name(), "call" => call, "result" => result, "api" => door.name())
+fn calls_counter(api: Api, call: &'static str, result: &'static str) -> Counter {
+    counter!(CALLS, "door" => api.name(), "call" => call, "result" => result, "api" => api.name())
 }
 
 /// Counts a completed call, and records its duration.
-pub(crate) fn record_call(door: Door, call: &'static str, result: &'static str, took: Duration) {
-    let meter = Meter::of(door, call);
+pub(crate) fn record_call(api: Api, call: &'static str, result: &'static str, elapsed: Duration) {
+    let handles = CallMetrics::get_or_register(api, call);
     if result == "ok" {
-        meter.ok.increment(1);
+        handles.ok_count.increment(1);
     } else {
-        calls_counter(door, call, result).increment(1);
+        calls_counter(api, call, result).increment(1);
     }
-    meter.seconds.record(took.as_secs_f64());
+    handles.latency.record(elapsed.as_secs_f64());
 }
 
 /// Counts the open connections of a door.
 #[derive(Clone)]
-pub(crate) struct OpenConnections(Gauge);
+pub(crate) struct ConnectionGauge(Gauge);
 
 /// An open connection. Dropping this ends its count.
-pub(crate) struct OpenConnection(Gauge);
+pub(crate) struct ConnectionGaugeGuard(Gauge);
 
-impl OpenConnections {
-    pub(crate) fn of(door: Door) -> Self {
-        Self(gauge!(CONNECTIONS, "door" => door.name(), "api" => door.name()))
+impl ConnectionGauge {
+    pub(crate) fn for_api(api: Api) -> Self {
+        Self(gauge!(CONNECTIONS, "door" => api.name(), "api" => api.name()))
     }
 
-    pub(crate) fn add(&self) -> OpenConnection {
+    pub(crate) fn track(&self) -> ConnectionGaugeGuard {
         self.0.increment(1.0);
-        OpenConnection(self.0.clone())
+        ConnectionGaugeGuard(self.0.clone())
     }
 }
 
-impl Drop for OpenConnection {
+impl Drop for ConnectionGaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1.0);
     }
 }
 
 /// Counts a connection that was rejected.
-pub(crate) fn connection_refused() {
-    counter!(CONNECTIONS_REFUSED).increment(1);
+pub(crate) fn record_rejected_connection() {
+    counter!(CONNECTIONS_REJECTED).increment(1);
 }
 
 /// Counts a command or script of a Redis client that was refused without effect.
-pub(crate) fn redis_refused(kind: &'static str) {
-    counter!(REDIS_REFUSED, "kind" => kind).increment(1);
+pub(crate) fn record_redis_rejection(kind: &'static str) {
+    counter!(REDIS_REJECTED, "kind" => kind).increment(1);
 }
 
 /// Counts what a policy for Redis clients allowed.
-pub(crate) fn redis_unchecked(what: &'static str) {
-    counter!(REDIS_UNCHECKED, "what" => what, "operation" => what).increment(1);
+pub(crate) fn record_redis_unchecked(operation: &'static str) {
+    counter!(REDIS_UNCHECKED, "what" => operation, "operation" => operation).increment(1);
 }

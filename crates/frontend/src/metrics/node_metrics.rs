@@ -5,17 +5,17 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use leasehold_consensus::{Distribution, Node, Readings, build_id};
+use leasehold_consensus::{HistogramSnapshot, Node, NodeMetrics, build_id};
 use leasehold_platform::memory;
 use leasehold_platform::net::Security;
-use leasehold_state_machine::{Tally, WAIT_BOUNDS_MS};
+use leasehold_state_machine::{ApplyStats, WAIT_BUCKETS_MS};
 
-use super::{DENIED, UNNAMED};
+use super::{ANONYMOUS_CALLS, DENIED_CALLS};
 
 /// The text of `/metrics`: what the node says, then what was counted for its clients.
-pub(crate) async fn page(node: &Node, ready: bool) -> String {
-    let mut page = Page::default();
-    page.tell_all(&node.readings().await, ready);
+pub(crate) async fn render(node: &Node, ready: bool) -> String {
+    let mut page = MetricsText::default();
+    page.write_all(&node.metrics().await, ready);
     let help = "Age of the oldest waiting request";
     page.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
     page.0 + &super::render()
@@ -23,8 +23,8 @@ pub(crate) async fn page(node: &Node, ready: bool) -> String {
 
 async fn longest_wait(node: &Node) -> Duration {
     let mut longest_ms = 0;
-    for part in 0.. {
-        let Some(wait_ms) = node.state().longest_wait_in_part(part) else { break };
+    for chunk_index in 0.. {
+        let Some(wait_ms) = node.state().longest_wait_in_chunk(chunk_index) else { break };
         longest_ms = longest_ms.max(wait_ms);
         tokio::task::consume_budget().await;
     }
@@ -32,39 +32,39 @@ async fn longest_wait(node: &Node) -> Duration {
 }
 
 /// What tells how far a cluster is on its way to encryption.
-pub(crate) fn encryption(security: Option<&Security>, is_open: bool) -> String {
-    let mut page = Page::default();
+pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -> String {
+    let mut page = MetricsText::default();
     let help = "Plaintext connections to a node that has TLS enabled, by API";
     let counts = security.iter().flat_map(|security| security.plaintext_connections());
     page.counter_by_api("leasehold_plaintext_connections_total", help, counts);
     let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
-    page.gauge("leasehold_plaintext_exposed", help, u8::from(is_open));
-    page.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_open));
-    let left = security.and_then(|security| security.tls.expires_in()).map(|left| left.as_secs());
-    page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", left);
+    page.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));
+    page.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_exposed));
+    let expires_in = security.and_then(|security| security.tls.expires_in()).map(|expires_in| expires_in.as_secs());
+    page.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", expires_in);
     page.0
 }
 
 /// What tells who would be shut out, or is, where callers need a token.
-pub(crate) fn callers() -> String {
-    let mut page = Page::default();
-    let (anonymous, help) = (UNNAMED.all().collect::<Vec<_>>(), "Calls without a token or password, by API");
+pub(crate) fn render_access() -> String {
+    let mut page = MetricsText::default();
+    let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
     page.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
     page.counter_by_api("leasehold_unnamed_calls_total", "Legacy alias for leasehold_anonymous_calls_total", anonymous);
     let help = "Calls rejected for insufficient permissions, by API";
-    page.counter_by_api("leasehold_denied_total", help, DENIED.all());
+    page.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
     page.0
 }
 
 /// Lines in the text format of Prometheus.
 #[derive(Default)]
-struct Page(String);
+struct MetricsText(String);
 
-impl Page {
-    fn tell_all(&mut self, node: &Readings, ready: bool) {
+impl MetricsText {
+    fn write_all(&mut self, node: &NodeMetrics, ready: bool) {
         self.gauge("leasehold_ready", "1 if this node is ready to serve calls", u8::from(ready));
-        self.gauge("leasehold_is_leader", "1 if this node is the leader", u8::from(node.leads));
-        self.gauge("leasehold_leads", "Legacy alias for leasehold_is_leader", u8::from(node.leads));
+        self.gauge("leasehold_is_leader", "1 if this node is the leader", u8::from(node.is_leader));
+        self.gauge("leasehold_leads", "Legacy alias for leasehold_is_leader", u8::from(node.is_leader));
         let help = "1 if this node is the leader or in contact with one";
         self.gauge("leasehold_has_leader", help, u8::from(node.has_leader));
         self.gauge("leasehold_term", "Current Raft term; each election starts a new one", node.term);
@@ -72,54 +72,58 @@ impl Page {
         let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
         self.metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
         let help = "Always 1, labeled with this node's version and build id, and the cluster's format level";
-        self.head("leasehold_build_info", "gauge", help);
+        self.write_header("leasehold_build_info", "gauge", help);
         let (version, build) = (env!("CARGO_PKG_VERSION"), build_id::get());
         let labels = format!("{{version=\"{version}\",level=\"{}\",build=\"{build}\"}}", node.level);
-        self.line("leasehold_build_info", &labels, 1);
+        self.write_sample("leasehold_build_info", &labels, 1);
         self.gauge("leasehold_format_level", "The cluster's current format level", node.level);
         self.gauge(
             "leasehold_format_level_supported",
             "The highest format level that this node supports",
             node.level_max,
         );
-        self.tell_log(node);
-        self.write_links(node);
-        self.tell_tables(node);
-        self.tell_machine(node);
+        self.write_log(node);
+        self.write_peer_links(node);
+        self.write_state(node);
+        self.write_resources(node);
     }
 
-    fn tell_log(&mut self, node: &Readings) {
+    fn write_log(&mut self, node: &NodeMetrics) {
         let help = "Log index of the last entry that this node has applied";
         self.gauge("leasehold_applied_index", help, node.applied);
         let help = "Committed entries that this node has not applied yet";
         self.gauge("leasehold_apply_lag_entries", help, node.apply_lag);
         let help = "Time taken to write and sync log entries to disk";
-        self.histogram("leasehold_log_sync_seconds", help, [(String::new(), &node.log_syncs)]);
+        self.histogram("leasehold_log_sync_seconds", help, [(String::new(), &node.log_sync_latency)]);
         let help = "Time from proposing a log entry to applying it, measured on the leader";
-        self.histogram("leasehold_commit_seconds", help, [(String::new(), &node.commits)]);
+        self.histogram("leasehold_commit_seconds", help, [(String::new(), &node.commit_latency)]);
         let help = "Heartbeat round-trip time to a peer, measured on the leader";
-        let peers = node.peers.iter().map(|(id, times)| (format!("peer=\"{id}\""), times));
+        let peers = node.heartbeat_latency.iter().map(|(id, times)| (format!("peer=\"{id}\""), times));
         self.histogram("leasehold_peer_seconds", help, peers);
         let help = "State hash comparisons between this node and other members";
-        self.counter("leasehold_states_compared_total", help, node.comparisons.compared);
+        self.counter("leasehold_states_compared_total", help, node.divergence_stats.comparison_count);
         let help = "State hash comparisons that found a mismatch; alert if not 0";
-        self.counter("leasehold_states_differ_total", help, node.comparisons.differing);
+        self.counter("leasehold_states_differ_total", help, node.divergence_stats.mismatch_count);
         let help = "Total time added to leases since startup because this node stalled while it was the leader";
         self.gauge("leasehold_log_time_dropped_seconds", help, node.log_time_dropped.as_secs_f64());
     }
 
-    fn write_links(&mut self, node: &Readings) {
+    fn write_peer_links(&mut self, node: &NodeMetrics) {
         let round_trip = "leasehold_peer_round_trip_seconds";
-        self.head(round_trip, "gauge", "Median round-trip time of the last five probes, for each reachable peer");
+        self.write_header(
+            round_trip,
+            "gauge",
+            "Median round-trip time of the last five probes, for each reachable peer",
+        );
         for (peer, time) in &node.measurements.round_trips {
-            self.line(round_trip, &format!("{{peer=\"{peer}\"}}"), time.as_secs_f64());
+            self.write_sample(round_trip, &format!("{{peer=\"{peer}\"}}"), time.as_secs_f64());
         }
         let help = "This node's wall clock minus the median of the voters' wall clocks";
         let skew = node.measurements.clock_skew_ms.map(|ms| ms as f64 / 1e3);
         self.metric("leasehold_clock_skew_seconds", "gauge", help, skew);
     }
 
-    fn tell_tables(&mut self, node: &Readings) {
+    fn write_state(&mut self, node: &NodeMetrics) {
         let sizes = &node.sizes;
         self.gauge("leasehold_locks", "Locks with a holder or a waiter", sizes.locks);
         self.gauge("leasehold_grants", "Held locks, counted once per holder", sizes.grants);
@@ -128,18 +132,18 @@ impl Page {
         self.gauge("leasehold_waiters", "Requests waiting for locks", sizes.waits);
         self.gauge("leasehold_waits", "Legacy alias for leasehold_waiters", sizes.waits);
         let ended = "leasehold_leases_ended_total";
-        self.head(ended, "counter", "Leases that ended while this node was the leader, by reason");
-        for (reason, count) in node.tally.leases_ended() {
-            self.line(ended, &format!("{{reason=\"{reason}\"}}"), count);
+        self.write_header(ended, "counter", "Leases that ended while this node was the leader, by reason");
+        for (reason, count) in node.stats.leases_ended() {
+            self.write_sample(ended, &format!("{{reason=\"{reason}\"}}"), count);
         }
         let help = "Time that requests waited for locks, measured from log timestamps on the leader; excludes \
              immediate grants";
-        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &waits(&node.tally))]);
+        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &wait_distribution(&node.stats))]);
     }
 
-    fn tell_machine(&mut self, node: &Readings) {
+    fn write_resources(&mut self, node: &NodeMetrics) {
         let help = "Memory used by this node's process";
-        self.metric("leasehold_memory_bytes", "gauge", help, memory::used());
+        self.metric("leasehold_memory_bytes", "gauge", help, memory::used_bytes());
         let disk = node.disk.unwrap_or_default();
         let help = "Size of the log files, including those reserved for future entries";
         self.metric("leasehold_log_bytes", "gauge", help, node.disk.map(|disk| disk.log_bytes));
@@ -161,51 +165,56 @@ impl Page {
 
     /// `door` is the legacy alias of the label `api`.
     fn counter_by_api(&mut self, name: &str, help: &str, counts: impl IntoIterator<Item = (impl Display, u64)>) {
-        self.head(name, "counter", help);
+        self.write_header(name, "counter", help);
         for (api, count) in counts {
-            self.line(name, &format!(r#"{{door="{api}",api="{api}"}}"#), count);
+            self.write_sample(name, &format!(r#"{{door="{api}",api="{api}"}}"#), count);
         }
     }
 
     /// A metric without labels. None: this node does not know its value.
     fn metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
-        self.head(name, kind, help);
+        self.write_header(name, kind, help);
         if let Some(value) = value {
-            self.line(name, "", value);
+            self.write_sample(name, "", value);
         }
     }
 
     /// One histogram for each label.
-    fn histogram<'a>(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (String, &'a Distribution)>) {
-        self.head(name, "histogram", help);
+    fn histogram<'a>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (String, &'a HistogramSnapshot)>,
+    ) {
+        self.write_header(name, "histogram", help);
         for (label, times) in series {
             let (comma, braces) = if label.is_empty() { ("", String::new()) } else { (",", format!("{{{label}}}")) };
             let bounds = times.bounds.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
             let mut count = 0;
-            for (bound, more) in bounds.zip(&times.counts) {
-                count += more;
-                self.line(&format!("{name}_bucket"), &format!("{{{label}{comma}le=\"{bound}\"}}"), count);
+            for (bound, bucket_count) in bounds.zip(&times.counts) {
+                count += bucket_count;
+                self.write_sample(&format!("{name}_bucket"), &format!("{{{label}{comma}le=\"{bound}\"}}"), count);
             }
-            self.line(&format!("{name}_sum"), &braces, times.seconds);
-            self.line(&format!("{name}_count"), &braces, count);
+            self.write_sample(&format!("{name}_sum"), &braces, times.sum_seconds);
+            self.write_sample(&format!("{name}_count"), &braces, count);
         }
     }
 
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
+    fn write_header(&mut self, name: &str, kind: &str, help: &str) {
         let _infallible = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    fn line(&mut self, name: &str, labels: &str, value: impl Display) {
+    fn write_sample(&mut self, name: &str, labels: &str, value: impl Display) {
         let _infallible = writeln!(self.0, "{name}{labels} {value}");
     }
 }
 
-fn waits(tally: &Tally) -> Distribution {
+fn wait_distribution(stats: &ApplyStats) -> HistogramSnapshot {
     let seconds = |ms: u64| Duration::from_millis(ms).as_secs_f64();
-    Distribution {
-        bounds: WAIT_BOUNDS_MS.into_iter().map(seconds).collect(),
-        counts: tally.waits.to_vec(),
-        seconds: seconds(tally.waited_ms),
+    HistogramSnapshot {
+        bounds: WAIT_BUCKETS_MS.into_iter().map(seconds).collect(),
+        counts: stats.wait_histogram.to_vec(),
+        sum_seconds: seconds(stats.wait_sum_ms),
     }
 }
 
@@ -214,9 +223,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_add_up_and_have_their_labels() {
-        let times = Distribution { bounds: vec![0.0005, 1.0], counts: vec![2, 0, 3], seconds: 7.5 };
-        let mut page = Page::default();
+    fn histogram_buckets_are_cumulative_and_labeled() {
+        let times = HistogramSnapshot { bounds: vec![0.0005, 1.0], counts: vec![2, 0, 3], sum_seconds: 7.5 };
+        let mut page = MetricsText::default();
         page.histogram("x_seconds", "Help", [("peer=\"2\"".to_owned(), &times)]);
         page.histogram("y_seconds", "Help", [(String::new(), &times)]);
         let expected = "# HELP x_seconds Help\n# TYPE x_seconds histogram\n\

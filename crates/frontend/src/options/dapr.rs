@@ -13,7 +13,7 @@ const TOKENS_MAX: usize = 1_024;
 /// How many listeners a node may have, besides the client port and the HTTP port.
 const LISTENERS_MAX: usize = 64;
 /// Length of a store's name, an app-id or a prefix, in bytes.
-pub(crate) const PART_BYTES_MAX: usize = 128;
+pub(crate) const NAME_PART_BYTES_MAX: usize = 128;
 /// Length of a token, in bytes.
 const TOKEN_BYTES_MAX: usize = 4_096;
 /// Separates the parts of a lock's name. No part may contain it, or one of its characters. Otherwise two stores or two
@@ -41,7 +41,7 @@ pub struct DaprStore {
     /// How a resource becomes the name of a lock.
     pub key_prefix: KeyPrefix,
     /// What says which application calls.
-    pub app_id_from: AppIdFrom,
+    pub app_id_from: AppIdSource,
     /// The application, if it is fixed. Otherwise, the application of callers that name none.
     pub app_id: Option<String>,
 }
@@ -62,7 +62,7 @@ pub enum KeyPrefix {
 
 /// What says which application calls. Dapr's SDKs do not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum AppIdFrom {
+pub enum AppIdSource {
     /// The token of the call.
     Token,
     /// The listener that takes the call.
@@ -113,7 +113,7 @@ impl fmt::Debug for DaprToken {
 impl From<String> for KeyPrefix {
     /// Reads the text as a sidecar reads `keyPrefix`: case makes no difference, and blanks do.
     fn from(text: String) -> Self {
-        let text = lower_case(&text);
+        let text = lowercase_per_char(&text);
         match text.as_str() {
             "appid" => Self::AppId,
             "name" => Self::Name,
@@ -124,11 +124,11 @@ impl From<String> for KeyPrefix {
 }
 
 /// Lower case as sidecars write it: character by character, without a look at the neighbours.
-pub(crate) fn lower_case(text: &str) -> String {
+pub(crate) fn lowercase_per_char(text: &str) -> String {
     text.chars().filter_map(|character| character.to_lowercase().next()).collect()
 }
 
-impl FromStr for AppIdFrom {
+impl FromStr for AppIdSource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -142,7 +142,7 @@ impl FromStr for AppIdFrom {
     }
 }
 
-impl fmt::Display for AppIdFrom {
+impl fmt::Display for AppIdSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Token => "token",
@@ -157,12 +157,12 @@ impl DaprStore {
     /// A store for trying things out. Its locks are in the namespace `default`, one set for each application that
     /// callers name.
     #[must_use]
-    pub fn open_to_all(name: impl Into<String>) -> Self {
+    pub fn with_dev_defaults(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
             namespace: "default".into(),
             key_prefix: KeyPrefix::AppId,
-            app_id_from: AppIdFrom::Header,
+            app_id_from: AppIdSource::Header,
             app_id: Some("default".into()),
         }
     }
@@ -176,12 +176,12 @@ impl DaprOptionsError {
 }
 
 /// Checks a part of a lock's name: the name of a store, an app-id or a prefix.
-pub(crate) fn check_part(text: &str) -> Result<(), String> {
+pub(crate) fn check_name_part(text: &str) -> Result<(), String> {
     if text.is_empty() {
         return Err("must not be empty".into());
     }
-    if text.len() > PART_BYTES_MAX {
-        return Err(format!("must be at most {PART_BYTES_MAX} bytes long, not {}", text.len()));
+    if text.len() > NAME_PART_BYTES_MAX {
+        return Err(format!("must be at most {NAME_PART_BYTES_MAX} bytes long, not {}", text.len()));
     }
     if text.chars().any(char::is_control) {
         return Err("must not contain control characters".into());
@@ -214,20 +214,20 @@ impl DaprOptions {
         }
         let mut tokens = HashSet::new();
         for (i, token) in self.tokens.iter().enumerate() {
-            let refuse = |problem: String| Err(DaprOptionsError::new(format!("dapr.tokens[{i}].token"), problem));
+            let reject = |problem: String| Err(DaprOptionsError::new(format!("dapr.tokens[{i}].token"), problem));
             check_app_id(&format!("dapr.tokens[{i}]"), token.app_id.as_ref())?;
             match token.token.len() {
-                0 => return refuse("must not be empty".into()),
+                0 => return reject("must not be empty".into()),
                 long if long > TOKEN_BYTES_MAX => {
-                    return refuse(format!("must be at most {TOKEN_BYTES_MAX} bytes long, not {long}"));
+                    return reject(format!("must be at most {TOKEN_BYTES_MAX} bytes long, not {long}"));
                 }
                 _ => {}
             }
             if !token.token.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return refuse("must contain only visible ASCII characters, because it is sent in a header".into());
+                return reject("must contain only visible ASCII characters, because it is sent in a header".into());
             }
             if !tokens.insert(token.token.as_str()) {
-                return refuse("duplicates an earlier token".into());
+                return reject("duplicates an earlier token".into());
             }
         }
         for (i, listener) in self.listeners.iter().enumerate() {
@@ -241,48 +241,50 @@ impl DaprOptions {
     }
 
     fn check_store(&self, field: &str, store: &DaprStore) -> Result<(), DaprOptionsError> {
-        let refuse = |name: &str, problem: String| Err(DaprOptionsError::new(format!("{field}.{name}"), problem));
-        if let Err(problem) = check_part(&store.name) {
-            return refuse("name", problem);
+        let reject = |name: &str, problem: String| Err(DaprOptionsError::new(format!("{field}.{name}"), problem));
+        if let Err(problem) = check_name_part(&store.name) {
+            return reject("name", problem);
         }
         let namespace = &store.namespace;
         if namespace.is_empty() || namespace.len() > NAMESPACE_BYTES_MAX || namespace.chars().any(char::is_control) {
             let problem = format!("must be 1 to {NAMESPACE_BYTES_MAX} bytes long, without control characters");
-            return refuse("namespace", problem);
+            return reject("namespace", problem);
         }
         if let KeyPrefix::Text(text) = &store.key_prefix {
             if text.is_empty() {
                 // Sidecars differ here: old ones read "appid", new ones put an empty part into the name.
-                return refuse("key-prefix", "must not be empty: omit it, or use \"appid\"".into());
+                return reject("key-prefix", "must not be empty: omit it, or use \"appid\"".into());
             }
-            if let Err(problem) = check_part(text) {
-                return refuse("key-prefix", problem);
+            if let Err(problem) = check_name_part(text) {
+                return reject("key-prefix", problem);
             }
         }
         check_app_id(field, store.app_id.as_ref())?;
-        let named = match store.app_id_from {
-            AppIdFrom::Header => true,
-            AppIdFrom::Fixed => store.app_id.is_some(),
-            AppIdFrom::Token => store.app_id.is_some() || self.tokens.iter().any(|token| token.app_id.is_some()),
-            AppIdFrom::Listener => {
+        let has_app_id = match store.app_id_from {
+            AppIdSource::Header => true,
+            AppIdSource::Fixed => store.app_id.is_some(),
+            AppIdSource::Token => store.app_id.is_some() || self.tokens.iter().any(|token| token.app_id.is_some()),
+            AppIdSource::Listener => {
                 store.app_id.is_some() || self.listeners.iter().any(|listener| listener.app_id.is_some())
             }
         };
-        if named || store.key_prefix != KeyPrefix::AppId {
+        if has_app_id || store.key_prefix != KeyPrefix::AppId {
             return Ok(());
         }
         match store.app_id_from {
-            AppIdFrom::Fixed | AppIdFrom::Header => refuse("app-id", "required when app-id-from is \"fixed\"".into()),
+            AppIdSource::Fixed | AppIdSource::Header => {
+                reject("app-id", "required when app-id-from is \"fixed\"".into())
+            }
             from => {
                 let problem = format!("set to \"{from}\", but no {from} has an app-id, so every call would fail");
-                refuse("app-id-from", problem)
+                reject("app-id-from", problem)
             }
         }
     }
 }
 
 fn check_app_id(field: &str, app_id: Option<&String>) -> Result<(), DaprOptionsError> {
-    let checked = app_id.map_or(Ok(()), |app_id| check_part(app_id));
+    let checked = app_id.map_or(Ok(()), |app_id| check_name_part(app_id));
     checked.map_err(|problem| DaprOptionsError::new(format!("{field}.app-id"), problem))
 }
 
@@ -290,12 +292,12 @@ fn check_app_id(field: &str, app_id: Option<&String>) -> Result<(), DaprOptionsE
 mod tests {
     use super::*;
 
-    fn refused(options: DaprOptions) -> String {
+    fn validation_error(options: DaprOptions) -> String {
         options.validate().unwrap_err().to_string()
     }
 
     fn with_store(change: impl FnOnce(&mut DaprStore)) -> DaprOptions {
-        let mut store = DaprStore::open_to_all("lockstore");
+        let mut store = DaprStore::with_dev_defaults("lockstore");
         change(&mut store);
         DaprOptions { stores: vec![store], ..DaprOptions::default() }
     }
@@ -305,46 +307,49 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_names_its_field() {
+    fn validation_error_names_invalid_field() {
         assert_eq!(with_store(|_| ()).validate(), Ok(()));
-        let long = "x".repeat(PART_BYTES_MAX + 1);
-        assert!(refused(with_store(|store| store.name = String::new())).starts_with("dapr.stores[0].name: "));
-        assert!(refused(with_store(|store| store.name = "a|b".into())).starts_with("dapr.stores[0].name: "));
-        assert!(refused(with_store(|store| store.namespace = "\n".into())).starts_with("dapr.stores[0].namespace: "));
-        let prefix = refused(with_store(|store| store.key_prefix = KeyPrefix::Text(long.clone())));
+        let long = "x".repeat(NAME_PART_BYTES_MAX + 1);
+        assert!(validation_error(with_store(|store| store.name = String::new())).starts_with("dapr.stores[0].name: "));
+        assert!(validation_error(with_store(|store| store.name = "a|b".into())).starts_with("dapr.stores[0].name: "));
+        assert!(
+            validation_error(with_store(|store| store.namespace = "\n".into()))
+                .starts_with("dapr.stores[0].namespace: ")
+        );
+        let prefix = validation_error(with_store(|store| store.key_prefix = KeyPrefix::Text(long.clone())));
         assert!(prefix.starts_with("dapr.stores[0].key-prefix: ") && prefix.contains("at most 128"), "{prefix}");
-        assert!(refused(with_store(|store| store.app_id = Some(long))).starts_with("dapr.stores[0].app-id: "));
-        let twice = vec![DaprStore::open_to_all("a"), DaprStore::open_to_all("a")];
-        let twice = DaprOptions { stores: twice, ..DaprOptions::default() };
-        assert!(refused(twice).starts_with("dapr.stores[1].name: "));
+        assert!(validation_error(with_store(|store| store.app_id = Some(long))).starts_with("dapr.stores[0].app-id: "));
+        let duplicated = vec![DaprStore::with_dev_defaults("a"), DaprStore::with_dev_defaults("a")];
+        let duplicated = DaprOptions { stores: duplicated, ..DaprOptions::default() };
+        assert!(validation_error(duplicated).starts_with("dapr.stores[1].name: "));
         for tokens in [vec![token("")], vec![token("a b")], vec![token(&"x".repeat(5_000))]] {
             let tokens = DaprOptions { tokens, ..DaprOptions::default() };
-            assert!(refused(tokens).starts_with("dapr.tokens[0].token: "));
+            assert!(validation_error(tokens).starts_with("dapr.tokens[0].token: "));
         }
-        let twice = DaprOptions { tokens: vec![token("a"), token("a")], ..DaprOptions::default() };
-        assert!(refused(twice).starts_with("dapr.tokens[1].token: "));
-        let deaf = DaprOptions { listeners: vec![DaprListener::default()], ..DaprOptions::default() };
-        assert!(refused(deaf).starts_with("dapr.listeners[0]: "));
+        let duplicated = DaprOptions { tokens: vec![token("a"), token("a")], ..DaprOptions::default() };
+        assert!(validation_error(duplicated).starts_with("dapr.tokens[1].token: "));
+        let without_address = DaprOptions { listeners: vec![DaprListener::default()], ..DaprOptions::default() };
+        assert!(validation_error(without_address).starts_with("dapr.listeners[0]: "));
     }
 
     #[test]
-    fn a_store_whose_calls_could_never_name_an_app_is_refused() {
+    fn store_without_any_app_id_is_rejected() {
         let without = |from| with_store(|store| (store.app_id_from, store.app_id) = (from, None));
-        assert!(refused(without(AppIdFrom::Fixed)).starts_with("dapr.stores[0].app-id: "));
-        assert!(refused(without(AppIdFrom::Token)).starts_with("dapr.stores[0].app-id-from: "));
-        assert!(refused(without(AppIdFrom::Listener)).starts_with("dapr.stores[0].app-id-from: "));
-        assert_eq!(without(AppIdFrom::Header).validate(), Ok(()));
-        let mut by_token = without(AppIdFrom::Token);
+        assert!(validation_error(without(AppIdSource::Fixed)).starts_with("dapr.stores[0].app-id: "));
+        assert!(validation_error(without(AppIdSource::Token)).starts_with("dapr.stores[0].app-id-from: "));
+        assert!(validation_error(without(AppIdSource::Listener)).starts_with("dapr.stores[0].app-id-from: "));
+        assert_eq!(without(AppIdSource::Header).validate(), Ok(()));
+        let mut by_token = without(AppIdSource::Token);
         by_token.tokens = vec![DaprToken { token: "secret".into(), app_id: Some("orders".into()) }];
         assert_eq!(by_token.validate(), Ok(()));
         let unscoped = with_store(|store| {
-            (store.app_id_from, store.app_id, store.key_prefix) = (AppIdFrom::Token, None, KeyPrefix::None);
+            (store.app_id_from, store.app_id, store.key_prefix) = (AppIdSource::Token, None, KeyPrefix::None);
         });
         assert_eq!(unscoped.validate(), Ok(()));
     }
 
     #[test]
-    fn a_token_is_not_shown() {
+    fn debug_output_omits_tokens() {
         let options = DaprOptions { tokens: vec![token("hush")], ..DaprOptions::default() };
         assert!(!format!("{options:?}").contains("hush"));
     }

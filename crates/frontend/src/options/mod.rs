@@ -9,13 +9,13 @@ use leasehold_platform::net::Security;
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
 
-pub use self::dapr::{AppIdFrom, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
-pub(crate) use self::dapr::{SEPARATOR, check_part, lower_case};
+pub use self::dapr::{AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
+pub(crate) use self::dapr::{SEPARATOR, check_name_part, lowercase_per_char};
+pub(crate) use self::redis::{DEFAULT_USER, PASSWORD_BYTES_MAX};
 pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
-pub(crate) use self::redis::{PASSWORD_BYTES_MAX, USER_DEFAULT};
 
 /// The shortest `watch_progress`.
-const PROGRESS_MIN: Duration = Duration::from_millis(10);
+const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(10);
 
 /// The bounds of a frontend. Each queue, wait and connection has one here, or as a constant beside its code.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct FrontendOptions {
     /// How the ports are encrypted. None: not at all.
     pub security: Option<Security>,
     /// Whether other machines can connect without TLS, and nobody has said that this is right. It is a metric.
-    pub open_in_plaintext: bool,
+    pub is_plaintext_exposed: bool,
     /// Dapr's API. [`DaprOptions::validate`] checks it.
     pub dapr: DaprOptions,
     /// The Redis protocol.
@@ -98,7 +98,7 @@ impl Default for FrontendOptions {
             http_origins: Vec::new(),
             console_password: None,
             security: None,
-            open_in_plaintext: false,
+            is_plaintext_exposed: false,
             dapr: DaprOptions::default(),
             redis: RedisOptions::default(),
         }
@@ -118,18 +118,18 @@ pub struct FrontendOptionsError {
 impl FrontendOptions {
     /// Checks the options.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
-        let refuse = |field, problem: String| Err(FrontendOptionsError { field, problem });
+        let reject = |field, problem: String| Err(FrontendOptionsError { field, problem });
         let call_max = Duration::from_millis(CALL_MS_MAX);
         if self.call_max.is_zero() || self.call_max > call_max {
-            return refuse("call-max", format!("{:?} is not between 1 ms and {call_max:?}", self.call_max));
+            return reject("call-max", format!("{:?} is not between 1 ms and {call_max:?}", self.call_max));
         }
         if self.call_default.is_zero() || self.call_default > self.call_max {
-            return refuse("call-default", format!("{:?} is not between 1 ms and call-max", self.call_default));
+            return reject("call-default", format!("{:?} is not between 1 ms and call-max", self.call_default));
         }
-        if self.watch_progress < PROGRESS_MIN {
-            return refuse(
+        if self.watch_progress < WATCH_PROGRESS_MIN {
+            return reject(
                 "watch-progress",
-                format!("{:?} is below the minimum of {PROGRESS_MIN:?}", self.watch_progress),
+                format!("{:?} is below the minimum of {WATCH_PROGRESS_MIN:?}", self.watch_progress),
             );
         }
         for (field, value) in [
@@ -146,7 +146,7 @@ impl FrontendOptions {
             ("connections-max", self.connections_max),
         ] {
             if value == 0 {
-                return refuse(field, "must be at least 1".into());
+                return reject(field, "must be at least 1".into());
             }
         }
         self.redis.validate()

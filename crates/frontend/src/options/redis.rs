@@ -14,7 +14,7 @@ const USER_BYTES_MAX: usize = 256;
 /// The most passwords of a node.
 const PASSWORDS_MAX: usize = 1_024;
 /// The user of an `AUTH` without one.
-pub(crate) const USER_DEFAULT: &str = "default";
+pub(crate) const DEFAULT_USER: &str = "default";
 
 /// Accounts, policies and bounds for Redis clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl fmt::Debug for RedisPassword {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetWithoutTtl {
     /// An error.
-    Refuse,
+    Reject,
     /// The lock gets this time to live, and the log says so.
     Cap(Duration),
     /// The lock gets the longest time to live that its namespace allows, and the log says so.
@@ -75,7 +75,7 @@ pub enum SetWithoutTtl {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelWithoutOwnerCheck {
     /// An error.
-    Refuse,
+    Reject,
     /// It is done, and the log says so.
     Allow,
 }
@@ -86,8 +86,8 @@ impl Default for RedisOptions {
             advertise: None,
             namespace: "default".into(),
             passwords: Vec::new(),
-            set_without_ttl: SetWithoutTtl::Refuse,
-            del_without_owner_check: DelWithoutOwnerCheck::Refuse,
+            set_without_ttl: SetWithoutTtl::Reject,
+            del_without_owner_check: DelWithoutOwnerCheck::Reject,
             connections_max: 10_000,
             request_max: Duration::from_secs(30),
             unread_max: Duration::from_secs(20),
@@ -100,38 +100,39 @@ impl Default for RedisOptions {
 impl RedisOptions {
     /// Checks the options.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
-        namespace("redis.namespace", &self.namespace)?;
+        check_namespace("redis.namespace", &self.namespace)?;
         if self.passwords.len() > PASSWORDS_MAX {
             let problem = format!("must have at most {PASSWORDS_MAX} entries, not {}", self.passwords.len());
-            return refuse("redis.passwords", problem);
+            return invalid_option("redis.passwords", problem);
         }
         for (i, password) in self.passwords.iter().enumerate() {
             password.validate()?;
-            let same = |other: &&RedisPassword| other.user() == password.user() && other.password == password.password;
-            if self.passwords.iter().take(i).find(same).is_some() {
+            let is_duplicate =
+                |other: &&RedisPassword| other.user() == password.user() && other.password == password.password;
+            if self.passwords.iter().take(i).find(is_duplicate).is_some() {
                 let problem = format!("the same password is listed twice for user {:?}", password.user());
-                return refuse("redis.passwords", problem);
+                return invalid_option("redis.passwords", problem);
             }
         }
         if let SetWithoutTtl::Cap(cap) = self.set_without_ttl
             && cap < Duration::from_millis(1)
         {
-            return refuse("redis.set-without-ttl-cap", "must be at least 1 ms".into());
+            return invalid_option("redis.set-without-ttl-cap", "must be at least 1 ms".into());
         }
         // A semaphore has no more permits.
-        let connections_top = u32::MAX as usize >> 3;
+        let permits_max = u32::MAX as usize >> 3;
         for (field, value, max) in [
-            ("redis.connections-max", self.connections_max, connections_top),
+            ("redis.connections-max", self.connections_max, permits_max),
             ("redis.scripts-max", self.scripts_max, usize::MAX),
             ("redis.scripts-bytes-max", self.scripts_bytes_max, usize::MAX),
         ] {
             if !(1..=max).contains(&value) {
-                return refuse(field, format!("{value} is not between 1 and {max}"));
+                return invalid_option(field, format!("{value} is not between 1 and {max}"));
             }
         }
         for (field, value) in [("redis.request-max", self.request_max), ("redis.unread-max", self.unread_max)] {
             if value.is_zero() {
-                return refuse(field, "must be greater than zero".into());
+                return invalid_option(field, "must be greater than zero".into());
             }
         }
         Ok(())
@@ -140,37 +141,37 @@ impl RedisOptions {
 
 impl RedisPassword {
     pub(crate) fn user(&self) -> &str {
-        self.user.as_deref().unwrap_or(USER_DEFAULT)
+        self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 
     fn validate(&self) -> Result<(), FrontendOptionsError> {
         let length = self.password.len();
         if !(1..=PASSWORD_BYTES_MAX).contains(&length) {
             let problem = format!("must be between 1 and {PASSWORD_BYTES_MAX} bytes long, not {length}");
-            return refuse("redis.passwords.password", problem);
+            return invalid_option("redis.passwords.password", problem);
         }
         if let Some(user) = &self.user {
-            text("redis.passwords.user", user, USER_BYTES_MAX)?;
+            check_text("redis.passwords.user", user, USER_BYTES_MAX)?;
         }
-        self.namespace.as_deref().map_or(Ok(()), |name| namespace("redis.passwords.namespace", name))
+        self.namespace.as_deref().map_or(Ok(()), |name| check_namespace("redis.passwords.namespace", name))
     }
 }
 
-fn namespace(field: &'static str, value: &str) -> Result<(), FrontendOptionsError> {
-    text(field, value, NAMESPACE_BYTES_MAX)
+fn check_namespace(field: &'static str, value: &str) -> Result<(), FrontendOptionsError> {
+    check_text(field, value, NAMESPACE_BYTES_MAX)
 }
 
-fn text(field: &'static str, value: &str, bytes_max: usize) -> Result<(), FrontendOptionsError> {
+fn check_text(field: &'static str, value: &str, bytes_max: usize) -> Result<(), FrontendOptionsError> {
     if !(1..=bytes_max).contains(&value.len()) {
-        return refuse(field, format!("must be between 1 and {bytes_max} bytes long, not {}", value.len()));
+        return invalid_option(field, format!("must be between 1 and {bytes_max} bytes long, not {}", value.len()));
     }
     if value.chars().any(char::is_control) {
-        return refuse(field, "must not contain control characters".into());
+        return invalid_option(field, "must not contain control characters".into());
     }
     Ok(())
 }
 
-fn refuse<T>(field: &'static str, problem: String) -> Result<T, FrontendOptionsError> {
+fn invalid_option<T>(field: &'static str, problem: String) -> Result<T, FrontendOptionsError> {
     Err(FrontendOptionsError { field, problem })
 }
 
@@ -178,7 +179,7 @@ fn refuse<T>(field: &'static str, problem: String) -> Result<T, FrontendOptionsE
 mod tests {
     use super::*;
 
-    fn refused(change: impl FnOnce(&mut RedisOptions)) -> FrontendOptionsError {
+    fn validation_error(change: impl FnOnce(&mut RedisOptions)) -> FrontendOptionsError {
         let mut options = RedisOptions::default();
         change(&mut options);
         options.validate().unwrap_err()
@@ -189,35 +190,36 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_valid_and_strict() {
+    fn defaults_are_valid_and_reject_unsafe_commands() {
         let options = RedisOptions::default();
         assert_eq!(options.validate(), Ok(()));
-        assert_eq!(options.set_without_ttl, SetWithoutTtl::Refuse);
-        assert_eq!(options.del_without_owner_check, DelWithoutOwnerCheck::Refuse);
+        assert_eq!(options.set_without_ttl, SetWithoutTtl::Reject);
+        assert_eq!(options.del_without_owner_check, DelWithoutOwnerCheck::Reject);
     }
 
     #[test]
-    fn bad_options_are_named() {
-        assert_eq!(refused(|o| o.namespace.clear()).field, "redis.namespace");
-        assert_eq!(refused(|o| o.connections_max = 0).field, "redis.connections-max");
-        assert_eq!(refused(|o| o.connections_max = usize::MAX).field, "redis.connections-max");
-        assert_eq!(refused(|o| o.scripts_max = 0).field, "redis.scripts-max");
-        assert_eq!(refused(|o| o.request_max = Duration::ZERO).field, "redis.request-max");
-        let cap = refused(|o| o.set_without_ttl = SetWithoutTtl::Cap(Duration::ZERO));
+    fn validation_error_names_invalid_field() {
+        assert_eq!(validation_error(|o| o.namespace.clear()).field, "redis.namespace");
+        assert_eq!(validation_error(|o| o.connections_max = 0).field, "redis.connections-max");
+        assert_eq!(validation_error(|o| o.connections_max = usize::MAX).field, "redis.connections-max");
+        assert_eq!(validation_error(|o| o.scripts_max = 0).field, "redis.scripts-max");
+        assert_eq!(validation_error(|o| o.request_max = Duration::ZERO).field, "redis.request-max");
+        let cap = validation_error(|o| o.set_without_ttl = SetWithoutTtl::Cap(Duration::ZERO));
         assert_eq!(cap.field, "redis.set-without-ttl-cap");
-        assert_eq!(refused(|o| o.passwords.push(password(""))).field, "redis.passwords.password");
-        let twice = refused(|o| {
+        assert_eq!(validation_error(|o| o.passwords.push(password(""))).field, "redis.passwords.password");
+        let duplicate = validation_error(|o| {
             o.passwords.push(password("a"));
             o.passwords.push(RedisPassword { user: Some("default".into()), ..password("a") });
         });
-        assert!(twice.to_string().contains("twice"), "{twice}");
-        let nowhere = RedisPassword { namespace: Some("a\nb".into()), ..password("a") };
-        assert_eq!(refused(|o| o.passwords.push(nowhere)).field, "redis.passwords.namespace");
+        assert!(duplicate.to_string().contains("twice"), "{duplicate}");
+        let bad_namespace = RedisPassword { namespace: Some("a\nb".into()), ..password("a") };
+        assert_eq!(validation_error(|o| o.passwords.push(bad_namespace)).field, "redis.passwords.namespace");
     }
 
     #[test]
-    fn passwords_are_not_shown() {
-        let shown = format!("{:?}", RedisOptions { passwords: vec![password("sesame")], ..RedisOptions::default() });
-        assert!(!shown.contains("sesame"), "{shown}");
+    fn debug_output_omits_passwords() {
+        let debug_output =
+            format!("{:?}", RedisOptions { passwords: vec![password("sesame")], ..RedisOptions::default() });
+        assert!(!debug_output.contains("sesame"), "{debug_output}");
     }
 }

@@ -10,56 +10,56 @@ use std::sync::Arc;
 use leasehold_state_machine::TokenHash;
 use parking_lot::Mutex;
 
-use crate::auth::Standing;
+use crate::auth::QuotaClass;
 use crate::error::CallError;
 
 /// The use of one limit, by token.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub(crate) struct FairShares {
     /// The name of the share in errors.
-    limit: &'static str,
+    limit_name: &'static str,
     capacity: usize,
-    usage: Arc<Mutex<Usage>>,
+    usage: Arc<Mutex<ShareUsage>>,
 }
 
 #[derive(Debug, Default)]
-struct Usage {
+struct ShareUsage {
     total: usize,
     by_token: BTreeMap<TokenHash, usize>,
 }
 
 /// One unit of a share. Dropping it frees the unit.
 #[derive(Debug)]
-pub(crate) struct Share(Option<(Arc<Mutex<Usage>>, TokenHash)>);
+pub(crate) struct SharePermit(Option<(Arc<Mutex<ShareUsage>>, TokenHash)>);
 
-impl Shares {
-    pub(crate) fn new(limit: &'static str, capacity: usize) -> Self {
-        Self { limit, capacity, usage: Arc::default() }
+impl FairShares {
+    pub(crate) fn new(limit_name: &'static str, capacity: usize) -> Self {
+        Self { limit_name, capacity, usage: Arc::default() }
     }
 
     /// Takes one unit, unless the principal has used up its share.
-    pub(crate) fn take(&self, standing: Standing) -> Result<Share, CallError> {
-        let Standing::Token(token) = standing else { return Ok(Share(None)) };
+    pub(crate) fn try_acquire(&self, quota_class: QuotaClass) -> Result<SharePermit, CallError> {
+        let QuotaClass::Token(token) = quota_class else { return Ok(SharePermit(None)) };
         let mut usage = self.usage.lock();
-        let own = usage.by_token.get(&token).copied().unwrap_or(0);
-        let left = self.capacity.saturating_sub(usage.total - own);
-        let max = left - left / 4;
-        if own >= max {
-            return Err(CallError::LimitReached { limit: self.limit, max });
+        let used = usage.by_token.get(&token).copied().unwrap_or(0);
+        let available = self.capacity.saturating_sub(usage.total - used);
+        let max = available - available / 4;
+        if used >= max {
+            return Err(CallError::LimitReached { limit: self.limit_name, max });
         }
         usage.total += 1;
-        usage.by_token.insert(token, own + 1);
-        Ok(Share(Some((Arc::clone(&self.usage), token))))
+        usage.by_token.insert(token, used + 1);
+        Ok(SharePermit(Some((Arc::clone(&self.usage), token))))
     }
 }
 
-impl Drop for Share {
+impl Drop for SharePermit {
     fn drop(&mut self) {
         let Some((usage, token)) = &self.0 else { return };
         let mut usage = usage.lock();
         usage.total -= 1;
-        if let Some(own @ 2..) = usage.by_token.remove(token) {
-            usage.by_token.insert(*token, own - 1);
+        if let Some(used @ 2..) = usage.by_token.remove(token) {
+            usage.by_token.insert(*token, used - 1);
         }
     }
 }
@@ -69,15 +69,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_token_leaves_a_quarter_of_what_it_finds() {
-        let shares = Shares::new("test", 64);
+    fn each_token_gets_three_quarters_of_remaining_capacity() {
+        let shares = FairShares::new("test", 64);
         let take_all = |number| {
-            let standing = Standing::Token(TokenHash([number; 32]));
-            std::iter::from_fn(|| shares.take(standing).ok()).collect::<Vec<_>>()
+            let quota_class = QuotaClass::Token(TokenHash([number; 32]));
+            std::iter::from_fn(|| shares.try_acquire(quota_class).ok()).collect::<Vec<_>>()
         };
         let taken = [1, 2, 3].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [48, 12, 3]);
-        assert!(shares.take(Standing::Unrestricted).is_ok());
+        assert!(shares.try_acquire(QuotaClass::Unrestricted).is_ok());
         drop(taken);
         assert!(shares.usage.lock().by_token.is_empty());
         assert_eq!(take_all(3).len(), 48);

@@ -1,7 +1,7 @@
 //! The client of one connection: its account, its protocol, and the answers to its requests.
 
-mod about_keys;
 mod identity;
+mod key_commands;
 mod unauthenticated;
 
 use std::net::SocketAddr;
@@ -13,73 +13,79 @@ use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, pa
 use leasehold_state_machine::Principal;
 
 use super::accounts::Account;
-use super::errors::{self, Failure};
-use super::execute::{Caller, Executed, Program, execute, occupants};
+use super::errors::{self, CommandError};
+use super::execute::{CommandContext, ExecutionOutput, Program, execute, read_holders};
 use super::info;
 use super::pipeline::Turn;
-use super::sentinel::Asker;
+use super::sentinel::SentinelClient;
 use super::server::RedisServer;
 use super::stream::ClientStream;
-use super::subscriptions::{Subscriptions, is_of_sentinel};
-use super::transactions::Transactions;
-use crate::accept::slots::Slot;
-use crate::calls::{Call, CallTime, CancelGuard};
+use super::subscriptions::{Subscriptions, is_sentinel_subscription};
+use super::transactions::TransactionState;
+use crate::accept::slots::ConnectionSlot;
+use crate::calls::{CallTimer, CallTiming, CancelGuard};
 use crate::error::CallError;
 use crate::{auth, metrics};
 
-pub(super) use self::about_keys::AboutKeys;
-use self::unauthenticated::needs_no_login;
+pub(super) use self::key_commands::PipelinedCommand;
+use self::unauthenticated::is_allowed_without_auth;
 
 /// How long a command waits for a leader if it came while an earlier one waited in vain.
-const SHORT_WAIT: Duration = Duration::from_millis(25);
+const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(25);
 
 /// The state of a connection, without its bytes.
-pub(super) struct Client {
+pub(super) struct RedisClient {
     id: u64,
     peer: SocketAddr,
     stream: ClientStream,
-    slot: Arc<Slot>,
+    slot: Arc<ConnectionSlot>,
     protocol: Protocol,
     /// None: the client must log in first.
     account: Option<Arc<Account>>,
     name: Bytes,
     library_name: Bytes,
     library_version: Bytes,
-    transactions: Transactions,
+    transactions: TransactionState,
     subscriptions: Subscriptions,
     /// The client asked for this database, but there is only number 0. It may have ignored the error.
-    another_database: Option<i32>,
+    rejected_database: Option<i32>,
     /// An earlier command waited for a leader in vain. Those that came meanwhile wait only briefly: otherwise each
     /// would wait as long, one after the other.
-    pub(super) waits_briefly: bool,
+    pub(super) is_failing_fast: bool,
 }
 
 /// The answer to a request.
-pub(super) struct Answer {
+pub(super) struct CommandResponse {
     pub(super) reply: Reply,
     /// Gives up what was acquired, if it is dropped before the reply is sent.
     pub(super) guard: Option<CancelGuard>,
     /// Whether the connection ends after the reply.
-    pub(super) last: bool,
+    pub(super) closes_connection: bool,
     /// Whether the cluster carried the command out. None: the cluster was not asked.
-    pub(super) carried_out: Option<bool>,
+    pub(super) was_executed: Option<bool>,
 }
 
-impl From<Reply> for Answer {
+impl From<Reply> for CommandResponse {
     fn from(reply: Reply) -> Self {
-        Self { reply, guard: None, last: false, carried_out: None }
+        Self { reply, guard: None, closes_connection: false, was_executed: None }
     }
 }
 
-fn error(text: impl Into<String>) -> Reply {
+fn error_reply(text: impl Into<String>) -> Reply {
     Reply::Error(text.into())
 }
 
-impl Client {
-    pub(super) fn new(id: u64, peer: SocketAddr, stream: ClientStream, slot: Arc<Slot>, server: &RedisServer) -> Self {
-        let nothing = Bytes::new;
-        let (name, library_name, library_version) = (nothing(), nothing(), nothing());
-        let account = server.accounts().open();
+impl RedisClient {
+    pub(super) fn new(
+        id: u64,
+        peer: SocketAddr,
+        stream: ClientStream,
+        slot: Arc<ConnectionSlot>,
+        server: &RedisServer,
+    ) -> Self {
+        let empty = Bytes::new;
+        let (name, library_name, library_version) = (empty(), empty(), empty());
+        let account = server.accounts().default_account();
         Self {
             id,
             peer,
@@ -90,10 +96,10 @@ impl Client {
             name,
             library_name,
             library_version,
-            transactions: Transactions::default(),
+            transactions: TransactionState::default(),
             subscriptions: Subscriptions::default(),
-            another_database: None,
-            waits_briefly: false,
+            rejected_database: None,
+            is_failing_fast: false,
         }
     }
 
@@ -103,130 +109,145 @@ impl Client {
     }
 
     /// Whether the client must log in first.
-    fn needs_login(&self) -> bool {
+    fn needs_auth(&self) -> bool {
         self.account.is_none()
     }
 
     /// Answers one request.
-    pub(super) async fn answer(&mut self, server: &RedisServer, request: &Request) -> Answer {
+    pub(super) async fn handle_request(&mut self, server: &RedisServer, request: &Request) -> CommandResponse {
         server.count_command();
-        let is_authenticated = self.update_standing(server);
+        let is_authenticated = self.update_quota_class(server);
         if !is_authenticated {
-            self.queue(server).await;
+            self.throttle_unauthenticated(server).await;
         }
         let command = match parse(request) {
             Ok(command) => command,
             Err(reply) => {
-                Call::begin(metrics::Door::Redis, "unknown").end("not_understood");
-                self.transactions.note_refused();
+                CallTimer::start(metrics::Api::Redis, "unknown").finish_with_label("not_understood");
+                self.transactions.record_rejection();
                 return reply.into();
             }
         };
-        if let Some(refused) = self.refuse_subscriber(&command) {
-            return refused.into();
+        if let Some(rejection) = self.reject_in_subscriber_mode(&command) {
+            return rejection.into();
         }
         let is_exec = command == Command::Exec;
-        let is_queued = self.transactions.queues(&command);
-        let call = Call::begin(metrics::Door::Redis, if is_queued { "queue" } else { command.name() });
-        let screened =
-            if is_authenticated { Ok(()) } else { Box::pin(self.screen(server, &command, &request.words)).await };
-        let answer = match screened.and_then(|()| self.check_database(&command)) {
-            Ok(()) if is_queued => self.transactions.add(server, request).map(Answer::from),
-            Ok(()) => self.perform(server, command, &request.words).await,
+        let is_queued = self.transactions.should_queue(&command);
+        let call = CallTimer::start(metrics::Api::Redis, if is_queued { "queue" } else { command.name() });
+        let authorized = if is_authenticated {
+            Ok(())
+        } else {
+            Box::pin(self.authorize_unauthenticated(server, &command, &request.words)).await
+        };
+        let result = match authorized.and_then(|()| self.check_database(&command)) {
+            Ok(()) if is_queued => self.transactions.enqueue(server, request).map(CommandResponse::from),
+            Ok(()) => self.dispatch(server, command, &request.words).await,
             Err(failure) => {
-                self.transactions.note_refused();
+                self.transactions.record_rejection();
                 Err(failure)
             }
         };
         // The command may have changed the account.
-        self.update_standing(server);
-        self.finish(call, answer, is_exec)
+        self.update_quota_class(server);
+        self.finish_call(call, result, is_exec)
     }
 
     /// Counts an answer.
-    fn finish(&self, call: Call, answer: Result<Answer, Failure>, is_exec: bool) -> Answer {
-        match answer {
-            Ok(answer) => {
-                call.end(if matches!(answer.reply, Reply::Error(_)) { "refused" } else { "ok" });
-                answer
+    fn finish_call(
+        &self,
+        call: CallTimer,
+        result: Result<CommandResponse, CommandError>,
+        is_exec: bool,
+    ) -> CommandResponse {
+        match result {
+            Ok(result) => {
+                call.finish_with_label(if matches!(result.reply, Reply::Error(_)) { "refused" } else { "ok" });
+                result
             }
             Err(failure) => {
-                let carried_out = matches!(failure, Failure::Call(_)).then_some(false);
+                let was_executed = matches!(failure, CommandError::Call(_)).then_some(false);
                 match &failure {
-                    Failure::Call(error) => call.fail(&self.named(None), error),
-                    Failure::Refused(refused) => {
-                        metrics::redis_refused(refused.kind);
-                        call.end("refused");
+                    CommandError::Call(error) => call.fail(&self.identity_with(None), error),
+                    CommandError::Rejected(rejection) => {
+                        metrics::record_redis_rejection(rejection.kind);
+                        call.finish_with_label("refused");
                     }
                 }
-                Answer { carried_out, ..failure.reply(is_exec).into() }
+                CommandResponse { was_executed, ..failure.to_reply(is_exec).into() }
             }
         }
     }
 
-    async fn perform(&mut self, server: &RedisServer, command: Command, words: &[Bytes]) -> Result<Answer, Failure> {
+    async fn dispatch(
+        &mut self,
+        server: &RedisServer,
+        command: Command,
+        words: &[Bytes],
+    ) -> Result<CommandResponse, CommandError> {
         let account = self.account.clone();
-        let Some(account) = account.or_else(|| needs_no_login(&command).then(|| Arc::new(Account::anonymous()))) else {
-            return Ok(error("NOAUTH Authentication required.").into());
+        let Some(account) =
+            account.or_else(|| is_allowed_without_auth(&command).then(|| Arc::new(Account::anonymous())))
+        else {
+            return Ok(error_reply("NOAUTH Authentication required.").into());
         };
         let reply = match command {
-            Command::Hello(hello) => self.hello(server, &hello).await,
-            Command::Auth { user, password } => self.auth(server, user.as_deref(), &password).await,
+            Command::Hello(hello) => self.handle_hello(server, &hello).await,
+            Command::Auth { user, password } => self.handle_auth(server, user.as_deref(), &password).await,
             Command::Select => {
-                self.another_database = None;
+                self.rejected_database = None;
                 Reply::ok()
             }
-            Command::SelectAnother(number) => {
-                self.another_database = Some(number);
-                errors::no_such_database()
+            Command::SelectNonZero(number) => {
+                self.rejected_database = Some(number);
+                errors::no_such_database_reply()
             }
             Command::Ping(text) if self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty() => {
                 Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text.unwrap_or_default())])
             }
             Command::Ping(None) => Reply::Status("PONG".into()),
             Command::Ping(Some(text)) | Command::Echo(text) => Reply::Bulk(text),
-            Command::Client(command) => self.client(&command, &account),
-            Command::Info(sections) => Reply::text(info::text(server, &sections)),
+            Command::Client(command) => self.handle_client_command(&command, &account),
+            Command::Info(sections) => Reply::text(info::render(server, &sections)),
             Command::CommandTable(reply) => reply,
-            Command::Quit => return Ok(Answer { last: true, ..Reply::ok().into() }),
+            Command::Quit => return Ok(CommandResponse { closes_connection: true, ..Reply::ok().into() }),
             Command::Reset => {
                 *self = Self::new(self.id, self.peer, self.stream.clone(), Arc::clone(&self.slot), server);
                 Reply::Status("RESET".into())
             }
-            Command::Script(command) => script(server, command)?,
+            Command::Script(command) => handle_script_command(server, command)?,
             Command::Eval { .. } | Command::EvalSha { .. } | Command::Keys(_) => {
-                let answer = self.perform_about_keys(server, &account, &command, words, &Turn::COME).await?;
-                self.transactions.note_read(&command);
-                return Ok(answer);
+                let response = self.execute_key_command(server, &account, &command, words, &Turn::IMMEDIATE).await?;
+                self.transactions.record_read(&command);
+                return Ok(response);
             }
             Command::Multi => self.transactions.begin(),
-            Command::Exec => return self.exec(server, &account).await,
+            Command::Exec => return self.handle_exec(server, &account).await,
             Command::Discard => self.transactions.discard(),
-            Command::Watch(keys) => self.watch(server, &account, &keys).await?,
+            Command::Watch(keys) => self.handle_watch(server, &account, &keys).await?,
             Command::Unwatch => {
                 self.transactions.unwatch();
                 Reply::ok()
             }
             Command::Subscription(command) => {
-                self.subscriptions.check(&command)?;
-                if command.begins && !is_of_sentinel(&command) {
-                    let time = self.time(server);
-                    let who = self.who(server, &account, time).await;
-                    self.subscriptions.watch(server, who, &account.namespace, time).await?;
+                self.subscriptions.check_limits(&command)?;
+                if command.is_subscribe && !is_sentinel_subscription(&command) {
+                    let time = self.call_time(server);
+                    let identity = self.resolve_identity(server, &account, time).await;
+                    self.subscriptions.ensure_watch(server, identity, &account.namespace, time).await?;
                 }
-                self.subscriptions.change(server, self.asker(), &command).await
+                self.subscriptions.apply(server, self.sentinel_client(), &command).await
             }
-            Command::Role => info::role(),
-            Command::Sentinel(command) => server.nodes().answer(&self.asker(), &command).await?,
+            Command::Role => info::role_reply(),
+            Command::Sentinel(command) => server.sentinel().handle_command(&self.sentinel_client(), &command).await?,
         };
         Ok(reply.into())
     }
 
     /// Refuses commands about keys after the client was refused its database. A client that ignored the error must not
     /// share the locks of database 0.
-    fn check_database(&self, command: &Command) -> Result<(), Failure> {
-        match self.another_database {
-            Some(number) if !command.keys().is_empty() => Err(Failure::refused(
+    fn check_database(&self, command: &Command) -> Result<(), CommandError> {
+        match self.rejected_database {
+            Some(number) if !command.keys().is_empty() => Err(CommandError::rejected(
                 "another_database",
                 format_args!(
                     "this connection selected database {number}, but only database 0 exists: nothing was done. \
@@ -239,11 +260,12 @@ impl Client {
     }
 
     /// Refuses most commands of a subscriber over RESP2, which cannot tell their replies from messages.
-    fn refuse_subscriber(&self, command: &Command) -> Option<Reply> {
-        let restricted = self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty();
-        let always = matches!(command, Command::Subscription(_) | Command::Ping(_) | Command::Quit | Command::Reset);
-        (restricted && !always).then(|| {
-            error(format!(
+    fn reject_in_subscriber_mode(&self, command: &Command) -> Option<Reply> {
+        let is_subscriber_mode = self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty();
+        let is_always_allowed =
+            matches!(command, Command::Subscription(_) | Command::Ping(_) | Command::Quit | Command::Reset);
+        (is_subscriber_mode && !is_always_allowed).then(|| {
+            error_reply(format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 command.name()
             ))
@@ -251,87 +273,98 @@ impl Client {
     }
 
     /// The next message of the subscriptions. See [`Subscriptions::next`].
-    pub(super) async fn message(&mut self) -> Result<Reply, CallError> {
+    pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
         self.subscriptions.next().await
     }
 
-    async fn exec(&mut self, server: &RedisServer, account: &Account) -> Result<Answer, Failure> {
-        let prepared = match self.transactions.end() {
+    async fn handle_exec(&mut self, server: &RedisServer, account: &Account) -> Result<CommandResponse, CommandError> {
+        let prepared = match self.transactions.prepare_exec() {
             Ok(prepared) => prepared,
             Err(reply) => return Ok(reply.into()),
         };
-        let mut answer = self.run(server, account, &Program::Transaction(&prepared), &[], &Turn::COME).await?;
-        if let Reply::Error(error) = &mut answer.reply {
-            *error = errors::discarded(error);
+        let mut response =
+            self.run_program(server, account, &Program::Transaction(&prepared), &[], &Turn::IMMEDIATE).await?;
+        if let Reply::Error(error) = &mut response.reply {
+            *error = errors::exec_abort_message(error);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn watch(&mut self, server: &RedisServer, account: &Account, keys: &[Bytes]) -> Result<Reply, Failure> {
-        let keys = match self.transactions.new_watches(keys) {
+    async fn handle_watch(
+        &mut self,
+        server: &RedisServer,
+        account: &Account,
+        keys: &[Bytes],
+    ) -> Result<Reply, CommandError> {
+        let keys = match self.transactions.unwatched_keys(keys) {
             Ok(keys) => keys,
             Err(reply) => return Ok(reply),
         };
-        let time = self.time(server);
-        let caller = self.caller(account, self.who(server, account, time).await, &[]);
-        let occupants = occupants(server, &caller, &keys, time).await;
-        self.transactions.watch(keys, occupants.as_deref().ok());
-        occupants.map(|_| Reply::ok())
+        let time = self.call_time(server);
+        let context = self.command_context(account, self.resolve_identity(server, account, time).await, &[]);
+        let holders = read_holders(server, &context, &keys, time).await;
+        self.transactions.watch(keys, holders.as_deref().ok());
+        holders.map(|_| Reply::ok())
     }
 
-    async fn run(
+    async fn run_program(
         &self,
         server: &RedisServer,
         account: &Account,
         program: &Program<'_>,
         words: &[Bytes],
         turn: &Turn,
-    ) -> Result<Answer, Failure> {
-        let time = self.time(server);
-        let caller = self.caller(account, self.who(server, account, time).await, words);
-        let Executed { reply, guard } = Box::pin(execute(server, &caller, program, time, turn)).await?;
-        Ok(Answer { guard, carried_out: Some(true), ..reply.into() })
+    ) -> Result<CommandResponse, CommandError> {
+        let time = self.call_time(server);
+        let context = self.command_context(account, self.resolve_identity(server, account, time).await, words);
+        let ExecutionOutput { reply, guard } = Box::pin(execute(server, &context, program, time, turn)).await?;
+        Ok(CommandResponse { guard, was_executed: Some(true), ..reply.into() })
     }
 
     /// Who calls, for a command that takes a right.
-    async fn who(&self, server: &RedisServer, account: &Account, time: CallTime) -> auth::Caller {
-        let who = self.named(account.principal(server.calls(), time).await);
-        who.count();
-        who
+    async fn resolve_identity(&self, server: &RedisServer, account: &Account, time: CallTiming) -> auth::ClientContext {
+        let identity = self.identity_with(account.principal(server.calls(), time).await);
+        identity.count_if_anonymous();
+        identity
     }
 
-    fn named(&self, principal: Option<Principal>) -> auth::Caller {
-        auth::Caller { door: metrics::Door::Redis, address: Some(self.peer), principal }
+    fn identity_with(&self, principal: Option<Principal>) -> auth::ClientContext {
+        auth::ClientContext { api: metrics::Api::Redis, address: Some(self.peer), principal }
     }
 
-    fn caller<'a>(&'a self, account: &'a Account, who: auth::Caller, words: &'a [Bytes]) -> Caller<'a> {
-        Caller {
+    fn command_context<'a>(
+        &'a self,
+        account: &'a Account,
+        identity: auth::ClientContext,
+        words: &'a [Bytes],
+    ) -> CommandContext<'a> {
+        CommandContext {
             account,
-            who,
+            identity,
             words,
             stream: &self.stream,
             peer: self.peer,
-            name: std::str::from_utf8(&self.name).unwrap_or_default(),
+            client_name: std::str::from_utf8(&self.name).unwrap_or_default(),
         }
     }
 
-    fn asker(&self) -> Asker {
-        let client = self.peer.ip();
-        Asker { client, reached: self.stream.reached().unwrap_or(client) }
+    fn sentinel_client(&self) -> SentinelClient {
+        let peer_ip = self.peer.ip();
+        SentinelClient { peer_ip, local_ip: self.stream.local_ip().unwrap_or(peer_ip) }
     }
 
     /// The time of a command that begins now.
-    fn time(&self, server: &RedisServer) -> CallTime {
-        let waits_briefly = self.waits_briefly && server.calls().node().leader().borrow().is_none();
-        CallTime::begin(waits_briefly.then_some(SHORT_WAIT), server.calls().options())
+    fn call_time(&self, server: &RedisServer) -> CallTiming {
+        let is_failing_fast = self.is_failing_fast && server.calls().node().leader().borrow().is_none();
+        CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls().options())
     }
 }
 
-fn script(server: &RedisServer, command: ScriptCommand) -> Result<Reply, Failure> {
+fn handle_script_command(server: &RedisServer, command: ScriptCommand) -> Result<Reply, CommandError> {
     Ok(match command {
         ScriptCommand::Load(body) => Reply::text(server.scripts().load(&body)?.0.to_string()),
         ScriptCommand::Exists(names) => {
-            let exists = |name: &Bytes| Sha1::from_hex(name).is_some_and(|name| server.scripts().has(name));
+            let exists = |name: &Bytes| Sha1::from_hex(name).is_some_and(|name| server.scripts().contains(name));
             Reply::Array(names.iter().map(|name| Reply::Integer(i64::from(exists(name)))).collect())
         }
         ScriptCommand::Flush => {

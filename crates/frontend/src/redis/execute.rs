@@ -13,12 +13,12 @@
 //!
 //! Scripts, transactions and plain commands are authorized in the same three places:
 //!
-//! 1. Before a script is parsed, and only for an unauthenticated client: `Client::screen` in
+//! 1. Before a script is parsed, and only for an unauthenticated client: `Client::authorize_unauthenticated` in
 //!    `client/unauthenticated.rs` calls [`authorize`].
-//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace (`Caller::check_look`).
+//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace (`Caller::authorize_evaluation`).
 //!    An anonymous holder is exempt for its own locks (M92), unless the script also reads keys that it does not modify.
 //! 3. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
-//!    write (`state-machine/src/machine/callers.rs`, M89).
+//!    write (`state-machine/src/machine/authorization.rs`, M89).
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -26,55 +26,56 @@ use std::net::SocketAddr;
 use leasehold_consensus::SubmitError;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
-use leasehold_redis::{Budget, Effect, Entry, Evaluated, Holding, KeyCommand, Refused, Reply, Script};
-use leasehold_state_machine::{Denied, HeldLock, LogTime, Occupant, Role};
+use leasehold_redis::{Budget, CommandRejection, Effect, Entry, Evaluation, HeldKey, KeyCommand, Reply, Script};
+use leasehold_state_machine::{DenialReason, HeldLock, HolderSummary, LogTime, Role};
 
 use super::accounts::Account;
-use super::errors::Failure;
+use super::errors::CommandError;
 use super::pipeline::Turn;
-use super::policy::{Allowed, AllowedFor};
+use super::policy::{PolicyWaiver, WaivedKeys};
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
 use super::{names, policy};
-use crate::calls::{CallTime, CancelGuard, CompareOutcome, NewTtl};
+use crate::calls::{CallTiming, CancelGuard, CompareOutcome, NewTtl};
 use crate::error::CallError;
 use crate::{auth, validate};
 
 /// A command gives up after so many looks with a read barrier, because its locks go from hand to hand.
-const LOOKS_MAX: usize = 16;
+const READ_ATTEMPTS_MAX: usize = 16;
 
 /// The client that sends a command.
-pub(super) struct Caller<'a> {
+pub(super) struct CommandContext<'a> {
     pub(super) account: &'a Account,
-    pub(super) who: auth::Caller,
+    pub(super) identity: auth::ClientContext,
     pub(super) stream: &'a ClientStream,
     pub(super) peer: SocketAddr,
     /// The name of its connection, from `CLIENT SETNAME`.
-    pub(super) name: &'a str,
+    pub(super) client_name: &'a str,
     /// The words of its request.
     pub(super) words: &'a [bytes::Bytes],
 }
 
-impl Caller<'_> {
+impl CommandContext<'_> {
     /// Refuses a client that may not read its namespace.
-    fn check_reader(&self, server: &RedisServer) -> Result<(), CallError> {
-        self.who.check(&server.calls().node().state(), Role::Read, &self.account.namespace)
+    fn check_read_access(&self, server: &RedisServer) -> Result<(), CallError> {
+        self.identity.check_role(&server.calls().node().state(), Role::Read, &self.account.namespace)
     }
 
     /// Rejects a client before anything is evaluated over these locks, with an error that does not depend on them.
     ///
     /// An anonymous client may still renew and release what it acquired before tokens were required (M92). It proves
     /// that by sending the owner of each lock, so it learns nothing that it did not know.
-    fn check_look(&self, server: &RedisServer, occupants: &[Occupant]) -> Result<(), CallError> {
-        let is_own = |occupant: &Occupant| {
-            matches!(occupant, Occupant::One(holding) if self.words.contains(&names::value(&holding.owner))
+    fn authorize_evaluation(&self, server: &RedisServer, holders: &[HolderSummary]) -> Result<(), CallError> {
+        let is_owned_by_client = |summary: &HolderSummary| {
+            matches!(summary, HolderSummary::Exclusive(holding) if self.words.contains(&names::owner_to_value(&holding.owner))
                 && server.calls().node().state().is_anonymous_lease(holding.lease))
         };
-        self.check_reader(server).or_else(|error| {
-            let keeps =
-                error.denied() == Some(&Denied::Unnamed) && !occupants.is_empty() && occupants.iter().all(is_own);
-            if keeps { Ok(()) } else { Err(error) }
+        self.check_read_access(server).or_else(|error| {
+            let owns_all = error.denial_reason() == Some(&DenialReason::Unnamed)
+                && !holders.is_empty()
+                && holders.iter().all(is_owned_by_client);
+            if owns_all { Ok(()) } else { Err(error) }
         })
     }
 }
@@ -95,23 +96,23 @@ impl Program<'_> {
         }
     }
 
-    fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
+    fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluation, CommandRejection> {
         match self {
             Self::Command(command) => command.evaluate(entries),
-            Self::Script { script, keys, args } => script.evaluate_within(keys, args, entries, budget),
+            Self::Script { script, keys, args } => script.evaluate_with_budget(keys, args, entries, budget),
             Self::Transaction(prepared) => prepared.evaluate(entries, budget),
         }
     }
 }
 
 /// A reply that was not sent yet. Until then, dropping the guard gives up what was acquired.
-pub(super) struct Executed {
+pub(super) struct ExecutionOutput {
     pub(super) reply: Reply,
     pub(super) guard: Option<CancelGuard>,
 }
 
 /// What the command of an effect came to.
-enum Outcome {
+enum EffectOutcome {
     Done(Option<CancelGuard>),
     /// Nothing was done, because the locks have changed since the look.
     Changed,
@@ -122,188 +123,191 @@ enum Outcome {
 /// Carries out a program, within the time of the call. Waits for its turn, unless the first look is enough.
 pub(super) async fn execute(
     server: &RedisServer,
-    caller: &Caller<'_>,
+    context: &CommandContext<'_>,
     program: &Program<'_>,
-    time: CallTime,
+    time: CallTiming,
     turn: &Turn,
-) -> Result<Executed, Failure> {
-    let execution = Execution { server, caller, time, names: lock_names(program.keys())? };
+) -> Result<ExecutionOutput, CommandError> {
+    let execution = Execution { server, context, time, names: lock_names(program.keys())? };
     // Watched locks are compared with their current holders, and the tables of this node may be behind.
-    let mut fresh = matches!(program, Program::Transaction(prepared) if prepared.watches());
+    let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
     let mut reserved = None;
     let mut is_expensive = false;
     // The client's previous command may not be applied here yet. Waiting for it can save a write its read barrier.
     let is_read = matches!(program, Program::Command(command) if command.is_read_only());
-    let mut lags = !fresh && !is_read && server.calls().node().lags_own_writes();
-    for _ in 0..=LOOKS_MAX {
-        if fresh || is_expensive {
-            turn.come().await;
+    let mut lags_own_writes = !is_fresh && !is_read && server.calls().node().has_unapplied_writes();
+    for _ in 0..=READ_ATTEMPTS_MAX {
+        if is_fresh || is_expensive {
+            turn.wait().await;
         }
         if is_expensive {
-            server.queue_expensive_script(time).await?;
-        } else if fresh && std::mem::take(&mut lags) {
-            Box::pin(server.calls().await_own_writes(time)).await;
-            fresh = false;
+            server.throttle_expensive_script(time).await?;
+        } else if is_fresh && std::mem::take(&mut lags_own_writes) {
+            Box::pin(server.calls().wait_for_own_writes(time)).await;
+            is_fresh = false;
         }
-        let clock = if fresh { server.calls().barrier(time).await? } else { None };
-        let locks = LockStates::look(&execution, clock, reserved.as_deref());
-        match caller.check_look(server, &locks.occupants) {
+        let clock = if is_fresh { server.calls().read_barrier(time).await? } else { None };
+        let locks = LockSnapshot::read(&execution, clock, reserved.as_deref());
+        match context.authorize_evaluation(server, &locks.holders) {
             Ok(()) => {}
-            Err(denied) if fresh => return Err(denied.into()),
+            Err(denied) if is_fresh => return Err(denied.into()),
             // This node may not know yet that the token was granted.
             Err(_) => {
-                fresh = true;
+                is_fresh = true;
                 continue;
             }
         }
         if let Program::Transaction(prepared) = program
-            && prepared.is_overtaken(&locks.occupants)
+            && prepared.has_watch_conflict(&locks.holders)
         {
-            return Ok(Executed { reply: Reply::NilArray, guard: None });
+            return Ok(ExecutionOutput { reply: Reply::NilArray, guard: None });
         }
         let budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
-        let evaluated = match program.evaluate(&locks.entries, budget) {
-            Ok(evaluated) => evaluated,
-            Err(refused) if !is_expensive && Budget::was_exceeded(&refused) => {
+        let evaluation = match program.evaluate(&locks.entries, budget) {
+            Ok(evaluation) => evaluation,
+            Err(rejection) if !is_expensive && Budget::was_exceeded(&rejection) => {
                 is_expensive = true;
                 continue;
             }
-            Err(refused) if fresh => {
-                caller.check_reader(server)?;
-                return Err(refused.into());
+            Err(rejection) if is_fresh => {
+                context.check_read_access(server)?;
+                return Err(rejection.into());
             }
             Err(_) => {
-                fresh = true;
+                is_fresh = true;
                 continue;
             }
         };
         // What it acts on, its command names, and the cluster asks for the right to that.
-        let acts_on = acted_on(&evaluated.effect);
-        if fresh && evaluated.observed.iter().any(|key| !acts_on.contains(key)) {
-            caller.check_reader(server)?;
+        let modified = modified_keys(&evaluation.effect);
+        if is_fresh && evaluation.observed_keys.iter().any(|key| !modified.contains(key)) {
+            context.check_read_access(server)?;
         }
         // A program that looked at no lock needs no second look.
-        if evaluated.effect == Effect::None && (fresh || evaluated.observed.is_empty()) {
-            if !fresh {
+        if evaluation.effect == Effect::None && (is_fresh || evaluation.observed_keys.is_empty()) {
+            if !is_fresh {
                 // It has waited for nothing, and a pipeline of such scripts would keep its thread.
-                turn.come().await;
+                turn.wait().await;
                 tokio::task::yield_now().await;
             }
-            return Ok(Executed { reply: evaluated.reply, guard: None });
+            return Ok(ExecutionOutput { reply: evaluation.reply, guard: None });
         }
-        if !fresh && !verifies_itself(&evaluated) {
-            fresh = true;
+        if !is_fresh && !is_verified_on_apply(&evaluation) {
+            is_fresh = true;
             continue;
         }
         // An extension fails if this node has not applied the previous one. In a pipeline, waiting would reorder commands.
-        if std::mem::take(&mut lags) && matches!(evaluated.effect, Effect::Extend { .. }) && turn.is_alone() {
-            Box::pin(server.calls().await_own_writes(time)).await;
+        if std::mem::take(&mut lags_own_writes) && matches!(evaluation.effect, Effect::Extend { .. }) && turn.is_alone()
+        {
+            Box::pin(server.calls().wait_for_own_writes(time)).await;
             continue;
         }
-        let acts_on_holds = matches!(evaluated.effect, Effect::Extend { .. } | Effect::Release { .. });
+        let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
         // Asked after the look: what the client took elsewhere when it had given up was not seen then.
-        if acts_on_holds && !caller.stream.is_awaited() {
-            return Err(Failure::refused(
+        if modifies_held_locks && !context.stream.is_client_waiting() {
+            return Err(CommandError::rejected(
                 "client_gone",
                 "the connection was closed before this command ran, so it had no effect: keep the connection open \
                  until the reply arrives",
             ));
         }
-        match execution.carry_out(&locks, &evaluated, fresh).await? {
-            Outcome::Done(guard) => return Ok(Executed { reply: evaluated.reply, guard }),
-            Outcome::Changed => reserved = None,
-            Outcome::Reserved(name) => reserved = Some(name),
+        match execution.submit_effect(&locks, &evaluation, is_fresh).await? {
+            EffectOutcome::Done(guard) => return Ok(ExecutionOutput { reply: evaluation.reply, guard }),
+            EffectOutcome::Changed => reserved = None,
+            EffectOutcome::Reserved(name) => reserved = Some(name),
         }
-        fresh = true;
+        is_fresh = true;
     }
-    Err(CallError::Moving { looks: LOOKS_MAX }.into())
+    Err(CallError::TooManyConflicts { attempts: READ_ATTEMPTS_MAX }.into())
 }
 
 /// Rejects a client that may run no program over these keys.
 pub(super) async fn authorize(
     server: &RedisServer,
-    caller: &Caller<'_>,
+    context: &CommandContext<'_>,
     keys: &[bytes::Bytes],
-    time: CallTime,
+    time: CallTiming,
 ) -> Result<(), CallError> {
     let names = lock_names(keys).unwrap_or_default();
-    let check = || caller.check_look(server, &server.calls().occupants(&caller.account.namespace, &names, None));
+    let check = || {
+        context.authorize_evaluation(server, &server.calls().holder_summaries(&context.account.namespace, &names, None))
+    };
     if check().is_ok() {
         return Ok(());
     }
     // This node may lag.
-    server.calls().barrier(time).await?;
+    server.calls().read_barrier(time).await?;
     check()
 }
 
 /// The holders of the locks of these keys. Linearizable.
-pub(super) async fn occupants(
+pub(super) async fn read_holders(
     server: &RedisServer,
-    caller: &Caller<'_>,
+    context: &CommandContext<'_>,
     keys: &[bytes::Bytes],
-    time: CallTime,
-) -> Result<Vec<Occupant>, Failure> {
+    time: CallTiming,
+) -> Result<Vec<HolderSummary>, CommandError> {
     let names = lock_names(keys)?;
-    let clock = server.calls().barrier(time).await?;
-    caller.check_reader(server)?;
-    Ok(server.calls().occupants(&caller.account.namespace, &names, clock))
+    let clock = server.calls().read_barrier(time).await?;
+    context.check_read_access(server)?;
+    Ok(server.calls().holder_summaries(&context.account.namespace, &names, clock))
 }
 
 /// Whether the command of the effect fails unless all keys are as the evaluation saw them.
-fn verifies_itself(evaluated: &Evaluated) -> bool {
-    let keys = acted_on(&evaluated.effect);
-    evaluated.effect != Effect::None
-        && !evaluated.time_observed
-        && evaluated.observed.iter().all(|key| keys.contains(key))
+fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
+    let keys = modified_keys(&evaluation.effect);
+    evaluation.effect != Effect::None
+        && !evaluation.ttl_observed
+        && evaluation.observed_keys.iter().all(|key| keys.contains(key))
 }
 
 /// The keys that an effect acts on.
-fn acted_on(effect: &Effect) -> &[usize] {
+fn modified_keys(effect: &Effect) -> &[usize] {
     match effect {
         Effect::None => &[],
         Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
     }
 }
 
-fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>, Failure> {
-    let one = |key: &bytes::Bytes| {
-        let name = names::lock_name(key).map_err(|problem| CallError::invalid("key", problem))?;
+fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>, CommandError> {
+    let to_lock_name = |key: &bytes::Bytes| {
+        let name = names::key_to_lock_name(key).map_err(|problem| CallError::invalid("key", problem))?;
         validate::lock_name("key", name)?;
         Ok(name.to_owned())
     };
-    keys.iter().map(one).collect()
+    keys.iter().map(to_lock_name).collect()
 }
 
 /// The locks of a program at one moment.
-struct LockStates {
-    occupants: Vec<Occupant>,
+struct LockSnapshot {
+    holders: Vec<HolderSummary>,
     entries: Vec<Entry>,
 }
 
-impl LockStates {
-    fn look(execution: &Execution<'_>, clock: Option<LogTime>, reserved: Option<&str>) -> Self {
-        let Execution { server, caller, names, .. } = execution;
-        let occupants = server.calls().occupants(&caller.account.namespace, names, clock);
-        let entry = |(name, occupant): (&String, &Occupant)| match occupant {
+impl LockSnapshot {
+    fn read(execution: &Execution<'_>, clock: Option<LogTime>, reserved: Option<&str>) -> Self {
+        let Execution { server, context, names, .. } = execution;
+        let holders = server.calls().holder_summaries(&context.account.namespace, names, clock);
+        let entry = |(name, summary): (&String, &HolderSummary)| match summary {
             // An acquire has just found the lock reserved for its queue. To the client it exists, without an owner.
-            Occupant::Nobody if reserved == Some(name) => Entry::Delayed { left_ms: 1 },
-            Occupant::Nobody => Entry::Absent,
-            Occupant::Delayed { left_ms } => Entry::Delayed { left_ms: *left_ms },
-            Occupant::One(holding) => {
-                Entry::Held(Holding { owner: names::value(&holding.owner), left_ms: holding.left_ms })
+            HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },
+            HolderSummary::Free => Entry::Absent,
+            HolderSummary::Delayed { left_ms } => Entry::InLockDelay { remaining_ms: *left_ms },
+            HolderSummary::Exclusive(holder) => {
+                Entry::Held(HeldKey { owner: names::owner_to_value(&holder.owner), remaining_ms: holder.left_ms })
             }
-            Occupant::Several { .. } => Entry::Foreign,
+            HolderSummary::NonExclusive { .. } => Entry::OtherMode,
         };
-        let entries = names.iter().zip(&occupants).map(entry).collect();
-        Self { occupants, entries }
+        let entries = names.iter().zip(&holders).map(entry).collect();
+        Self { holders, entries }
     }
 
     /// The holder of a key that an effect acts on.
-    fn holding(&self, key: usize) -> Result<&leasehold_state_machine::Holding, Failure> {
-        match self.occupants.get(key) {
-            Some(Occupant::One(holding)) => Ok(holding),
+    fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder, CommandError> {
+        match self.holders.get(key) {
+            Some(HolderSummary::Exclusive(holding)) => Ok(holding),
             // A defect of the evaluation. Nothing was done, and the client is told.
-            _ => Err(Failure::refused(
+            _ => Err(CommandError::rejected(
                 "internal",
                 format!("internal error: key {key} is being modified but is not held"),
             )),
@@ -314,39 +318,44 @@ impl LockStates {
 /// The execution of one program.
 struct Execution<'a> {
     server: &'a RedisServer,
-    caller: &'a Caller<'a>,
-    time: CallTime,
+    context: &'a CommandContext<'a>,
+    time: CallTiming,
     names: Vec<String>,
 }
 
 impl Execution<'_> {
     /// Submits the command of an effect. Refuses nothing unless the look was fresh.
-    async fn carry_out(&self, locks: &LockStates, evaluated: &Evaluated, fresh: bool) -> Result<Outcome, Failure> {
-        let new_ttl = if evaluated.time_observed { NewTtl::Derived } else { NewTtl::Fixed };
-        let (effect, without_ttl) = match self.with_time(locks, &evaluated.effect) {
-            Err(_) if !fresh => return Ok(Outcome::Changed),
+    async fn submit_effect(
+        &self,
+        locks: &LockSnapshot,
+        evaluation: &Evaluation,
+        is_fresh: bool,
+    ) -> Result<EffectOutcome, CommandError> {
+        let new_ttl = if evaluation.ttl_observed { NewTtl::Derived } else { NewTtl::Fixed };
+        let (effect, without_ttl) = match self.resolve_infinite_ttl(locks, &evaluation.effect) {
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
             effect => effect?,
         };
-        let allowed = match policy::unchecked(&effect, self.server.options()) {
-            Err(_) if !fresh => return Ok(Outcome::Changed),
+        let allowed = match policy::enforce_owner_check(&effect, self.server.options()) {
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
             allowed => allowed?,
         };
         let outcome = match &*effect {
-            Effect::None => Outcome::Done(None),
+            Effect::None => EffectOutcome::Done(None),
             Effect::Acquire { keys, value, ttl_ms } => {
-                return Box::pin(self.acquire(keys, &names::owner(value), *ttl_ms, fresh)).await;
+                return Box::pin(self.acquire(keys, &names::value_to_owner(value), *ttl_ms, is_fresh)).await;
             }
             Effect::Extend { keys, ttl_ms, .. } => match self.extend(locks, keys, new_ttl(*ttl_ms)).await {
-                Err(Failure::Refused(_)) if !fresh => Outcome::Changed,
+                Err(CommandError::Rejected(_)) if !is_fresh => EffectOutcome::Changed,
                 outcome => outcome?,
             },
             Effect::Release { keys, .. } => self.release(locks, keys).await?,
         };
-        if matches!(outcome, Outcome::Done(_)) {
-            for (what, keys) in without_ttl.into_iter().chain(allowed) {
+        if matches!(outcome, EffectOutcome::Done(_)) {
+            for (waiver, keys) in without_ttl.into_iter().chain(allowed) {
                 for key in keys {
-                    let holding = locks.holding(*key)?;
-                    policy::audit(what, self.caller, &self.names[*key], holding.token.0, &holding.owner);
+                    let holder = locks.holder(*key)?;
+                    policy::audit(waiver, self.context, &self.names[*key], holder.token.0, &holder.owner);
                 }
             }
         }
@@ -355,32 +364,38 @@ impl Execution<'_> {
 
     /// Replaces "for ever" in an effect by the time to live that the policy gives. Returns what the policy allowed,
     /// too.
-    fn with_time<'e>(
+    fn resolve_infinite_ttl<'e>(
         &self,
-        locks: &LockStates,
+        locks: &LockSnapshot,
         effect: &'e Effect,
-    ) -> Result<(Cow<'e, Effect>, AllowedFor<'e>), Failure> {
-        let Effect::Extend { keys, ttl_ms: Effect::FOR_EVER_MS, unchecked } = effect else {
+    ) -> Result<(Cow<'e, Effect>, WaivedKeys<'e>), CommandError> {
+        let Effect::Extend { keys, ttl_ms: Effect::INFINITE_TTL_MS, unchecked_keys } = effect else {
             return Ok((Cow::Borrowed(effect), None));
         };
-        let limits = self.server.calls().limits(&self.caller.account.namespace);
-        let (ttl_ms, allowed) = policy::ttl(None, self.server.options(), &limits)?;
+        let limits = self.server.calls().limits(&self.context.account.namespace);
+        let (ttl_ms, allowed) = policy::resolve_ttl(None, self.server.options(), &limits)?;
         let mut shortened = Vec::new();
-        for key in unchecked {
-            if locks.holding(*key)?.left_ms > ttl_ms {
+        for key in unchecked_keys {
+            if locks.holder(*key)?.left_ms > ttl_ms {
                 shortened.push(*key);
             }
         }
-        let effect = Effect::Extend { keys: keys.clone(), ttl_ms, unchecked: shortened };
+        let effect = Effect::Extend { keys: keys.clone(), ttl_ms, unchecked_keys: shortened };
         Ok((Cow::Owned(effect), allowed.map(|allowed| (allowed, keys.as_slice()))))
     }
 
-    async fn acquire(&self, keys: &[usize], owner: &str, ttl_ms: Option<u64>, fresh: bool) -> Result<Outcome, Failure> {
-        let namespace = &self.caller.account.namespace;
+    async fn acquire(
+        &self,
+        keys: &[usize],
+        owner: &str,
+        ttl_ms: Option<u64>,
+        is_fresh: bool,
+    ) -> Result<EffectOutcome, CommandError> {
+        let namespace = &self.context.account.namespace;
         let calls = self.server.calls();
         let limits = calls.limits(namespace);
-        let (ttl_ms, allowed) = match policy::ttl(ttl_ms, self.server.options(), &limits) {
-            Err(_) if !fresh => return Ok(Outcome::Changed),
+        let (ttl_ms, allowed) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
             ttl => ttl?,
         };
         if ttl_ms == 0 {
@@ -393,79 +408,81 @@ impl Execution<'_> {
             locks: keys.iter().map(lock).collect(),
             owner: owner.to_owned(),
             ttl_ms,
-            metadata: self.metadata(limits.metadata_bytes_max as usize),
+            metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
             ..Default::default()
         };
-        let (response, guard) = calls.acquire(request, self.time, self.caller.who).await?.into_parts();
+        let (response, guard) = calls.acquire(request, self.time, self.context.identity).await?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
                 self.audit_grants(allowed, &granted, owner);
-                Ok(Outcome::Done(guard))
+                Ok(EffectOutcome::Done(guard))
             }
             Some(AcquireResult::Held(held)) if held.holders.is_empty() && held.delay_left_ms == 0 => {
-                Ok(Outcome::Reserved(held.name))
+                Ok(EffectOutcome::Reserved(held.name))
             }
-            Some(AcquireResult::Held(_)) => Ok(Outcome::Changed),
+            Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Changed),
             // The command was resent, and the grant of its first attempt has ended since.
-            Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::FateUnknown).into()),
-            _ => Err(CallError::ForeignOutcome { command: "Acquire" }.into()),
+            Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::OutcomeUnknown).into()),
+            _ => Err(CallError::UnexpectedOutcome { command: "Acquire" }.into()),
         }
     }
 
-    fn audit_grants(&self, allowed: Option<Allowed>, granted: &v1::Granted, owner: &str) {
+    fn audit_grants(&self, allowed: Option<PolicyWaiver>, granted: &v1::Granted, owner: &str) {
         if let Some(allowed) = allowed {
             for grant in &granted.grants {
-                policy::audit(allowed, self.caller, &grant.name, grant.token, owner);
+                policy::audit(allowed, self.context, &grant.name, grant.token, owner);
             }
         }
     }
 
-    async fn release(&self, locks: &LockStates, keys: &[usize]) -> Result<Outcome, Failure> {
-        let held = |key: &usize| Ok(HeldLock { name: self.names[*key].clone(), token: locks.holding(*key)?.token });
-        let held = keys.iter().map(held).collect::<Result<Vec<_>, Failure>>()?;
-        let Caller { account, who, .. } = self.caller;
-        let acted = self.server.calls().release_if_current(&account.namespace, held, self.time, *who).await?;
-        Ok(outcome(acted))
+    async fn release(&self, locks: &LockSnapshot, keys: &[usize]) -> Result<EffectOutcome, CommandError> {
+        let held = |key: &usize| Ok(HeldLock { name: self.names[*key].clone(), token: locks.holder(*key)?.token });
+        let held = keys.iter().map(held).collect::<Result<Vec<_>, CommandError>>()?;
+        let CommandContext { account, identity, .. } = self.context;
+        let compared = self.server.calls().release_if_current(&account.namespace, held, self.time, *identity).await?;
+        Ok(to_effect_outcome(compared))
     }
 
-    async fn extend(&self, locks: &LockStates, keys: &[usize], ttl: NewTtl) -> Result<Outcome, Failure> {
-        let holdings = keys.iter().map(|key| locks.holding(*key)).collect::<Result<Vec<_>, _>>()?;
-        for (key, holding) in keys.iter().zip(&holdings) {
+    async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl) -> Result<EffectOutcome, CommandError> {
+        let holders = keys.iter().map(|key| locks.holder(*key)).collect::<Result<Vec<_>, _>>()?;
+        for (key, holder) in keys.iter().zip(&holders) {
             let name = &self.names[*key];
-            if holding.session {
+            if holder.is_session {
                 let problem = format!(
                     "'{name}' is held under a session and cannot be extended by key: renew the session \
                          through the API that opened it"
                 );
-                return Err(Failure::refused("session", problem));
+                return Err(CommandError::rejected("session", problem));
             }
-            let named = holdings.iter().filter(|other| other.lease == holding.lease).count();
-            if named < holding.lease_grants {
+            let extended_count = holders.iter().filter(|other| other.lease == holder.lease).count();
+            if extended_count < holder.lease_grant_count {
                 let problem = format!(
                     "'{name}' was acquired as one of {} locks, and locks that were acquired together must be extended \
                      together: extend them all in one script or transaction",
-                    holding.lease_grants
+                    holder.lease_grant_count
                 );
-                return Err(Failure::refused("partial_extend", problem));
+                return Err(CommandError::rejected("partial_extend", problem));
             }
         }
-        Ok(outcome(self.server.calls().renew_if_current(&holdings, ttl, self.time, self.caller.who).await?))
+        Ok(to_effect_outcome(
+            self.server.calls().renew_if_current(&holders, ttl, self.time, self.context.identity).await?,
+        ))
     }
 
     /// The client, as `leasehold get` shows it.
-    fn metadata(&self, bytes_max: usize) -> String {
-        let Caller { peer, name, .. } = self.caller;
-        let separator = if name.is_empty() { "" } else { " " };
-        let mut metadata = format!("{} {peer}{separator}{name}", crate::metrics::Door::Redis.name());
+    fn grant_metadata(&self, bytes_max: usize) -> String {
+        let CommandContext { peer, client_name, .. } = self.context;
+        let separator = if client_name.is_empty() { "" } else { " " };
+        let mut metadata = format!("{} {peer}{separator}{client_name}", crate::metrics::Api::Redis.name());
         // The name of a client is ASCII, so it can be cut anywhere.
         metadata.truncate(bytes_max);
         metadata
     }
 }
 
-fn outcome(compared: CompareOutcome) -> Outcome {
+fn to_effect_outcome(compared: CompareOutcome) -> EffectOutcome {
     match compared {
-        CompareOutcome::Done => Outcome::Done(None),
-        CompareOutcome::Changed => Outcome::Changed,
+        CompareOutcome::Applied => EffectOutcome::Done(None),
+        CompareOutcome::Conflict => EffectOutcome::Changed,
     }
 }

@@ -9,37 +9,37 @@ use super::server::RedisServer;
 /// The version of Redis with these commands. Clients look at it to decide which they use.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 /// One of these instead of a section means all sections.
-const ALL: [&str; 3] = ["all", "default", "everything"];
+const ALL_SECTIONS_ALIASES: [&str; 3] = ["all", "default", "everything"];
 
 /// The text of these sections. None means all.
-pub(super) fn text(server: &RedisServer, asked: &[String]) -> String {
-    let all = asked.is_empty() || asked.iter().any(|section| ALL.contains(&section.as_str()));
+pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
+    let all = requested.is_empty() || requested.iter().any(|section| ALL_SECTIONS_ALIASES.contains(&section.as_str()));
     let mut text = String::new();
     for (section, lines) in sections(server) {
-        if !all && !asked.iter().any(|asked| asked.eq_ignore_ascii_case(section)) {
+        if !all && !requested.iter().any(|requested| requested.eq_ignore_ascii_case(section)) {
             continue;
         }
         if !text.is_empty() {
             text.push_str("\r\n");
         }
         // Writing to a String cannot fail.
-        let _always = write!(text, "# {section}\r\n");
+        let _infallible = write!(text, "# {section}\r\n");
         for (name, value) in lines {
-            let _always = write!(text, "{name}:{value}\r\n");
+            let _infallible = write!(text, "{name}:{value}\r\n");
         }
     }
     text
 }
 
 /// The reply to `ROLE`. To a client, every node is a master without replicas.
-pub(super) fn role() -> Reply {
+pub(super) fn role_reply() -> Reply {
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
-type Lines = Vec<(&'static str, String)>;
+type SectionFields = Vec<(&'static str, String)>;
 
-fn sections(server: &RedisServer) -> [(&'static str, Lines); 6] {
-    let count = server.counts();
+fn sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
+    let stats = server.stats();
     [
         (
             "Server",
@@ -56,7 +56,7 @@ fn sections(server: &RedisServer) -> [(&'static str, Lines); 6] {
         (
             "Clients",
             vec![
-                ("connected_clients", count.connected.to_string()),
+                ("connected_clients", stats.connected_clients.to_string()),
                 ("maxclients", server.options().connections_max.to_string()),
                 ("blocked_clients", "0".into()),
             ],
@@ -68,9 +68,9 @@ fn sections(server: &RedisServer) -> [(&'static str, Lines); 6] {
         (
             "Stats",
             vec![
-                ("total_connections_received", count.connections.to_string()),
-                ("total_commands_processed", count.commands.to_string()),
-                ("rejected_connections", count.rejected.to_string()),
+                ("total_connections_received", stats.total_connections.to_string()),
+                ("total_commands_processed", stats.total_commands.to_string()),
+                ("rejected_connections", stats.rejected_connections.to_string()),
                 ("number_of_cached_scripts", server.scripts().len().to_string()),
             ],
         ),

@@ -28,6 +28,7 @@
 
 mod accounts;
 mod client;
+mod cluster_contact;
 mod connection;
 mod errors;
 mod execute;
@@ -35,16 +36,15 @@ mod execute;
 pub(crate) mod fuzzing;
 mod info;
 mod names;
-mod pauses;
+mod pause_detector;
 mod pipeline;
 mod policy;
-mod scripts;
+mod script_cache;
 mod sentinel;
 mod server;
 mod stream;
 mod subscriptions;
-mod touch;
 mod transactions;
 
+pub(crate) use self::cluster_contact::ClusterContact;
 pub(crate) use self::server::serve;
-pub(crate) use self::touch::Touch;

@@ -7,47 +7,47 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::future::FutureExt;
-use leasehold_redis::{Command, Effect, Entry, Holding, KeyCommand, Reply, Request, parse};
+use leasehold_redis::{Command, Effect, Entry, HeldKey, KeyCommand, Reply, Request, parse};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Pipeline, TOGETHER_MAX, Turn};
+use super::{PIPELINE_DEPTH_MAX, Pipeline, Turn};
 
 /// A lock that is held: its token and its owner.
-type Held = (usize, Bytes);
+type ModelHolder = (usize, Bytes);
 
 /// A node and its log.
 #[derive(Default)]
-struct World {
-    held: BTreeMap<Bytes, Held>,
-    log: Vec<Submitted>,
+struct ModelNode {
+    held: BTreeMap<Bytes, ModelHolder>,
+    log: Vec<ModelEntry>,
     /// For each entry that was applied, whether it had an effect.
     applied: Vec<bool>,
     /// All that was submitted, and all that was read, in this order.
     history: Vec<String>,
 }
 
-struct Submitted {
+struct ModelEntry {
     effect: Effect,
     keys: Vec<Bytes>,
-    seen: Vec<Option<Held>>,
+    observed: Vec<Option<ModelHolder>>,
 }
 
-impl World {
-    fn look(&self, keys: &[Bytes]) -> Vec<Option<Held>> {
+impl ModelNode {
+    fn read_holders(&self, keys: &[Bytes]) -> Vec<Option<ModelHolder>> {
         keys.iter().map(|key| self.held.get(key).cloned()).collect()
     }
 
     /// Applies an entry, if the locks of its effect are still as they were seen.
     fn apply_next(&mut self) {
         let token = self.applied.len();
-        let Some(Submitted { effect, keys, seen }) = self.log.get(token) else { return };
-        let acted_on = match effect {
+        let Some(ModelEntry { effect, keys, observed }) = self.log.get(token) else { return };
+        let modified = match effect {
             Effect::None => [].as_slice(),
             Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
         };
-        let is_current = acted_on.iter().all(|key| self.held.get(&keys[*key]) == seen[*key].as_ref());
-        for key in acted_on.iter().filter(|_| is_current).map(|key| keys[*key].clone()) {
+        let is_current = modified.iter().all(|key| self.held.get(&keys[*key]) == observed[*key].as_ref());
+        for key in modified.iter().filter(|_| is_current).map(|key| keys[*key].clone()) {
             match effect {
                 Effect::Acquire { value, .. } => drop(self.held.insert(key, (token, value.clone()))),
                 Effect::Release { .. } => drop(self.held.remove(&key)),
@@ -59,35 +59,35 @@ impl World {
 }
 
 /// As [`super::super::execute`] does it: what follows from the first look is submitted at once, all else needs a turn.
-async fn execute(world: &RefCell<World>, command: &KeyCommand, turn: Turn) -> Reply {
-    let entry = |held: &Option<Held>| match held {
-        Some((_, owner)) => Entry::Held(Holding { owner: owner.clone(), left_ms: 1_000 }),
+async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) -> Reply {
+    let entry = |held: &Option<ModelHolder>| match held {
+        Some((_, owner)) => Entry::Held(HeldKey { owner: owner.clone(), remaining_ms: 1_000 }),
         None => Entry::Absent,
     };
     let mut is_fresh = false;
     loop {
         if is_fresh {
-            turn.come().await;
-            let mut world = world.borrow_mut();
-            while world.applied.len() < world.log.len() {
-                world.apply_next();
+            turn.wait().await;
+            let mut node = node.borrow_mut();
+            while node.applied.len() < node.log.len() {
+                node.apply_next();
             }
-            world.history.push(format!("{command:?} looks"));
+            node.history.push(format!("{command:?} looks"));
         }
-        let seen = world.borrow().look(command.keys());
-        let entries: Vec<Entry> = seen.iter().map(entry).collect();
+        let observed = node.borrow().read_holders(command.keys());
+        let entries: Vec<Entry> = observed.iter().map(entry).collect();
         let (reply, effect) = match command.evaluate(&entries) {
-            Ok(evaluated) => (evaluated.reply, evaluated.effect),
-            Err(refused) => (Reply::Error(refused.message), Effect::None),
+            Ok(evaluation) => (evaluation.reply, evaluation.effect),
+            Err(rejection) => (Reply::Error(rejection.message), Effect::None),
         };
         if effect != Effect::None {
-            let place = {
-                let mut world = world.borrow_mut();
-                world.history.push(format!("{command:?} submits {effect:?}"));
-                world.log.push(Submitted { effect, keys: command.keys().to_vec(), seen });
-                world.log.len() - 1
+            let index = {
+                let mut node = node.borrow_mut();
+                node.history.push(format!("{command:?} submits {effect:?}"));
+                node.log.push(ModelEntry { effect, keys: command.keys().to_vec(), observed });
+                node.log.len() - 1
             };
-            let applied = || world.borrow().applied.get(place).copied();
+            let applied = || node.borrow().applied.get(index).copied();
             if poll_fn(|_| applied().map_or(Poll::Pending, Poll::Ready)).await {
                 return reply;
             }
@@ -100,38 +100,38 @@ async fn execute(world: &RefCell<World>, command: &KeyCommand, turn: Turn) -> Re
 
 /// Carries out commands, at most so many at once. Returns the replies, all that happened, and how many commands joined
 /// others.
-fn run(commands: &[KeyCommand], together_max: usize, random: &mut StdRng) -> (Vec<Reply>, Vec<String>, usize) {
-    let (world, mut replies, mut joined) = (RefCell::new(World::default()), Vec::new(), 0);
+fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Reply>, Vec<String>, usize) {
+    let (node, mut replies, mut overlapped) = (RefCell::new(ModelNode::default()), Vec::new(), 0);
     let mut commands = commands.iter().peekable();
     while commands.peek().is_some() {
-        let (mut pipeline, mut begun) = (Pipeline::default(), 0);
+        let (mut pipeline, mut in_flight) = (Pipeline::default(), 0);
         while let Some(command) =
-            commands.next_if(|command| begun == 0 || begun < together_max && pipeline.takes(command.keys()))
+            commands.next_if(|command| in_flight == 0 || in_flight < depth_max && pipeline.can_admit(command.keys()))
         {
             let turn = pipeline.next_turn();
-            let begin = pipeline.begin(command.keys().to_vec(), execute(&world, command, turn));
+            let begin = pipeline.start(command.keys().to_vec(), execute(&node, command, turn));
             begin.now_or_never().expect("it never waits");
-            joined += usize::from(begun > 0);
-            begun += 1;
-            if random.random() {
-                world.borrow_mut().apply_next();
+            overlapped += usize::from(in_flight > 0);
+            in_flight += 1;
+            if rng.random() {
+                node.borrow_mut().apply_next();
             }
         }
-        while begun > 0 {
+        while in_flight > 0 {
             match pipeline.next().now_or_never() {
                 Some(reply) => {
                     replies.push(reply.expect("each is answered once"));
-                    begun -= 1;
+                    in_flight -= 1;
                 }
-                None => world.borrow_mut().apply_next(),
+                None => node.borrow_mut().apply_next(),
             }
         }
         assert_eq!(pipeline.next().now_or_never(), Some(None));
     }
-    (replies, world.into_inner().history, joined)
+    (replies, node.into_inner().history, overlapped)
 }
 
-fn command(line: &str) -> KeyCommand {
+fn parse_command(line: &str) -> KeyCommand {
     let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     match parse(&Request { words }) {
         Ok(Command::Keys(command)) => command,
@@ -139,11 +139,11 @@ fn command(line: &str) -> KeyCommand {
     }
 }
 
-fn draw(random: &mut StdRng, keys: u32) -> KeyCommand {
-    let mut key = || format!("k{}", random.random_range(0..keys));
+fn random_command(rng: &mut StdRng, keys: u32) -> KeyCommand {
+    let mut key = || format!("k{}", rng.random_range(0..keys));
     let (one, another) = (key(), key());
-    let owner = ["me", "you"][random.random_range(0..2)];
-    command(&match random.random_range(0..9) {
+    let owner = ["me", "you"][rng.random_range(0..2)];
+    parse_command(&match rng.random_range(0..9) {
         0..=2 => format!("SET {one} {owner} NX PX 1000"),
         3 | 4 => format!("DELEX {one} IFEQ {owner}"),
         5 => format!("SET {one} {owner} IFEQ {owner} PX 1000"),
@@ -154,25 +154,30 @@ fn draw(random: &mut StdRng, keys: u32) -> KeyCommand {
 }
 
 #[test]
-fn commands_under_way_together_do_what_they_do_one_after_the_other() {
-    let mut all_joined = 0;
+fn pipelined_execution_matches_sequential_execution() {
+    let mut total_overlapped = 0;
     for seed in 0..500 {
-        let mut random = StdRng::seed_from_u64(seed);
-        let keys = random.random_range(1..40);
-        let commands: Vec<KeyCommand> = (0..60).map(|_| draw(&mut random, keys)).collect();
-        let (replies, history, joined) = run(&commands, usize::MAX, &mut random);
-        let (expected, one_by_one, _) = run(&commands, 1, &mut random);
+        let mut rng = StdRng::seed_from_u64(seed);
+        let keys = rng.random_range(1..40);
+        let commands: Vec<KeyCommand> = (0..60).map(|_| random_command(&mut rng, keys)).collect();
+        let (replies, history, overlapped) = run(&commands, usize::MAX, &mut rng);
+        let (expected, sequential_history, _) = run(&commands, 1, &mut rng);
         assert_eq!(replies, expected, "seed {seed}");
-        assert_eq!(history, one_by_one, "seed {seed}");
-        all_joined += joined;
+        assert_eq!(history, sequential_history, "seed {seed}");
+        total_overlapped += overlapped;
     }
-    assert!(all_joined > 2_000, "only {all_joined} commands joined others");
+    assert!(total_overlapped > 2_000, "only {total_overlapped} commands joined others");
 }
 
 #[test]
-fn a_connection_has_a_bounded_number_under_way() {
-    let commands: Vec<KeyCommand> = (0..1_000).map(|number| command(&format!("SET k{number} me NX PX 1000"))).collect();
-    let (replies, _, joined) = run(&commands, usize::MAX, &mut StdRng::seed_from_u64(1));
+fn pipeline_depth_is_bounded() {
+    let commands: Vec<KeyCommand> =
+        (0..1_000).map(|number| parse_command(&format!("SET k{number} me NX PX 1000"))).collect();
+    let (replies, _, overlapped) = run(&commands, usize::MAX, &mut StdRng::seed_from_u64(1));
     assert_eq!(replies.len(), commands.len());
-    assert_eq!(commands.len() - joined, commands.len().div_ceil(TOGETHER_MAX), "all but the first of each group");
+    assert_eq!(
+        commands.len() - overlapped,
+        commands.len().div_ceil(PIPELINE_DEPTH_MAX),
+        "all but the first of each group"
+    );
 }

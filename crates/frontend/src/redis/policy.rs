@@ -1,59 +1,62 @@
 //! What Redis allows although it makes a lock unsafe. The configuration decides, and each use is counted and logged.
 
-use leasehold_consensus::AUDIT;
+use leasehold_consensus::AUDIT_TARGET;
 use leasehold_redis::Effect;
 use leasehold_state_machine::Limits;
 use tracing::warn;
 
-use super::errors::Failure;
-use super::execute::Caller;
-use crate::metrics::{self, Door};
+use super::errors::CommandError;
+use super::execute::CommandContext;
+use crate::metrics::{self, Api};
 use crate::options::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 
 /// What a policy allowed, as it is counted and logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Allowed(pub(super) &'static str);
+pub(super) struct PolicyWaiver(pub(super) &'static str);
 
 /// What a policy allowed, and for which keys.
-pub(super) type AllowedFor<'a> = Option<(Allowed, &'a [usize])>;
+pub(super) type WaivedKeys<'a> = Option<(PolicyWaiver, &'a [usize])>;
 
-const SET_WITHOUT_TTL: Allowed = Allowed("set_without_ttl");
-const DEL_WITHOUT_OWNER_CHECK: Allowed = Allowed("del_without_owner_check");
-const EXPIRE_WITHOUT_OWNER_CHECK: Allowed = Allowed("expire_without_owner_check");
+const SET_WITHOUT_TTL: PolicyWaiver = PolicyWaiver("set_without_ttl");
+const DEL_WITHOUT_OWNER_CHECK: PolicyWaiver = PolicyWaiver("del_without_owner_check");
+const EXPIRE_WITHOUT_OWNER_CHECK: PolicyWaiver = PolicyWaiver("expire_without_owner_check");
 
 /// The time to live of an acquire, and what a policy allowed for it.
-pub(super) fn ttl(
-    asked: Option<u64>,
+pub(super) fn resolve_ttl(
+    requested_ms: Option<u64>,
     options: &RedisOptions,
     limits: &Limits,
-) -> Result<(u64, Option<Allowed>), Failure> {
-    let given = match (asked, options.set_without_ttl) {
+) -> Result<(u64, Option<PolicyWaiver>), CommandError> {
+    let default_ms = match (requested_ms, options.set_without_ttl) {
         (Some(ttl_ms), _) => return Ok((ttl_ms, None)),
         (None, SetWithoutTtl::Cap(cap)) => u64::try_from(cap.as_millis()).unwrap_or(u64::MAX),
         (None, SetWithoutTtl::Allow) => limits.ttl_ms_max,
-        (None, SetWithoutTtl::Refuse) => {
-            return Err(Failure::refused(
+        (None, SetWithoutTtl::Reject) => {
+            return Err(CommandError::rejected(
                 SET_WITHOUT_TTL.0,
                 "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set a TTL (PX \
                  or EX), or change redis.set-without-ttl on the server",
             ));
         }
     };
-    Ok((given.clamp(limits.ttl_ms_min, limits.ttl_ms_max), Some(SET_WITHOUT_TTL)))
+    Ok((default_ms.clamp(limits.ttl_ms_min, limits.ttl_ms_max), Some(SET_WITHOUT_TTL)))
 }
 
 /// The keys of an effect whose owner was not compared. An error: the policy refuses that.
-pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Result<AllowedFor<'a>, Failure> {
-    let (what, keys, verb) = match effect {
-        Effect::Release { unchecked, .. } => (DEL_WITHOUT_OWNER_CHECK, unchecked, "deleting"),
-        Effect::Extend { unchecked, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked, "shortening the TTL of"),
+pub(super) fn enforce_owner_check<'a>(
+    effect: &'a Effect,
+    options: &RedisOptions,
+) -> Result<WaivedKeys<'a>, CommandError> {
+    let (waiver, keys, verb) = match effect {
+        Effect::Release { unchecked_keys, .. } => (DEL_WITHOUT_OWNER_CHECK, unchecked_keys, "deleting"),
+        Effect::Extend { unchecked_keys, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked_keys, "shortening the TTL of"),
         Effect::None | Effect::Acquire { .. } => return Ok(None),
     };
     match options.del_without_owner_check {
         _ if keys.is_empty() => Ok(None),
-        DelWithoutOwnerCheck::Allow => Ok(Some((what, keys))),
-        DelWithoutOwnerCheck::Refuse => Err(Failure::refused(
-            what.0,
+        DelWithoutOwnerCheck::Allow => Ok(Some((waiver, keys))),
+        DelWithoutOwnerCheck::Reject => Err(CommandError::rejected(
+            waiver.0,
             format!(
                 "{verb} a lock without comparing its owner is not allowed: another client may have acquired it. Use a \
                  script that compares the value first, or change redis.del-without-owner-check on the server"
@@ -63,19 +66,19 @@ pub(super) fn unchecked<'a>(effect: &'a Effect, options: &RedisOptions) -> Resul
 }
 
 /// Counts and logs what a policy allowed, after it was done.
-pub(super) fn audit(allowed: Allowed, caller: &Caller<'_>, lock: &str, token: u64, owner: &str) {
-    metrics::redis_unchecked(allowed.0);
+pub(super) fn audit(waiver: PolicyWaiver, context: &CommandContext<'_>, lock: &str, token: u64, owner: &str) {
+    metrics::record_redis_unchecked(waiver.0);
     warn!(
-        target: AUDIT,
+        target: AUDIT_TARGET,
         act = "skip_check",
-        door = Door::Redis.name(),
-        namespace = %caller.account.namespace,
+        door = Api::Redis.name(),
+        namespace = %context.account.namespace,
         lock,
         token,
         owner,
-        peer = %caller.peer,
-        user = %caller.account.user,
-        what = allowed.0,
+        peer = %context.peer,
+        user = %context.account.user,
+        what = waiver.0,
         "allowed by policy"
     );
 }

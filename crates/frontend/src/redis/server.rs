@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_consensus::runtime;
-use leasehold_platform::descriptors::few_are_left;
+use leasehold_platform::descriptors::is_near_fd_limit;
 use leasehold_platform::net::Socket;
 use leasehold_platform::tls::Protocol;
 use socket2::{SockRef, TcpKeepalive};
@@ -16,27 +16,27 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::accounts::Accounts;
-use super::client::Client;
-use super::connection::Connection;
-use super::pauses::{BEAT, Pauses};
-use super::scripts::Scripts;
-use super::sentinel::Nodes;
+use super::client::RedisClient;
+use super::cluster_contact::ClusterContact;
+use super::connection::RedisConnection;
+use super::pause_detector::{PauseDetector, TICK_INTERVAL};
+use super::script_cache::ScriptCache;
+use super::sentinel::SentinelMonitor;
 use super::stream::ClientStream;
-use super::touch::Touch;
-use crate::accept::rejections::{FEW_DESCRIPTORS, Rejections};
-use crate::accept::slots::Slots;
-use crate::calls::{CallTime, Calls};
+use crate::accept::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
+use crate::accept::slots::ConnectionSlots;
+use crate::calls::{CallHandler, CallTiming};
 use crate::error::CallError;
-use crate::metrics::{Door, OpenConnection, OpenConnections};
+use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 use crate::options::RedisOptions;
-use crate::quota::Pace;
+use crate::quota::RateLimiter;
 
 /// The pause after a failed accept, for example for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// What a rejected client is told, as Redis words it.
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// What a client is told while this node has lost touch with its cluster.
-const NO_LEADER: &[u8] = b"-ERR this node has no leader: connect to another node\r\n";
+const NO_LEADER_REPLY: &[u8] = b"-ERR this node has no leader: connect to another node\r\n";
 /// The kernel probes a connection that was silent for so long. The node closes no idle connection, because lock
 /// libraries keep theirs in pools for hours and do not ping.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -46,67 +46,69 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
 /// The most commands that are under way beside earlier ones of their connections. Beyond that, each connection has one.
 /// So pipelines do not fill the queue of the leader, where all other commands wait, too.
-const JOINED_MAX: usize = 8_192;
+const PIPELINED_COMMANDS_MAX: usize = 8_192;
 /// Runs per second of scripts that exceed [`leasehold_redis::Budget::small`]. No lock library sends one.
 const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
 /// What all Redis connections of a node share.
 pub(super) struct RedisServer {
-    calls: Arc<Calls>,
+    calls: Arc<CallHandler>,
     node_id: u64,
     port: u16,
     accounts: Accounts,
-    scripts: Scripts,
-    connected: AtomicU64,
-    connections: AtomicU64,
-    rejected: AtomicU64,
-    commands: AtomicU64,
-    open: OpenConnections,
-    pauses: Arc<Pauses>,
-    joining: Semaphore,
-    nodes: Nodes,
-    expensive_scripts: Arc<Pace>,
+    scripts: ScriptCache,
+    connected_clients: AtomicU64,
+    total_connections: AtomicU64,
+    rejected_connections: AtomicU64,
+    total_commands: AtomicU64,
+    connection_gauge: ConnectionGauge,
+    pause_detector: Arc<PauseDetector>,
+    pipeline_permits: Semaphore,
+    sentinel: SentinelMonitor,
+    expensive_script_limiter: Arc<RateLimiter>,
 }
 
 /// Counts for `INFO`.
-pub(super) struct Counts {
-    pub(super) connected: u64,
-    pub(super) connections: u64,
-    pub(super) rejected: u64,
-    pub(super) commands: u64,
+pub(super) struct ServerStats {
+    pub(super) connected_clients: u64,
+    pub(super) total_connections: u64,
+    pub(super) rejected_connections: u64,
+    pub(super) total_commands: u64,
 }
 
 impl RedisServer {
-    fn new(calls: Arc<Calls>, address: Option<SocketAddr>) -> Arc<Self> {
+    fn new(calls: Arc<CallHandler>, address: Option<SocketAddr>) -> Arc<Self> {
         let (node, options) = (calls.node().clone(), &calls.options().redis);
         let (node_id, port) = (node.id(), address.map_or(0, |address| address.port()));
-        let own = options.advertise.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
-        let nodes = Nodes::new(node, own);
+        let own_address = options.advertise.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
+        let sentinel = SentinelMonitor::new(node, own_address);
         let accounts = Accounts::new(options);
-        let scripts = Scripts::new(options.scripts_max, options.scripts_bytes_max);
-        let none = AtomicU64::default;
-        let (connected, connections, rejected, commands) = (none(), none(), none(), none());
-        let pauses = Arc::new(Pauses::new());
-        let (open, joining) = (OpenConnections::of(Door::Redis), Semaphore::new(JOINED_MAX));
+        let scripts = ScriptCache::new(options.scripts_max, options.scripts_bytes_max);
+        let zero = AtomicU64::default;
+        let (connected_clients, total_connections, rejected_connections, total_commands) =
+            (zero(), zero(), zero(), zero());
+        let pause_detector = Arc::new(PauseDetector::new());
+        let (connection_gauge, pipeline_permits) =
+            (ConnectionGauge::for_api(Api::Redis), Semaphore::new(PIPELINED_COMMANDS_MAX));
         Arc::new(Self {
             calls,
             node_id,
             port,
             accounts,
             scripts,
-            connected,
-            connections,
-            rejected,
-            commands,
-            open,
-            pauses,
-            joining,
-            nodes,
-            expensive_scripts: Pace::new(Duration::from_secs(1) / 4),
+            connected_clients,
+            total_connections,
+            rejected_connections,
+            total_commands,
+            connection_gauge,
+            pause_detector,
+            pipeline_permits,
+            sentinel,
+            expensive_script_limiter: RateLimiter::new(Duration::from_secs(1) / 4),
         })
     }
 
-    pub(super) fn calls(&self) -> &Calls {
+    pub(super) fn calls(&self) -> &CallHandler {
         &self.calls
     }
 
@@ -126,23 +128,23 @@ impl RedisServer {
         &self.accounts
     }
 
-    pub(super) fn scripts(&self) -> &Scripts {
+    pub(super) fn scripts(&self) -> &ScriptCache {
         &self.scripts
     }
 
-    pub(super) fn nodes(&self) -> &Nodes {
-        &self.nodes
+    pub(super) fn sentinel(&self) -> &SentinelMonitor {
+        &self.sentinel
     }
 
     /// Lets a command be under way beside an earlier one of its connection. None: there are too many.
-    pub(super) fn permit_joining(&self) -> Option<SemaphorePermit<'_>> {
-        self.joining.try_acquire().ok()
+    pub(super) fn try_acquire_pipeline_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.pipeline_permits.try_acquire().ok()
     }
 
     /// Waits until an expensive script may run. Fails at once if that would be after the deadline of the call.
-    pub(super) async fn queue_expensive_script(&self, time: CallTime) -> Result<(), CallError> {
-        let queued = self.expensive_scripts.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
-        if queued.due > time.deadline() {
+    pub(super) async fn throttle_expensive_script(&self, time: CallTiming) -> Result<(), CallError> {
+        let queued = self.expensive_script_limiter.reserve(Duration::from_secs(1) / EXPENSIVE_SCRIPTS_PER_SECOND);
+        if queued.ready_at > time.deadline() {
             let max = EXPENSIVE_SCRIPTS_PER_SECOND as usize;
             return Err(CallError::LimitReached { limit: "expensive_scripts_max", max });
         }
@@ -152,36 +154,36 @@ impl RedisServer {
 
     /// Counts a command that was read.
     pub(super) fn count_command(&self) {
-        self.commands.fetch_add(1, Ordering::Relaxed);
+        self.total_commands.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn stats(&self) -> ServerStats {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Counts {
-            connected: read(&self.connected),
-            connections: read(&self.connections),
-            rejected: read(&self.rejected),
-            commands: read(&self.commands),
+        ServerStats {
+            connected_clients: read(&self.connected_clients),
+            total_connections: read(&self.total_connections),
+            rejected_connections: read(&self.rejected_connections),
+            total_commands: read(&self.total_commands),
         }
     }
 
     /// Counts a connection until the result is dropped. Returns its id, too.
-    fn count_connection(self: &Arc<Self>) -> (u64, CountedConnection) {
-        self.connected.fetch_add(1, Ordering::Relaxed);
-        let id = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
-        (id, CountedConnection { server: Arc::clone(self), _open: self.open.add() })
+    fn track_connection(self: &Arc<Self>) -> (u64, TrackedConnection) {
+        self.connected_clients.fetch_add(1, Ordering::Relaxed);
+        let id = self.total_connections.fetch_add(1, Ordering::Relaxed) + 1;
+        (id, TrackedConnection { server: Arc::clone(self), _gauge_guard: self.connection_gauge.track() })
     }
 }
 
 /// An open connection. Dropping this ends its count.
-struct CountedConnection {
+struct TrackedConnection {
     server: Arc<RedisServer>,
-    _open: OpenConnection,
+    _gauge_guard: ConnectionGaugeGuard,
 }
 
-impl Drop for CountedConnection {
+impl Drop for TrackedConnection {
     fn drop(&mut self) {
-        self.server.connected.fetch_sub(1, Ordering::Relaxed);
+        self.server.connected_clients.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -189,88 +191,88 @@ impl Drop for CountedConnection {
 /// ended. `cut` breaks them.
 pub(crate) async fn serve(
     listener: TcpListener,
-    calls: Arc<Calls>,
-    touch: Arc<Touch>,
+    calls: Arc<CallHandler>,
+    contact: Arc<ClusterContact>,
     stop: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
 ) {
     let server = RedisServer::new(calls, listener.local_addr().ok());
-    let (looking, stopped) = (Arc::clone(&server), stop.clone());
-    runtime::spawn(async move { stopped.run_until_cancelled(looking.nodes.run()).await });
+    let (sentinel_server, stopped) = (Arc::clone(&server), stop.clone());
+    runtime::spawn(async move { stopped.run_until_cancelled(sentinel_server.sentinel.run()).await });
     let max = server.options().connections_max;
-    let (slots, open) = (Slots::new(max), watch::Sender::new(()));
-    let rejections = Rejections::default();
+    let (slots, open_connections) = (ConnectionSlots::new(max), watch::Sender::new(()));
+    let rejections = RejectionLog::default();
     let security = server.calls().options().security.clone();
-    let secured = security.map(|security| security.port(Protocol::Redis, Door::Redis.name()));
+    let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     loop {
         // A burst of connections must not hold up other tasks, and an evicted one should close before the next.
         tokio::task::yield_now().await;
-        server.pauses.beat();
+        server.pause_detector.tick();
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
-            () = tokio::time::sleep(BEAT) => continue,
+            () = tokio::time::sleep(TICK_INTERVAL) => continue,
             accepted = listener.accept() => accepted,
         };
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                rejections.add(&error);
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                rejections.record(&error);
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let is_short = few_are_left();
-        let Some(slot) = slots.open(is_short, &cut) else {
-            server.rejected.fetch_add(1, Ordering::Relaxed);
+        let is_low_on_descriptors = is_near_fd_limit();
+        let Some(slot) = slots.allocate(is_low_on_descriptors, &abort) else {
+            server.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, max, "rejected a connection");
-            if is_short {
-                rejections.add(&FEW_DESCRIPTORS);
+            if is_low_on_descriptors {
+                rejections.record(&LOW_DESCRIPTORS_MESSAGE);
             } else {
-                rejections.add(&format_args!("this port has reached its limit of {max} connections"));
+                rejections.record(&format_args!("this port has reached its limit of {max} connections"));
             }
             // A new socket has room in its buffer. If this fails, the client only sees the end.
-            let _sent = stream.try_write(TOO_MANY);
+            let _sent = stream.try_write(MAX_CLIENTS_REPLY);
             continue;
         };
-        let Some(leave) = touch.leave() else {
-            server.rejected.fetch_add(1, Ordering::Relaxed);
+        let Some(disconnect) = contact.disconnect_token() else {
+            server.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, "rejected a connection: no leader is known");
-            let _sent = stream.try_write(NO_LEADER);
+            let _sent = stream.try_write(NO_LEADER_REPLY);
             continue;
         };
-        prepare(&stream, peer);
-        let (id, counted) = server.count_connection();
-        let (server, secured) = (Arc::clone(&server), secured.clone());
+        configure_socket(&stream, peer);
+        let (id, tracked) = server.track_connection();
+        let (server, tls_port) = (Arc::clone(&server), tls_port.clone());
         // Awaited before every read, and tokens of its own share no mutex or list with other connections.
-        let (stop, leave) = (stop.child_token(), leave.child_token());
-        let (cut, open) = (slot.close.clone(), open.subscribe());
+        let (stop, disconnect) = (stop.child_token(), disconnect.child_token());
+        let (abort, open_connections) = (slot.close.clone(), open_connections.subscribe());
         runtime::spawn(async move {
             let serving = async {
-                let observed = |tcp| ClientStream::new(tcp, Arc::clone(&server.pauses));
-                let stream = match secured {
-                    None => Socket::Plain(observed(stream)),
-                    Some(port) => match stop.run_until_cancelled(port.open_as(stream, observed)).await {
+                let wrap_stream = |tcp| ClientStream::new(tcp, Arc::clone(&server.pause_detector));
+                let stream = match tls_port {
+                    None => Socket::Plain(wrap_stream(stream)),
+                    Some(port) => match stop.run_until_cancelled(port.open_as(stream, wrap_stream)).await {
                         Some(opened) => opened?,
                         None => return Ok(()),
                     },
                 };
                 if matches!(stream, Socket::Encrypted(_)) {
-                    stream.carrier().expect_farewell();
+                    stream.carrier().expect_close_notify();
                 }
-                let client = Client::new(id, peer, stream.carrier().clone(), slot, &server);
-                Connection::new(stream, server, stop.clone(), leave).run(client).await
+                let client = RedisClient::new(id, peer, stream.carrier().clone(), slot, &server);
+                RedisConnection::new(stream, server, stop.clone(), disconnect).run(client).await
             };
-            if let Some(Err(error)) = cut.run_until_cancelled(Box::pin(serving)).await {
+            if let Some(Err(error)) = abort.run_until_cancelled(Box::pin(serving)).await {
                 debug!(%peer, id, %error, "connection failed");
             }
-            drop((counted, open));
+            drop((tracked, open_connections));
         });
     }
     drop(listener);
-    open.closed().await;
+    open_connections.closed().await;
 }
 
-fn prepare(stream: &TcpStream, peer: SocketAddr) {
+fn configure_socket(stream: &TcpStream, peer: SocketAddr) {
     if let Err(error) = stream.set_nodelay(true) {
         warn!(%error, %peer, "cannot set TCP_NODELAY");
     }

@@ -26,59 +26,66 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::pauses::Pauses;
+use super::pause_detector::PauseDetector;
 
 /// No client gives up sooner.
-const PATIENCE_MIN: Duration = Duration::from_millis(50);
+const CLIENT_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 /// With TLS 1.3 a client says that it closes the connection (`close_notify`), in so many bytes. No command is as short.
-const FAREWELL_BYTES: usize = 24;
+const CLOSE_NOTIFY_BYTES: usize = 24;
 
 /// A connection that is shared by those who read and write, and those who only want to know about the client.
 #[derive(Clone)]
-pub(super) struct ClientStream(Arc<Shared>);
+pub(super) struct ClientStream(Arc<ClientStreamInner>);
 
-struct Shared {
+struct ClientStreamInner {
     stream: TcpStream,
-    pauses: Arc<Pauses>,
+    pause_detector: Arc<PauseDetector>,
     /// What was read last came at this moment or later.
-    came: Mutex<Instant>,
+    earliest_arrival: Mutex<Instant>,
     /// The client speaks TLS.
-    has_farewell: AtomicBool,
+    expects_close_notify: AtomicBool,
 }
 
 impl ClientStream {
-    pub(super) fn new(stream: TcpStream, pauses: Arc<Pauses>) -> Self {
-        let came = Mutex::new(deadline_after(Duration::ZERO));
-        Self(Arc::new(Shared { stream, pauses, came, has_farewell: AtomicBool::new(false) }))
+    pub(super) fn new(stream: TcpStream, pause_detector: Arc<PauseDetector>) -> Self {
+        let earliest_arrival = Mutex::new(deadline_after(Duration::ZERO));
+        Self(Arc::new(ClientStreamInner {
+            stream,
+            pause_detector,
+            earliest_arrival,
+            expects_close_notify: AtomicBool::new(false),
+        }))
     }
 
     /// From now on, a client that closes the connection says so before.
-    pub(super) fn expect_farewell(&self) {
-        self.0.has_farewell.store(true, Ordering::Relaxed);
+    pub(super) fn expect_close_notify(&self) {
+        self.0.expects_close_notify.store(true, Ordering::Relaxed);
     }
 
     /// The address of this machine by which the client has reached it.
-    pub(super) fn reached(&self) -> Option<IpAddr> {
+    pub(super) fn local_ip(&self) -> Option<IpAddr> {
         self.0.stream.local_addr().ok().map(|address| address.ip())
     }
 
     /// Whether the client still waits for the answers to what was read, as far as this node can know.
-    pub(super) fn is_awaited(&self) -> bool {
-        let closes = match SockRef::from(&self.0.stream).peek(&mut [MaybeUninit::uninit(); FAREWELL_BYTES + 1]) {
+    pub(super) fn is_client_waiting(&self) -> bool {
+        let is_closing = match SockRef::from(&self.0.stream).peek(&mut [MaybeUninit::uninit(); CLOSE_NOTIFY_BYTES + 1])
+        {
             Ok(0) => true,
-            Ok(FAREWELL_BYTES) => self.0.has_farewell.load(Ordering::Relaxed),
+            Ok(CLOSE_NOTIFY_BYTES) => self.0.expects_close_notify.load(Ordering::Relaxed),
             // It has sent more.
             Ok(_) => false,
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
-        !closes || deadline_after(Duration::ZERO).duration_since(*self.0.came.lock()) < PATIENCE_MIN
+        !is_closing
+            || deadline_after(Duration::ZERO).duration_since(*self.0.earliest_arrival.lock()) < CLIENT_TIMEOUT_MIN
     }
 
     /// Reads what has come, without waiting.
     pub(super) fn try_read_buf(&self, buffer: &mut impl BufMut) -> io::Result<usize> {
         let read = self.0.stream.try_read_buf(buffer)?;
         if read > 0 {
-            *self.0.came.lock() = self.0.pauses.came_after();
+            *self.0.earliest_arrival.lock() = self.0.pause_detector.earliest_arrival();
         }
         Ok(read)
     }
@@ -94,12 +101,12 @@ impl AsyncRead for ClientStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(self.0.stream.poll_read_ready(context))?;
-            let (room, mut has_read) = (buffer.remaining(), false);
+            let (capacity, mut has_read) = (buffer.remaining(), false);
             let read = self.0.stream.try_io(Interest::READABLE, || {
                 let bytes = self.try_read_buf(buffer)?;
                 has_read = true;
                 // A short read has emptied the socket. Clearing the readiness now saves a read that would block.
-                if (1..room).contains(&bytes) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+                if (1..capacity).contains(&bytes) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
             match read {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Poll::Ready(Err(error)),
@@ -141,40 +148,40 @@ mod tests {
     use super::*;
 
     /// A connection over which a command has come, and its client.
-    async fn asked() -> (ClientStream, TcpStream) {
+    async fn connect_and_send_command() -> (ClientStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut stream = ClientStream::new(listener.accept().await.unwrap().0, Arc::new(Pauses::new()));
+        let mut stream = ClientStream::new(listener.accept().await.unwrap().0, Arc::new(PauseDetector::new()));
         client.write_all(b"command").await.unwrap();
         assert_eq!(stream.read(&mut [0; 16]).await.unwrap(), 7);
         (stream, client)
     }
 
     #[tokio::test]
-    async fn who_goes_at_once_has_not_given_up() {
-        let (stream, client) = asked().await;
-        assert!(stream.is_awaited());
+    async fn client_closing_right_after_command_counts_as_waiting() {
+        let (stream, client) = connect_and_send_command().await;
+        assert!(stream.is_client_waiting());
         drop(client);
         stream.0.stream.readable().await.unwrap();
         let now = deadline_after(Duration::ZERO);
-        *stream.0.came.lock() = now + Duration::from_secs(3_600);
-        assert!(stream.is_awaited(), "it goes without the answer");
-        *stream.0.came.lock() = now - PATIENCE_MIN;
-        assert!(!stream.is_awaited(), "it has waited in vain");
+        *stream.0.earliest_arrival.lock() = now + Duration::from_secs(3_600);
+        assert!(stream.is_client_waiting(), "it goes without the answer");
+        *stream.0.earliest_arrival.lock() = now - CLIENT_TIMEOUT_MIN;
+        assert!(!stream.is_client_waiting(), "it has waited in vain");
     }
 
     #[tokio::test]
-    async fn a_client_that_resets_its_connection_has_gone() {
-        let (stream, client) = asked().await;
+    async fn client_is_not_waiting_after_connection_reset() {
+        let (stream, client) = connect_and_send_command().await;
         client.set_zero_linger().unwrap();
         drop(client);
         stream.0.stream.readable().await.unwrap();
-        assert!(!stream.is_awaited());
+        assert!(!stream.is_client_waiting());
     }
 
     #[tokio::test]
-    async fn replies_go_out_and_end() {
-        let (mut stream, mut client) = asked().await;
+    async fn shutdown_delivers_reply_then_eof() {
+        let (mut stream, mut client) = connect_and_send_command().await;
         stream.write_all(b"reply").await.unwrap();
         stream.shutdown().await.unwrap();
         let mut reply = String::new();

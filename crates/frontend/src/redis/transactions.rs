@@ -4,61 +4,61 @@
 //! keyspace, and they become one command of the log, or nothing.
 
 use bytes::Bytes;
-use leasehold_redis::{Budget, Command, Entry, Evaluated, Refused, Reply, Request, Transaction, parse};
-use leasehold_state_machine::{FencingToken, Occupant};
+use leasehold_redis::{Budget, Command, CommandRejection, Entry, Evaluation, Reply, Request, Transaction, parse};
+use leasehold_state_machine::{FencingToken, HolderSummary};
 
-use super::errors::{self, Failure};
+use super::errors::{self, CommandError};
 use super::server::RedisServer;
 
 /// The most commands of a transaction.
-const COMMANDS_MAX: usize = 512;
+const TRANSACTION_COMMANDS_MAX: usize = 512;
 /// The most bytes of all its commands. A connection keeps them as long as its client likes.
-const BYTES_MAX: usize = 64 * 1024;
+const TRANSACTION_BYTES_MAX: usize = 64 * 1024;
 /// The most keys that a connection may watch.
-const WATCHED_MAX: usize = 128;
+const WATCHED_KEYS_MAX: usize = 128;
 
 /// The open transaction of a connection, and its watched keys.
 #[derive(Default)]
-pub(super) struct Transactions {
+pub(super) struct TransactionState {
     /// None: there was no `MULTI`.
-    queue: Option<Queue>,
-    watched: Vec<Watched>,
+    queue: Option<CommandQueue>,
+    watched: Vec<WatchedKey>,
 }
 
 /// The commands since `MULTI`.
 #[derive(Default)]
-struct Queue {
+struct CommandQueue {
     transaction: Transaction,
-    commands: usize,
+    command_count: usize,
     bytes: usize,
     /// One of them was refused, so `EXEC` carries out none.
-    has_refused: bool,
+    has_rejected_command: bool,
 }
 
-struct Watched {
+struct WatchedKey {
     key: Bytes,
     /// The holder at the `WATCH`. None: it is unknown, so the next transaction is not carried out.
-    holder: Option<Holder>,
+    holder: Option<WatchedHolder>,
     /// The client has read the owner since.
-    is_read: bool,
+    was_read: bool,
 }
 
 /// The holder of a lock. A `WATCH` notices if it changes. A renewal does not change it.
 #[derive(Debug, PartialEq, Eq)]
-enum Holder {
-    Nobody,
-    Delayed,
-    One(FencingToken),
-    Several(usize),
+enum WatchedHolder {
+    Free,
+    InLockDelay,
+    Exclusive(FencingToken),
+    NonExclusive(usize),
 }
 
-impl From<&Occupant> for Holder {
-    fn from(occupant: &Occupant) -> Self {
-        match occupant {
-            Occupant::Nobody => Self::Nobody,
-            Occupant::Delayed { .. } => Self::Delayed,
-            Occupant::One(holding) => Self::One(holding.token),
-            Occupant::Several { holders } => Self::Several(*holders),
+impl From<&HolderSummary> for WatchedHolder {
+    fn from(summary: &HolderSummary) -> Self {
+        match summary {
+            HolderSummary::Free => Self::Free,
+            HolderSummary::Delayed { .. } => Self::InLockDelay,
+            HolderSummary::Exclusive(holder) => Self::Exclusive(holder.token),
+            HolderSummary::NonExclusive { holders } => Self::NonExclusive(*holders),
         }
     }
 }
@@ -67,9 +67,9 @@ impl From<&Occupant> for Holder {
 pub(super) struct PreparedTransaction {
     transaction: Transaction,
     /// The indices of the watched keys, and their holders at the `WATCH`.
-    watched: Vec<(usize, Option<Holder>)>,
+    watched: Vec<(usize, Option<WatchedHolder>)>,
     /// The indices of the watched keys whose owner the client has read.
-    checked: Vec<usize>,
+    owner_checked: Vec<usize>,
 }
 
 impl PreparedTransaction {
@@ -77,24 +77,24 @@ impl PreparedTransaction {
         self.transaction.keys()
     }
 
-    pub(super) fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
-        self.transaction.evaluate_within(entries, &self.checked, budget)
+    pub(super) fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluation, CommandRejection> {
+        self.transaction.evaluate_with_budget(entries, &self.owner_checked, budget)
     }
 
     /// Whether it depends on the current holder of a lock.
-    pub(super) fn watches(&self) -> bool {
+    pub(super) fn has_watched_keys(&self) -> bool {
         !self.watched.is_empty()
     }
 
     /// Whether a watched lock has changed hands. `occupants` are those of its keys, in order.
-    pub(super) fn is_overtaken(&self, occupants: &[Occupant]) -> bool {
-        self.watched.iter().any(|(key, holder)| *holder != occupants.get(*key).map(Holder::from))
+    pub(super) fn has_watch_conflict(&self, holders: &[HolderSummary]) -> bool {
+        self.watched.iter().any(|(key, holder)| *holder != holders.get(*key).map(WatchedHolder::from))
     }
 }
 
-impl Transactions {
+impl TransactionState {
     /// Whether a command is queued, and not carried out at once.
-    pub(super) fn queues(&self, command: &Command) -> bool {
+    pub(super) fn should_queue(&self, command: &Command) -> bool {
         use Command::{Discard, Exec, Multi, Quit, Reset, Watch};
         self.queue.is_some() && !matches!(command, Multi | Exec | Discard | Watch(_) | Quit | Reset)
     }
@@ -104,22 +104,22 @@ impl Transactions {
         if self.queue.is_some() {
             return Reply::Error("ERR MULTI calls can not be nested".into());
         }
-        self.queue = Some(Queue::default());
+        self.queue = Some(CommandQueue::default());
         Reply::ok()
     }
 
     /// Notes that a command was refused. If a transaction is open, none of its commands will be carried out.
-    pub(super) fn note_refused(&mut self) {
+    pub(super) fn record_rejection(&mut self) {
         if let Some(queue) = &mut self.queue {
-            queue.has_refused = true;
+            queue.has_rejected_command = true;
         }
     }
 
     /// Queues a command.
-    pub(super) fn add(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, Failure> {
+    pub(super) fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, CommandError> {
         let Some(queue) = &mut self.queue else { return Ok(Reply::Error("ERR no transaction in progress".into())) };
-        let added = queue.add(server, request);
-        queue.has_refused |= !matches!(added, Ok(Reply::Status(_)));
+        let added = queue.enqueue(server, request);
+        queue.has_rejected_command |= !matches!(added, Ok(Reply::Status(_)));
         added
     }
 
@@ -130,24 +130,24 @@ impl Transactions {
     }
 
     /// `EXEC`. An error is the reply if nothing is carried out.
-    pub(super) fn end(&mut self) -> Result<PreparedTransaction, Reply> {
+    pub(super) fn prepare_exec(&mut self) -> Result<PreparedTransaction, Reply> {
         let queue = self.queue.take().ok_or_else(|| Reply::Error("ERR EXEC without MULTI".into()))?;
         let watched = std::mem::take(&mut self.watched);
-        if queue.has_refused {
+        if queue.has_rejected_command {
             return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
         }
         let mut prepared =
-            PreparedTransaction { transaction: queue.transaction, watched: Vec::new(), checked: Vec::new() };
-        for Watched { key, holder, is_read } in watched {
+            PreparedTransaction { transaction: queue.transaction, watched: Vec::new(), owner_checked: Vec::new() };
+        for WatchedKey { key, holder, was_read } in watched {
             let index = prepared.transaction.add_key(&key);
             prepared.watched.push((index, holder));
-            prepared.checked.extend(is_read.then_some(index));
+            prepared.owner_checked.extend(was_read.then_some(index));
         }
         Ok(prepared)
     }
 
     /// The keys of a `WATCH` that are not watched yet.
-    pub(super) fn new_watches(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn unwatched_keys(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
         if self.queue.is_some() {
             return Err(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
         }
@@ -158,18 +158,18 @@ impl Transactions {
                 new.push(Bytes::copy_from_slice(key));
             }
         }
-        if self.watched.len() + new.len() > WATCHED_MAX {
+        if self.watched.len() + new.len() > WATCHED_KEYS_MAX {
             self.invalidate_watches();
-            return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_MAX} keys")));
+            return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_KEYS_MAX} keys")));
         }
         Ok(new)
     }
 
     /// Watches these keys. `occupants` None: the look failed, and the client may go on all the same.
-    pub(super) fn watch(&mut self, keys: Vec<Bytes>, occupants: Option<&[Occupant]>) {
+    pub(super) fn watch(&mut self, keys: Vec<Bytes>, holders: Option<&[HolderSummary]>) {
         for (index, key) in keys.into_iter().enumerate() {
-            let holder = occupants.and_then(|occupants| occupants.get(index)).map(Holder::from);
-            self.watched.push(Watched { key, holder, is_read: false });
+            let holder = holders.and_then(|holders| holders.get(index)).map(WatchedHolder::from);
+            self.watched.push(WatchedKey { key, holder, was_read: false });
         }
     }
 
@@ -179,12 +179,12 @@ impl Transactions {
     }
 
     /// Notes that the client has read what this command tells.
-    pub(super) fn note_read(&mut self, command: &Command) {
+    pub(super) fn record_read(&mut self, command: &Command) {
         if let Command::Keys(command) = command
-            && command.tells_values()
+            && command.returns_values()
         {
             for watched in &mut self.watched {
-                watched.is_read |= command.keys().contains(&watched.key);
+                watched.was_read |= command.keys().contains(&watched.key);
             }
         }
     }
@@ -195,45 +195,47 @@ impl Transactions {
     }
 }
 
-impl Queue {
-    fn add(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, Failure> {
-        self.commands += 1;
+impl CommandQueue {
+    fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply, CommandError> {
+        self.command_count += 1;
         self.bytes += request.words.iter().map(Bytes::len).sum::<usize>();
-        if self.commands > COMMANDS_MAX || self.bytes > BYTES_MAX {
+        if self.command_count > TRANSACTION_COMMANDS_MAX || self.bytes > TRANSACTION_BYTES_MAX {
             // The queued commands will not be carried out.
             self.transaction = Transaction::default();
-            return Err(Failure::refused(
+            return Err(CommandError::rejected(
                 "transaction_length",
-                format_args!("a transaction can have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"),
+                format_args!(
+                    "a transaction can have at most {TRANSACTION_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
+                ),
             ));
         }
-        let reply = match parse(&request.detached()) {
+        let reply = match parse(&request.deep_copy()) {
             Ok(Command::Keys(command)) => {
                 self.transaction.add_command(&command);
-                return Ok(queued());
+                return Ok(queued_reply());
             }
             Ok(Command::Eval { body, keys, args }) => {
                 let (_, script) = server.scripts().load(&body)?;
                 self.transaction.add_script((*script).clone(), keys, args);
-                return Ok(queued());
+                return Ok(queued_reply());
             }
             Ok(Command::EvalSha { sha1, keys, args }) => {
-                let Some(script) = server.scripts().get(sha1) else { return Ok(errors::no_script()) };
+                let Some(script) = server.scripts().get(sha1) else { return Ok(errors::no_script_reply()) };
                 self.transaction.add_script((*script).clone(), keys, args);
-                return Ok(queued());
+                return Ok(queued_reply());
             }
             Ok(Command::Ping(None)) => Reply::Status("PONG".into()),
             Ok(Command::Ping(Some(text)) | Command::Echo(text)) => Reply::Bulk(text),
             Ok(Command::Select | Command::Unwatch) => Reply::ok(),
-            Ok(Command::SelectAnother(_)) => return Ok(errors::no_such_database()),
+            Ok(Command::SelectNonZero(_)) => return Ok(errors::no_such_database_reply()),
             Ok(_) => return Ok(Reply::Error("ERR Command not allowed inside a transaction".into())),
             Err(error) => return Ok(error),
         };
         self.transaction.add_reply(reply);
-        Ok(queued())
+        Ok(queued_reply())
     }
 }
 
-fn queued() -> Reply {
+fn queued_reply() -> Reply {
     Reply::Status("QUEUED".into())
 }

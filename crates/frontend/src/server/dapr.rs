@@ -9,48 +9,48 @@ use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic_health::server::HealthReporter;
 
-use super::dapr_listeners::{Bound, DaprListeners};
-use super::origin::only_known_pages;
-use super::plaintext::refused_if;
+use super::dapr_listeners::{BoundListener, DaprListeners};
+use super::origin::with_origin_check;
+use super::plaintext::with_tls_check;
 use super::{FrontendError, grpc};
-use crate::accept::connections::Connections;
+use crate::accept::connections::Acceptor;
 use crate::calls::NodeHealth;
-use crate::dapr::{Locks, grpc_service, routes};
-use crate::metrics::Door;
+use crate::dapr::{DaprLocks, grpc_service, routes};
+use crate::metrics::Api;
 
-type Served = BoxFuture<'static, Result<(), FrontendError>>;
+type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 
 /// Serves the listeners until `stop`, or until one of them fails.
 pub(super) fn serve(
     listeners: DaprListeners,
-    locks: &Arc<Locks>,
+    locks: &Arc<DaprLocks>,
     health: &NodeHealth,
     health_reporter: &HealthReporter,
-    connections: impl Fn(Door, Listener) -> Connections,
+    connections: impl Fn(Api, Listener) -> Acceptor,
     stop: &CancellationToken,
 ) -> Result<impl Future<Output = Result<(), FrontendError>>, FrontendError> {
-    let mut served: Vec<Served> = Vec::new();
-    for Bound { grpc, http, app_id } in listeners.0 {
+    let mut servers: Vec<ServerFuture> = Vec::new();
+    for BoundListener { grpc, http, app_id } in listeners.0 {
         if let Some(grpc) = grpc {
             let router = grpc_router(locks, app_id.clone(), health_reporter)?;
-            let incoming = connections(Door::DaprGrpc, grpc.into()).into_stream();
+            let incoming = connections(Api::DaprGrpc, grpc.into()).into_stream();
             let grpc = router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
-            served.push(async { Ok(grpc.await?) }.boxed());
+            servers.push(async { Ok(grpc.await?) }.boxed());
         }
         if let Some(http) = http {
             let router = routes(Arc::clone(locks), health.clone(), app_id);
             let options = locks.calls().options();
-            let router = only_known_pages(refused_if(options.security.as_ref(), router), &options.http_origins);
-            let connections = connections(Door::DaprHttp, http.into());
-            served
+            let router = with_origin_check(with_tls_check(options.security.as_ref(), router), &options.http_origins);
+            let connections = connections(Api::DaprHttp, http.into());
+            servers
                 .push(super::http::serve(connections, router, Arc::clone(locks.calls()), stop.clone()).map(Ok).boxed());
         }
     }
-    Ok(async { try_join_all(served).await.map(|_| ()) })
+    Ok(async { try_join_all(servers).await.map(|_| ()) })
 }
 
 fn grpc_router(
-    locks: &Arc<Locks>,
+    locks: &Arc<DaprLocks>,
     app_id: Option<Arc<str>>,
     health_reporter: &HealthReporter,
 ) -> Result<Router, FrontendError> {
@@ -58,5 +58,5 @@ fn grpc_router(
         .add_service(grpc::health_service(health_reporter))
         .add_service(grpc::reflection().build_v1()?)
         .add_service(grpc::reflection().build_v1alpha()?);
-    Ok(grpc::server(routes, locks.calls()))
+    Ok(grpc::build_server(routes, locks.calls()))
 }

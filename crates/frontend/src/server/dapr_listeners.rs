@@ -11,10 +11,10 @@ use crate::options::DaprListener;
 
 /// The listeners of the options, bound. The default is none.
 #[derive(Debug, Default)]
-pub struct DaprListeners(pub(super) Vec<Bound>);
+pub struct DaprListeners(pub(super) Vec<BoundListener>);
 
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(super) struct BoundListener {
     pub(super) grpc: Option<TcpListener>,
     pub(super) http: Option<TcpListener>,
     pub(super) app_id: Option<Arc<str>>,
@@ -48,7 +48,7 @@ impl DaprListeners {
     pub async fn bind(listeners: &[DaprListener]) -> Result<Self, ListenError> {
         let mut bound = Vec::with_capacity(listeners.len());
         for (i, listener) in listeners.iter().enumerate() {
-            bound.push(Bound {
+            bound.push(BoundListener {
                 grpc: bind(&format!("dapr.listeners[{i}].grpc"), listener.grpc.as_ref()).await?,
                 http: bind(&format!("dapr.listeners[{i}].http"), listener.http.as_ref()).await?,
                 app_id: listener.app_id.as_deref().map(Arc::from),
@@ -60,7 +60,7 @@ impl DaprListeners {
     /// The addresses, in the order of the options.
     pub fn addresses(&self) -> io::Result<Vec<DaprAddresses>> {
         let address = |listener: &Option<TcpListener>| listener.as_ref().map(TcpListener::local_addr).transpose();
-        let addresses = |bound: &Bound| {
+        let addresses = |bound: &BoundListener| {
             Ok(DaprAddresses {
                 grpc: address(&bound.grpc)?,
                 http: address(&bound.http)?,

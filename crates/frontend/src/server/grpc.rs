@@ -14,9 +14,9 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthReporter;
 
 use super::FrontendError;
-use super::grpc_health::Health;
+use super::grpc_health::HealthHandler;
 use crate::accept::{call_limits, gate};
-use crate::calls::{Calls, NodeHealth};
+use crate::calls::{CallHandler, NodeHealth};
 use crate::grpc;
 
 /// Unread request bytes on their way to one call.
@@ -32,7 +32,7 @@ const HEADER_BYTES_MAX: u32 = 16 * 1024;
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// tonic ends a call so much after its own deadline has passed.
-const CALL_GRACE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 /// The services that have a health status. "" is the node as a whole.
 const HEALTH_SERVICES: [&str; 6] = [
@@ -45,8 +45,8 @@ const HEALTH_SERVICES: [&str; 6] = [
 ];
 
 /// The services of the client port. The caller adds that of Dapr.
-pub(super) fn client_port(
-    calls: Arc<Calls>,
+pub(super) fn client_port_routes(
+    calls: Arc<CallHandler>,
     health: &HealthReporter,
     stop: CancellationToken,
 ) -> Result<Routes, FrontendError> {
@@ -58,9 +58,9 @@ pub(super) fn client_port(
 }
 
 /// The server of these services.
-pub(super) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
+pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
     Server::builder()
-        .timeout(calls.options().call_max + CALL_GRACE)
+        .timeout(calls.options().call_max + CALL_TIMEOUT_MARGIN)
         .max_concurrent_streams(call_limits::CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -69,11 +69,11 @@ pub(super) fn server(routes: Routes, calls: &Arc<Calls>) -> Router {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .add_routes(gate::guard(routes.into_axum_router(), calls).into())
+        .add_routes(gate::with_gate(routes.into_axum_router(), calls).into())
 }
 
-pub(super) fn health_service(health: &HealthReporter) -> HealthServer<Health> {
-    HealthServer::new(Health::new(health))
+pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHandler> {
+    HealthServer::new(HealthHandler::new(health))
 }
 
 /// Reflection of the services that every gRPC port has.
@@ -86,7 +86,7 @@ pub(super) fn reflection() -> tonic_reflection::server::Builder<'static> {
 }
 
 /// Tells the health service how the node is, until the node stops.
-pub(super) async fn follow_health(reporter: HealthReporter, mut health: NodeHealth) {
+pub(super) async fn report_health(reporter: HealthReporter, mut health: NodeHealth) {
     loop {
         let status = match health.readiness() {
             Readiness::Ready => ServingStatus::Serving,

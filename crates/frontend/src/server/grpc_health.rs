@@ -11,16 +11,16 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 use tonic_health::server::{HealthReporter, HealthService};
 
 /// tonic's health service, with another `Watch`.
-pub(super) struct Health(HealthService);
+pub(super) struct HealthHandler(HealthService);
 
-impl Health {
+impl HealthHandler {
     pub(super) fn new(reporter: &HealthReporter) -> Self {
         Self(HealthService::from_health_reporter(reporter.clone()))
     }
 }
 
 #[tonic::async_trait]
-impl health_server::Health for Health {
+impl health_server::Health for HealthHandler {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
@@ -29,13 +29,13 @@ impl health_server::Health for Health {
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         match health_server::Health::watch(&self.0, request).await {
-            Ok(known) => Ok(known.map(|known| known.boxed())),
+            Ok(updates) => Ok(updates.map(|updates| updates.boxed())),
             Err(status) if status.code() == Code::NotFound => {
                 // No service is added later, so nothing more is sent. The stream ends with that of the whole node.
-                let whole = Request::new(HealthCheckRequest::default());
-                let whole = health_server::Health::watch(&self.0, whole).await?.into_inner();
+                let node_health = Request::new(HealthCheckRequest::default());
+                let node_health = health_server::Health::watch(&self.0, node_health).await?.into_inner();
                 let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
-                let messages = stream::once(ready(Ok(unknown))).chain(whole.filter(|_| ready(false)));
+                let messages = stream::once(ready(Ok(unknown))).chain(node_health.filter(|_| ready(false)));
                 Ok(Response::new(messages.boxed()))
             }
             Err(status) => Err(status),

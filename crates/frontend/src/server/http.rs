@@ -18,47 +18,50 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::grpc::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
-use crate::accept::connections::{Connection, Connections, Peer};
+use crate::accept::connections::{Acceptor, Connection, Peer};
 use crate::accept::gate;
-use crate::calls::Calls;
-use crate::http::v1::connect::{self, Shutdown};
+use crate::calls::CallHandler;
+use crate::http::v1::connect::{self, ShutdownHandle};
 
 /// The read buffer of a connection. Longer headers get the status 431.
-const BUFFER_BYTES_MAX: usize = 32 * 1024;
+const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop`, and then until all requests in progress are answered.
-pub(super) async fn serve(mut connections: Connections, routes: Router, calls: Arc<Calls>, stop: CancellationToken) {
-    let routes = gate::guard(routes, &calls).with_state(());
-    let open = watch::Sender::new(());
-    while let Some((connection, address)) = stop.run_until_cancelled(connections.next()).await {
-        let (peer, shutdown) = (connection.peer(address), Shutdown { stop: stop.clone(), _open: open.subscribe() });
+pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<CallHandler>, stop: CancellationToken) {
+    let routes = gate::with_gate(routes, &calls).with_state(());
+    let open_connections = watch::Sender::new(());
+    while let Some((connection, address)) = stop.run_until_cancelled(acceptor.accept()).await {
+        let (peer, shutdown) = (
+            connection.peer(address),
+            ShutdownHandle { stop: stop.clone(), _drain_guard: open_connections.subscribe() },
+        );
         runtime::spawn(serve_connection(connection, peer, routes.clone(), shutdown));
     }
-    drop(connections);
-    open.closed().await;
+    drop(acceptor);
+    open_connections.closed().await;
 }
 
-async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: Shutdown) {
+async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: ShutdownHandle) {
     // Polled at every wake-up, and a token of its own shares no mutex with other connections.
     let stop = shutdown.stop.child_token();
-    let (requests, routes) = (connection.requests(), TowerToHyperService::new(routes));
-    let reported = Arc::clone(&requests);
+    let (tracker, routes) = (connection.request_tracker(), TowerToHyperService::new(routes));
+    let service_tracker = Arc::clone(&tracker);
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let requests = Arc::clone(&reported);
-        requests.begin();
+        let tracker = Arc::clone(&service_tracker);
+        tracker.record_request();
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
         if request.headers().contains_key(UPGRADE) {
-            connect::prepare(&mut request, shutdown.clone());
+            connect::prepare_upgrade(&mut request, shutdown.clone());
         }
         routes.call(request).inspect_ok(move |response| {
             // An upgraded request never ends: the bytes that follow are not headers.
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                requests.answer(response.status().is_client_error());
+                tracker.record_response(response.status().is_client_error());
             }
         })
     });
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(BUFFER_BYTES_MAX);
+    builder.http1().max_buf_size(READ_BUFFER_BYTES_MAX);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -67,8 +70,8 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
     let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
     // An error means that the connection broke, which is up to its client.
     if stop.run_until_cancelled(serving.as_mut()).await.is_none() {
-        requests.stop();
+        tracker.set_stopping();
         serving.as_mut().graceful_shutdown();
-        let _broken = serving.await;
+        let _result = serving.await;
     }
 }

@@ -26,10 +26,10 @@ use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
-use crate::accept::connections::Connections;
-use crate::calls::{Calls, Followed, Followers, HealthMonitor, News, WaitEnd, Waits};
+use crate::accept::connections::Acceptor;
+use crate::calls::{CallHandler, HealthMonitor, HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
 use crate::http::{console, v1};
-use crate::metrics::{self, Door};
+use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
 use crate::redis;
 use crate::watch::EventHub;
@@ -41,8 +41,8 @@ use crate::watch::EventHub;
 #[derive(Debug)]
 pub struct Frontend {
     options: Arc<FrontendOptions>,
-    waits: Arc<Waits>,
-    followers: Arc<Followers>,
+    waits: Arc<WaitRegistry>,
+    hold_subscribers: Arc<HoldSubscribers>,
     hub: Arc<EventHub>,
 }
 
@@ -81,17 +81,17 @@ pub enum FrontendError {
 
 /// Tells waits and watches what the node applies, and guards the port for peers.
 #[derive(Debug)]
-struct Observer {
-    waits: Arc<Waits>,
-    followers: Arc<Followers>,
+struct FrontendObserver {
+    waits: Arc<WaitRegistry>,
+    hold_subscribers: Arc<HoldSubscribers>,
     hub: Arc<EventHub>,
     security: Option<Security>,
 }
 
-impl Observer {
+impl FrontendObserver {
     /// Whoever reaches an open port for peers can write into the log, where no token stops him.
-    fn guard_peers(&self, state: &StateMachine) {
-        let required = state.access_required();
+    fn enforce_peer_tls(&self, state: &StateMachine) {
+        let required = state.is_token_required();
         if self.security.as_ref().is_some_and(|security| security.shut_out_plain_peers(required)) {
             if required {
                 warn!(
@@ -105,18 +105,19 @@ impl Observer {
     }
 }
 
-impl ApplyObserver for Observer {
-    fn applied(&self, events: Vec<Event>, state: &StateMachine) {
-        self.guard_peers(state);
-        self.waits.applied(&events);
-        self.followers.applied(&events);
-        self.hub.applied(events, state);
+impl ApplyObserver for FrontendObserver {
+    fn on_applied(&self, events: Vec<Event>, state: &StateMachine) {
+        self.enforce_peer_tls(state);
+        self.waits.on_applied(&events);
+        self.hold_subscribers.on_applied(&events);
+        self.hub.on_applied(events, state);
     }
 
-    fn local_waits(&self, events: &[Event]) -> usize {
+    fn count_local_waits(&self, events: &[Event]) -> usize {
         let is_local = |event: &&Event| match event.kind {
             EventKind::Granted { request, attempt, .. } | EventKind::WaitEnded { request, attempt, .. } => {
-                self.followers.contains(Followed::Request(request)) || self.waits.contains((request, attempt))
+                self.hold_subscribers.contains(SubscriptionKey::Request(request))
+                    || self.waits.contains((request, attempt))
             }
             _ => false,
         };
@@ -124,9 +125,9 @@ impl ApplyObserver for Observer {
     }
 
     fn reset(&self, state: &StateMachine) {
-        self.guard_peers(state);
+        self.enforce_peer_tls(state);
         self.waits.reset(state);
-        self.followers.tell_all(&News::Unknown);
+        self.hold_subscribers.notify_all(&HoldUpdate::Unknown);
         self.hub.reset(state);
     }
 }
@@ -140,17 +141,17 @@ impl Frontend {
             // The recorder compares the processor's clock with the real one, and a simulation has no real clock.
             metrics::install();
         }
-        let (waits, followers) = (Waits::new(options.waits_max), Followers::new(options.waits_max));
+        let (waits, hold_subscribers) = (WaitRegistry::new(options.waits_max), HoldSubscribers::new(options.waits_max));
         let hub = EventHub::new(&options);
-        Ok(Self { options: Arc::new(options), waits, followers, hub })
+        Ok(Self { options: Arc::new(options), waits, hold_subscribers, hub })
     }
 
     /// Start the node with this. What the node applies ends the waits of this frontend, and its watches tell of it.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn ApplyObserver> {
-        let (waits, followers) = (Arc::clone(&self.waits), Arc::clone(&self.followers));
+        let (waits, hold_subscribers) = (Arc::clone(&self.waits), Arc::clone(&self.hold_subscribers));
         let (hub, security) = (Arc::clone(&self.hub), self.options.security.clone());
-        Arc::new(Observer { waits, followers, hub, security })
+        Arc::new(FrontendObserver { waits, hold_subscribers, hub, security })
     }
 
     /// Serves clients until `shutdown`. Then it ends waits with UNAVAILABLE, and ends streams. After `shutdown_max`, it
@@ -170,7 +171,7 @@ impl Frontend {
     }
 
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
-        let Self { options, waits, followers, hub } = self;
+        let Self { options, waits, hold_subscribers, hub } = self;
         // The guards also stop everything when one of the servers fails.
         let stop = shutdown.child_token();
         let _stop_guard = stop.clone().drop_guard();
@@ -178,61 +179,61 @@ impl Frontend {
         let background = CancellationToken::new();
         let _background_guard = background.clone().drop_guard();
         // Breaks all connections.
-        let cut = CancellationToken::new();
-        let _cut_guard = cut.clone().drop_guard();
+        let abort = CancellationToken::new();
+        let _abort_guard = abort.clone().drop_guard();
 
         let monitor = HealthMonitor::new();
         let health = monitor.health();
-        let calls = Calls::start(
+        let calls = CallHandler::start(
             node.clone(),
             Arc::clone(&options),
             health.clone(),
             Arc::clone(&waits),
-            Arc::clone(&followers),
+            Arc::clone(&hold_subscribers),
             Arc::clone(&hub),
             &background,
         );
         let health_reporter = HealthReporter::new();
-        let dapr_locks = crate::dapr::Locks::new(Arc::clone(&calls), node.id());
-        let grpc_routes = grpc::client_port(Arc::clone(&calls), &health_reporter, stop.clone())?
+        let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&calls), node.id());
+        let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?
             .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
         runtime::spawn(Arc::clone(&hub).run());
-        runtime::spawn(metrics::keep_up(background.clone()));
-        runtime::spawn(grpc::follow_health(health_reporter.clone(), health.clone()));
+        runtime::spawn(metrics::run_upkeep(background.clone()));
+        runtime::spawn(grpc::report_health(health_reporter.clone(), health.clone()));
         let (leaderless_waits, leaderless_hub) = (Arc::clone(&waits), Arc::clone(&hub));
-        let leaderless_followers = Arc::clone(&followers);
-        let touch = Arc::<redis::Touch>::default();
-        let leaderless_touch = Arc::clone(&touch);
-        let note = move |in_touch| {
-            leaderless_touch.set(in_touch);
-            if !in_touch {
-                leaderless_waits.tell_all(&WaitEnd::NoLeader);
-                leaderless_followers.tell_all(&News::Unknown);
-                leaderless_hub.end_without_leader();
+        let leaderless_subscribers = Arc::clone(&hold_subscribers);
+        let leader_contact = Arc::<redis::ClusterContact>::default();
+        let leaderless_contact = Arc::clone(&leader_contact);
+        let on_contact_change = move |has_contact| {
+            leaderless_contact.set_connected(has_contact);
+            if !has_contact {
+                leaderless_waits.notify_all(&WaitEnd::NoLeader);
+                leaderless_subscribers.notify_all(&HoldUpdate::Unknown);
+                leaderless_hub.notify_leader_lost();
             }
         };
-        runtime::spawn(follow_leader(node.leader(), note, options.leaderless_max, stop.clone()));
+        runtime::spawn(monitor_leader(node.leader(), on_contact_change, options.leaderless_max, stop.clone()));
         let http_router = crate::http::router(health.clone(), node.clone(), &options);
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
         let dapr_routes = crate::dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);
         let lock_routes = v1::routes(Arc::clone(&calls)).merge(dapr_routes).merge(console::router());
-        let http_router = http_router.merge(plaintext::refused_if(options.security.as_ref(), lock_routes));
-        let http_router = origin::only_known_pages(http_router, &options.http_origins);
+        let http_router = http_router.merge(plaintext::with_tls_check(options.security.as_ref(), lock_routes));
+        let http_router = origin::with_origin_check(http_router, &options.http_origins);
         runtime::spawn(monitor.run(node, stop.clone()));
 
-        let connections = |door, listener| Connections::new(door, listener, Arc::clone(&calls), cut.clone());
-        let grpc = grpc::server(grpc_routes, &calls).serve_with_incoming_shutdown(
-            connections(Door::Grpc, listeners.grpc).into_stream(),
+        let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&calls), abort.clone());
+        let grpc = grpc::build_server(grpc_routes, &calls).serve_with_incoming_shutdown(
+            connections(Api::Grpc, listeners.grpc).into_stream(),
             stop.clone().cancelled_owned(),
         );
-        let http = http::serve(connections(Door::Http, listeners.http), http_router, Arc::clone(&calls), stop.clone());
+        let http = http::serve(connections(Api::Http, listeners.http), http_router, Arc::clone(&calls), stop.clone());
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
 
         let redis = async {
             if let Some(listener) = listeners.redis {
-                redis::serve(listener, Arc::clone(&calls), touch, stop.clone(), cut.clone()).await;
+                redis::serve(listener, Arc::clone(&calls), leader_contact, stop.clone(), abort.clone()).await;
             }
             Ok(())
         };
@@ -242,48 +243,48 @@ impl Frontend {
             let http = http.map(Ok);
             tokio::try_join!(grpc, http, dapr, redis).map(|_| ())
         };
-        let cut_off = async {
+        let shutdown_timeout = async {
             stop.cancelled().await;
             info!("frontend stopping");
             waits.close(&WaitEnd::Stopping);
-            followers.close(&News::Unknown);
+            hold_subscribers.close(&HoldUpdate::Unknown);
             hub.close();
             tokio::time::sleep(options.shutdown_max).await;
         };
-        let ended = tokio::select! {
-            ended = serve => ended,
-            () = cut_off => {
+        let result = tokio::select! {
+            result = serve => result,
+            () = shutdown_timeout => {
                 warn!(after = ?options.shutdown_max, "shutdown timed out: aborting in-flight requests");
                 Ok(())
             }
         };
         hub.close();
-        ended
+        result
     }
 }
 
 /// Calls `note` with false each time that no leader was known for `leaderless_max`, and with true once there is one.
 /// Until then, waits and watches last through an election. After that other nodes may go on without this one, so its
 /// clients should ask them.
-async fn follow_leader(
+async fn monitor_leader(
     mut leader: watch::Receiver<Option<u64>>,
-    note: impl Fn(bool),
+    on_contact_change: impl Fn(bool),
     leaderless_max: Duration,
     stop: CancellationToken,
 ) {
-    let follow = async {
+    let monitor_loop = async {
         loop {
             if leader.wait_for(Option::is_none).await.is_err() {
                 return;
             }
             while tokio::time::timeout(leaderless_max, leader.wait_for(Option::is_some)).await.is_err() {
-                note(false);
+                on_contact_change(false);
             }
-            note(true);
+            on_contact_change(true);
         }
     };
     tokio::select! {
-        () = follow => {}
+        () = monitor_loop => {}
         () = stop.cancelled() => {}
     }
 }
@@ -295,27 +296,27 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn waits_outlast_a_short_election_but_not_a_lost_quorum() {
-        let waits = Waits::new(10);
-        let (leader, followed) = watch::channel(Some(1));
+    async fn waits_survive_short_election_but_end_on_quorum_loss() {
+        let waits = WaitRegistry::new(10);
+        let (leader, leader_rx) = watch::channel(Some(1));
         let stop = CancellationToken::new();
-        let bound = Duration::from_millis(200);
-        let ended = Arc::clone(&waits);
-        let note = move |in_touch: bool| {
-            if !in_touch {
-                ended.tell_all(&WaitEnd::NoLeader);
+        let leaderless_max = Duration::from_millis(200);
+        let registry = Arc::clone(&waits);
+        let on_contact_change = move |has_contact: bool| {
+            if !has_contact {
+                registry.notify_all(&WaitEnd::NoLeader);
             }
         };
-        runtime::spawn(follow_leader(followed, note, bound, stop));
+        runtime::spawn(monitor_leader(leader_rx, on_contact_change, leaderless_max, stop));
         let mut wait = waits.register(RequestId { client: 1, counter: 1 }, 1).unwrap();
 
         leader.send(None).unwrap();
         tokio::task::yield_now().await;
         leader.send(Some(2)).unwrap();
-        let soon = tokio::time::timeout(bound * 2, wait.ended()).await;
-        assert!(soon.is_err(), "a leader came back in time");
+        let early_end = tokio::time::timeout(leaderless_max * 2, wait.wait_for_end()).await;
+        assert!(early_end.is_err(), "a leader came back in time");
 
         leader.send(None).unwrap();
-        assert_eq!(wait.ended().await, WaitEnd::NoLeader);
+        assert_eq!(wait.wait_for_end().await, WaitEnd::NoLeader);
     }
 }

@@ -17,34 +17,34 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 
-use crate::http::v1::refusal;
+use crate::http::v1::forbidden_response;
 
 /// Serves a page only if it comes from this port itself, or if its origin is one of `allowed`.
-pub(super) fn only_known_pages(router: Router, allowed: &[String]) -> Router {
-    router.layer(from_fn_with_state(Arc::<[String]>::from(allowed), check))
+pub(super) fn with_origin_check(router: Router, allowed: &[String]) -> Router {
+    router.layer(from_fn_with_state(Arc::<[String]>::from(allowed), check_origin))
 }
 
-async fn check(State(allowed): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    let Some(page) = request.headers().get(ORIGIN).cloned() else { return next.run(request).await };
+async fn check_origin(State(allowed): State<Arc<[String]>>, request: Request, next: Next) -> Response {
+    let Some(origin_header) = request.headers().get(ORIGIN).cloned() else { return next.run(request).await };
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| request.uri().authority().map(Authority::as_str));
-    match page.to_str() {
-        Ok(origin) if is_listed(origin, &allowed) => serve_listed(page, request, next).await,
-        Ok(origin) if is_own(origin, host.unwrap_or_default()) => next.run(request).await,
+    match origin_header.to_str() {
+        Ok(origin) if is_allowed_origin(origin, &allowed) => serve_with_cors(origin_header, request, next).await,
+        Ok(origin) if is_same_origin(origin, host.unwrap_or_default()) => next.run(request).await,
         _ => {
-            let why = "refused: cross-origin request from a web page. To allow it, add the page's origin to \
+            let message = "refused: cross-origin request from a web page. To allow it, add the page's origin to \
                  http-origins";
-            refusal(request.uri().path(), "FOREIGN_PAGE", why)
+            forbidden_response(request.uri().path(), "FOREIGN_PAGE", message)
         }
     }
 }
 
 /// Serves a page of another site. Before it sends JSON, its browser asks whether it may, and it can read an answer only
 /// if that names its origin.
-async fn serve_listed(page: HeaderValue, request: Request, next: Next) -> Response {
-    let is_question =
+async fn serve_with_cors(origin: HeaderValue, request: Request, next: Next) -> Response {
+    let is_preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-    let mut response = if is_question {
+    let mut response = if is_preflight {
         let allowed = [
             (ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
             (ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, dapr-api-token, dapr-app-id"),
@@ -54,22 +54,22 @@ async fn serve_listed(page: HeaderValue, request: Request, next: Next) -> Respon
     } else {
         next.run(request).await
     };
-    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, page);
+    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     response.headers_mut().append(VARY, HeaderValue::from_static("origin"));
     response
 }
 
-fn is_listed(origin: &str, allowed: &[String]) -> bool {
+fn is_allowed_origin(origin: &str, allowed: &[String]) -> bool {
     allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
 }
 
 /// Returns whether the page comes from the address that the request goes to. Only an IP address or localhost counts: a
 /// site can make its own name lead to this node.
-fn is_own(origin: &str, host: &str) -> bool {
-    let Some((_, page)) = origin.split_once("://") else { return false };
-    let Ok(authority) = page.parse::<Authority>() else { return false };
+fn is_same_origin(origin: &str, host: &str) -> bool {
+    let Some((_, origin_host)) = origin.split_once("://") else { return false };
+    let Ok(authority) = origin_host.parse::<Authority>() else { return false };
     let name = authority.host().trim_matches(['[', ']']);
-    page.eq_ignore_ascii_case(host) && (name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok())
+    origin_host.eq_ignore_ascii_case(host) && (name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok())
 }
 
 #[cfg(test)]
@@ -77,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_known_by_address_or_by_the_settings() {
-        for (origin, host, own) in [
+    fn origin_must_be_same_ip_localhost_or_allowlisted() {
+        for (origin, host, expected) in [
             ("http://127.0.0.1:7402", "127.0.0.1:7402", true),
             ("http://[::1]:7402", "[::1]:7402", true),
             ("http://LOCALHOST:9000", "localhost:9000", true),
@@ -91,10 +91,10 @@ mod tests {
             ("", "", false),
             ("http://", "", false),
         ] {
-            assert_eq!(is_own(origin, host), own, "{origin} to {host}");
+            assert_eq!(is_same_origin(origin, host), expected, "{origin} to {host}");
         }
         let allowed = ["https://locks.example.org".to_owned()];
-        assert!(is_listed("https://locks.example.org", &allowed));
-        assert!(!is_listed("https://locks.example.org.evil.example", &allowed));
+        assert!(is_allowed_origin("https://locks.example.org", &allowed));
+        assert!(!is_allowed_origin("https://locks.example.org.evil.example", &allowed));
     }
 }

@@ -10,18 +10,18 @@ use axum::response::Response;
 use leasehold_platform::net::{Plaintext, Security};
 
 use crate::accept::connections::Peer;
-use crate::http::v1::refusal;
+use crate::http::v1::forbidden_response;
 
 /// Serves these routes over TLS only, if the node takes nothing else.
-pub(super) fn refused_if(security: Option<&Security>, router: Router) -> Router {
-    let is_refused = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
-    if is_refused { router.layer(from_fn(check)) } else { router }
+pub(super) fn with_tls_check(security: Option<&Security>, router: Router) -> Router {
+    let requires_tls = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
+    if requires_tls { router.layer(from_fn(require_tls)) } else { router }
 }
 
-async fn check(request: Request, next: Next) -> Response {
-    if request.extensions().get::<ConnectInfo<Peer>>().is_some_and(|ConnectInfo(peer)| peer.encrypted.get()) {
+async fn require_tls(request: Request, next: Next) -> Response {
+    if request.extensions().get::<ConnectInfo<Peer>>().is_some_and(|ConnectInfo(peer)| peer.encrypted.is_encrypted()) {
         return next.run(request).await;
     }
-    let why = "refused: this port accepts only TLS: use https:// and the cluster's CA certificate";
-    refusal(request.uri().path(), "ONLY_TLS", why)
+    let message = "refused: this port accepts only TLS: use https:// and the cluster's CA certificate";
+    forbidden_response(request.uri().path(), "ONLY_TLS", message)
 }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{Acquire, LeaseRequest, Limits, LockRequest, Mode, RequestId, Wait};
 
-use super::{attempt, rules, session_id, token, ttl};
+use super::{attempt, rules, session_id, token, ttl_or_default};
 use crate::error::CallError;
 
 /// Checks an acquire. `request` and `lowest_unanswered` are those of the caller, or those that the node generated.
@@ -28,14 +28,14 @@ pub(crate) fn acquire(
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
     };
-    rules::identity(&acquire)?;
+    rules::request_and_attempt(&acquire)?;
     rules::acquire(&acquire, limits)?;
     Ok(acquire)
 }
 
 fn lease(message: &v1::AcquireRequest) -> Result<LeaseRequest, CallError> {
     let lease = match (message.session.as_str(), message.replaces) {
-        ("", 0) => return Ok(LeaseRequest::Own { ttl_ms: ttl(message.ttl_ms) }),
+        ("", 0) => return Ok(LeaseRequest::Own { ttl_ms: ttl_or_default(message.ttl_ms) }),
         ("", replaces) => LeaseRequest::Convert { token: token("replaces", replaces)? },
         (session, 0) => LeaseRequest::Session { session: session_id("session", session)? },
         (_, _) => {
@@ -51,17 +51,18 @@ fn lease(message: &v1::AcquireRequest) -> Result<LeaseRequest, CallError> {
 }
 
 pub(super) fn locks(requested: Vec<v1::LockRequest>) -> Result<Vec<LockRequest>, CallError> {
-    let one = |(i, lock): (usize, v1::LockRequest)| Ok(LockRequest { mode: mode(i, &lock)?, name: lock.name });
-    requested.into_iter().enumerate().map(one).collect()
+    let to_lock_request =
+        |(i, lock): (usize, v1::LockRequest)| Ok(LockRequest { mode: mode(i, &lock)?, name: lock.name });
+    requested.into_iter().enumerate().map(to_lock_request).collect()
 }
 
 fn mode(i: usize, lock: &v1::LockRequest) -> Result<Mode, CallError> {
-    let bad = |field: &str, problem: String| Err(CallError::invalid(format!("locks[{i}].{field}"), problem));
+    let invalid = |field: &str, problem: String| Err(CallError::invalid(format!("locks[{i}].{field}"), problem));
     match v1::Mode::try_from(lock.mode) {
-        Err(_) => bad("mode", format!("{} is not a valid mode", lock.mode)),
+        Err(_) => invalid("mode", format!("{} is not a valid mode", lock.mode)),
         Ok(v1::Mode::Permits) => Ok(Mode::Permits { permits: lock.permits, limit: lock.limit }),
-        Ok(_) if lock.permits != 0 => bad("permits", "requires MODE_PERMITS".into()),
-        Ok(_) if lock.limit != 0 => bad("limit", "requires MODE_PERMITS".into()),
+        Ok(_) if lock.permits != 0 => invalid("permits", "requires MODE_PERMITS".into()),
+        Ok(_) if lock.limit != 0 => invalid("limit", "requires MODE_PERMITS".into()),
         Ok(v1::Mode::Unspecified | v1::Mode::Exclusive) => Ok(Mode::Exclusive),
         Ok(v1::Mode::Shared) => Ok(Mode::Shared),
     }

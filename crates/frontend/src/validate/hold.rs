@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::acquire::locks;
 use super::id_ranges;
-use super::{rules, ttl};
+use super::{rules, ttl_or_default};
 use crate::error::CallError;
 
 const ID_DIGITS: usize = 32;
@@ -31,8 +31,8 @@ pub(crate) fn hold_id(id: &str) -> Result<RequestId, CallError> {
         return Err(CallError::invalid("id", "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
     }
     let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(digits).finalize();
-    let number = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[at + byte]));
-    Ok(RequestId { client: id_ranges::of_hold(number(0) as u16), counter: number(8).max(1) })
+    let u64_at = |offset: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[offset + byte]));
+    Ok(RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) })
 }
 
 /// Checks a hold. `address` is that of its client.
@@ -43,7 +43,7 @@ pub(crate) fn hold(
     limits: &Limits,
 ) -> Result<Hold, CallError> {
     let request = hold_id(&message.id)?;
-    let ttl_ms = ttl(message.ttl_ms);
+    let ttl_ms = ttl_or_default(message.ttl_ms);
     let owner = match (message.owner, address) {
         (owner, Some(address)) if owner.is_empty() => address.ip().to_canonical().to_string(),
         (owner, _) => owner,
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_read_as_people_write_it_and_never_shown() {
+    fn hold_id_accepts_uuid_formats_and_errors_omit_the_id() {
         let id = hold_id("6f9619ff8b86d011b42d00cf4fc964ff").unwrap();
         for same in ["6F9619FF-8B86-D011-B42D-00CF4FC964FF", " {6f9619ff-8b86-d011-b42d-00cf4fc964ff}\n"] {
             assert_eq!(hold_id(same).unwrap(), id, "{same}");

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{FencingToken, Limits, OpenSession, RENEWALS_MAX, RenewLease};
 
-use super::{lease_id, rules, session_id, ttl};
+use super::{lease_id, rules, session_id, ttl_or_default};
 use crate::error::CallError;
 
 /// A session to open.
@@ -14,7 +14,7 @@ pub(crate) fn open_session(
 ) -> Result<OpenSession, CallError> {
     let session = session_id("session", &message.session)?;
     let v1::OpenSessionRequest { owner, metadata, ttl_ms, .. } = message;
-    let open = OpenSession { session, namespace, ttl_ms: ttl(ttl_ms), owner, metadata };
+    let open = OpenSession { session, namespace, ttl_ms: ttl_or_default(ttl_ms), owner, metadata };
     rules::open_session(&open, limits)?;
     Ok(open)
 }
@@ -23,14 +23,14 @@ pub(crate) fn open_session(
 pub(crate) fn renewals(leases: &[v1::RenewLease]) -> Result<Vec<RenewLease>, CallError> {
     // Before any work is done for each item.
     rules::count("leases", leases.len(), RENEWALS_MAX)?;
-    let one = |(i, renewal): (usize, &v1::RenewLease)| {
+    let to_renewal = |(i, renewal): (usize, &v1::RenewLease)| {
         Ok(RenewLease {
             lease: lease_id(&format!("leases[{i}].lease"), &renewal.lease)?,
             ttl_ms: (renewal.ttl_ms != 0).then_some(renewal.ttl_ms),
             exact: (renewal.exact_for_token != 0).then_some(FencingToken(renewal.exact_for_token)),
         })
     };
-    let leases: Vec<_> = leases.iter().enumerate().map(one).collect::<Result<_, CallError>>()?;
+    let leases: Vec<_> = leases.iter().enumerate().map(to_renewal).collect::<Result<_, CallError>>()?;
     rules::renewals(&leases)?;
     Ok(leases)
 }

@@ -14,33 +14,34 @@ use std::fmt::Display;
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    Attempt, FencingToken, HeldLock, LeaseId, Limit, RELEASES_MAX, RequestId, Revision, TTL_MS_USUAL, validate as rules,
+    Attempt, FencingToken, HeldLock, LeaseId, Limit, RELEASES_MAX, RequestId, Revision, TTL_MS_DEFAULT,
+    validate as rules,
 };
 
 pub(crate) use self::acquire::acquire;
 pub(crate) use self::hold::{hold, hold_id};
 pub(crate) use self::lease::{open_session, renewals};
 pub(crate) use self::limits::limit_changes;
-pub(crate) use self::rules::{force_reason as reason, value};
+pub(crate) use self::rules::{force_release_reason as reason, value};
 use crate::error::CallError;
-use crate::watch::{Filter, Target};
+use crate::watch::{WatchFilter, WatchTarget};
 
 /// The namespace of requests that name none.
-const NAMESPACE_DEFAULT: &str = "default";
+const DEFAULT_NAMESPACE: &str = "default";
 /// Locks or sessions in a page, if the request does not say.
 pub(crate) const PAGE_SIZE_DEFAULT: usize = 100;
 /// The most locks or sessions in a page.
 pub(crate) const PAGE_SIZE_MAX: usize = 1_000;
 
 /// The time to live of a request. 0 means the default.
-fn ttl(ttl_ms: u64) -> u64 {
-    if ttl_ms == 0 { TTL_MS_USUAL } else { ttl_ms }
+fn ttl_or_default(ttl_ms: u64) -> u64 {
+    if ttl_ms == 0 { TTL_MS_DEFAULT } else { ttl_ms }
 }
 
 /// The namespace of a request. Empty means the default one.
 pub(crate) fn namespace(value: String) -> Result<String, CallError> {
     if value.is_empty() {
-        return Ok(NAMESPACE_DEFAULT.to_owned());
+        return Ok(DEFAULT_NAMESPACE.to_owned());
     }
     rules::namespace(&value)?;
     Ok(value)
@@ -54,11 +55,11 @@ pub(crate) fn namespace_or_all(value: String) -> Result<Option<String>, CallErro
 /// The name of a lock that may be held already. The limit in force counts only for an acquire: it may have been lowered
 /// since the lock was taken.
 pub(crate) fn lock_name(field: impl Display, value: &str) -> Result<(), CallError> {
-    Ok(rules::text(field, value, longest(Limit::NameBytesMax) as usize)?)
+    Ok(rules::text(field, value, highest_limit_value(Limit::NameBytesMax) as usize)?)
 }
 
 /// The most bytes that a text can ever have had.
-pub(crate) fn longest(limit: Limit) -> u32 {
+pub(crate) fn highest_limit_value(limit: Limit) -> u32 {
     u32::try_from(limit.range().highest).unwrap_or(u32::MAX)
 }
 
@@ -111,7 +112,7 @@ pub(crate) fn token(field: &str, value: u64) -> Result<FencingToken, CallError> 
 
 /// The request id of a caller.
 pub(crate) fn request_id(value: v1::RequestId) -> Result<RequestId, CallError> {
-    let id = RequestId { client: id_ranges::of_client(value.client), counter: value.counter };
+    let id = RequestId { client: id_ranges::remap_if_reserved(value.client), counter: value.counter };
     rules::request_id(id)?;
     Ok(id)
 }
@@ -127,38 +128,38 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> Result<Vec<HeldLock>, Ca
         lock_name("name", &message.name)?;
         return Ok(vec![HeldLock { name: message.name.clone(), token: token("token", message.token)? }]);
     }
-    for (field, given) in [("name", !message.name.is_empty()), ("token", message.token != 0)] {
-        if given {
+    for (field, is_set) in [("name", !message.name.is_empty()), ("token", message.token != 0)] {
+        if is_set {
             return Err(CallError::invalid(field, "cannot be combined with `locks`"));
         }
     }
     // Before any work is done for each item.
     rules::count("locks", message.locks.len(), RELEASES_MAX)?;
-    let one = |(i, lock): (usize, &v1::HeldLock)| {
+    let to_held_lock = |(i, lock): (usize, &v1::HeldLock)| {
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
         Ok(HeldLock { name: lock.name.clone(), token: token(&format!("locks[{i}].token"), lock.token)? })
     };
-    let locks: Vec<_> = message.locks.iter().enumerate().map(one).collect::<Result<_, CallError>>()?;
-    rules::released_locks(&locks)?;
+    let locks: Vec<_> = message.locks.iter().enumerate().map(to_held_lock).collect::<Result<_, CallError>>()?;
+    rules::release_list(&locks)?;
     Ok(locks)
 }
 
 /// What a watch is about, and the revision after which it begins.
-pub(crate) fn watch(message: v1::WatchRequest) -> Result<(Filter, Option<Revision>), CallError> {
+pub(crate) fn watch(message: v1::WatchRequest) -> Result<(WatchFilter, Option<Revision>), CallError> {
     use v1::watch_request::Target as RequestTarget;
     let namespace = namespace(message.namespace)?;
     let target = match message.target {
-        None => Target::Namespace,
+        None => WatchTarget::Namespace,
         Some(RequestTarget::Name(name)) => {
             lock_name("name", &name)?;
-            Target::Lock(name)
+            WatchTarget::Lock(name)
         }
         Some(RequestTarget::Prefix(text)) => {
             prefix(&text)?;
-            Target::Prefix(text)
+            WatchTarget::Prefix(text)
         }
-        Some(RequestTarget::Session(id)) => Target::Session(session_id("session", &id)?),
+        Some(RequestTarget::Session(id)) => WatchTarget::Session(session_id("session", &id)?),
     };
     let after = message.after.map(|after| Revision { index: after.index, ordinal: after.ordinal });
-    Ok((Filter { namespace, target }, after))
+    Ok((WatchFilter { namespace, target }, after))
 }

@@ -20,25 +20,25 @@ pub(super) enum EntryEvents {
 }
 
 /// What is packed of the events: their namespaces and kinds. The rest is the same for all, or follows from their order.
-struct Contents<'a>(&'a [Event]);
+struct PackedContents<'a>(&'a [Event]);
 
-impl Serialize for Contents<'_> {
+impl Serialize for PackedContents<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(|event| (&event.namespace, &event.kind)))
     }
 }
 
 impl EntryEvents {
-    pub(super) fn new(events: Vec<Event>, watched: bool) -> Self {
-        let bytes = events.iter().map(bytes_of).sum();
+    pub(super) fn new(events: Vec<Event>, has_watches: bool) -> Self {
+        let bytes = events.iter().map(estimated_bytes).sum();
         let Some(&Event { revision: Revision { index, .. }, at, .. }) = events.first() else {
             return Self::Shared { events: events.into(), bytes };
         };
-        if watched || bytes > PACKED_BYTES_MAX {
+        if has_watches || bytes > PACKED_BYTES_MAX {
             return Self::Shared { events: events.into(), bytes };
         }
         // Encoded, they take about a third: numbers are short, and there are no pointers.
-        let packed = codec::encode_about(&Contents(&events), bytes / 3);
+        let packed = codec::encode_with_capacity(&PackedContents(&events), bytes / 3);
         Self::Packed { count: events.len(), events: packed.into(), index, at }
     }
 
@@ -77,10 +77,11 @@ impl EntryEvents {
 }
 
 /// What an event takes in memory, about.
-fn bytes_of(event: &Event) -> usize {
+fn estimated_bytes(event: &Event) -> usize {
     /// What a string or vector takes besides its content.
-    const EACH: usize = 32;
-    let names = |names: &mut dyn Iterator<Item = usize>| names.map(|length| EACH + length).sum::<usize>();
+    const ALLOCATION_OVERHEAD_BYTES: usize = 32;
+    let names =
+        |names: &mut dyn Iterator<Item = usize>| names.map(|length| ALLOCATION_OVERHEAD_BYTES + length).sum::<usize>();
     let kind = match &event.kind {
         EventKind::Granted { granted, owner, .. } => {
             owner.len() + names(&mut granted.grants.iter().map(|lock| 16 + lock.name.len()))
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packed_events_are_as_they_were() {
+    fn packed_events_round_trip() {
         let events: Vec<Event> = (0..300)
             .map(|ordinal| Event {
                 revision: Revision { index: 7, ordinal },

@@ -7,15 +7,15 @@ use crate::convert;
 
 /// Which events a watch tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Filter {
+pub(crate) struct WatchFilter {
     /// Ignored for a session, which has a namespace of its own.
     pub(crate) namespace: String,
-    pub(crate) target: Target,
+    pub(crate) target: WatchTarget,
 }
 
-/// See [`Filter`].
+/// See [`WatchFilter`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum WatchTarget {
     /// One lock.
     Lock(String),
     /// All locks whose names begin so.
@@ -26,24 +26,24 @@ pub(crate) enum Target {
     Namespace,
 }
 
-impl Filter {
+impl WatchFilter {
     /// Appends what this watch tells of an event.
-    pub(crate) fn push(&self, event: &Event, out: &mut Vec<v1::WatchEvent>) {
+    pub(crate) fn push_matching(&self, event: &Event, out: &mut Vec<v1::WatchEvent>) {
         match &self.target {
-            Target::Session(session) => {
+            WatchTarget::Session(session) => {
                 if event.kind.lease() == Some(*session) {
                     convert::push_watch_events(event, |_| true, out);
                 }
             }
             _ if *event.namespace != *self.namespace => {}
-            Target::Namespace => convert::push_watch_events(event, |_| true, out),
-            Target::Lock(name) => {
-                if event.kind.names_any(|other| other == name) {
+            WatchTarget::Namespace => convert::push_watch_events(event, |_| true, out),
+            WatchTarget::Lock(name) => {
+                if event.kind.any_name_matches(|other| other == name) {
                     convert::push_watch_events(event, |other| other == name, out);
                 }
             }
-            Target::Prefix(prefix) => {
-                if event.kind.names_any(|name| name.starts_with(prefix)) {
+            WatchTarget::Prefix(prefix) => {
+                if event.kind.any_name_matches(|name| name.starts_with(prefix)) {
                     convert::push_watch_events(event, |name| name.starts_with(prefix), out);
                 }
             }

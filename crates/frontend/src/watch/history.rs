@@ -8,36 +8,38 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Event, EventKind, FencingToken, LockView, LogTime, LossReason, Mode, RequestId};
 
 use super::EventHub;
-use super::ring::all_of;
+use super::ring::last_revision_of;
 use crate::convert::{history_entry, loss_reason};
 
 impl EventHub {
     /// The history of `lock`, which was read at the log entry `through`. The hub must have that entry.
     pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
-        let _turn = self.history_scan.lock().await;
-        let (after_index, mut since) = self.wall_times.lock().start();
-        let mut read = all_of(after_index);
+        let _scan_guard = self.history_scan_lock.lock().await;
+        let (after_index, mut since) = self.wall_times.lock().history_start();
+        let mut cursor = last_revision_of(after_index);
         let mut timeline = Timeline::new(lock, limit);
-        while read < all_of(through) {
-            let chunk = match self.after(read) {
+        while cursor < last_revision_of(through) {
+            let chunk = match self.events_after(cursor) {
                 Ok(chunk) => chunk,
                 // The ring has dropped events, so start again behind the gap.
-                Err(gone) => {
-                    (read, since, timeline) = (gone.oldest, None, Timeline::new(lock, limit));
+                Err(gap) => {
+                    (cursor, since, timeline) = (gap.oldest, None, Timeline::new(lock, limit));
                     continue;
                 }
             };
             {
                 let unix_ms = |event: &Event| self.wall_times.lock().unix_ms(event);
                 let events = chunk.entries.iter().flat_map(|events| events.iter());
-                let events = events.filter(|event| event.revision > read && event.revision.index <= through);
+                let events = events.filter(|event| event.revision > cursor && event.revision.index <= through);
                 since = since.into_iter().chain(events.clone().next().map(unix_ms)).min();
-                events.filter(|event| concerns(lock, event)).for_each(|event| timeline.add(event, unix_ms(event)));
+                events
+                    .filter(|event| is_event_for_lock(lock, event))
+                    .for_each(|event| timeline.add_event(event, unix_ms(event)));
             }
-            if !chunk.more {
+            if !chunk.has_more {
                 break;
             }
-            read = chunk.through;
+            cursor = chunk.through;
             tokio::task::yield_now().await;
         }
         let now = self.wall_times.lock().now_unix_ms();
@@ -45,8 +47,8 @@ impl EventHub {
     }
 }
 
-fn concerns(lock: &LockView, event: &Event) -> bool {
-    *event.namespace == *lock.namespace && event.kind.names_any(|name| name == lock.name)
+fn is_event_for_lock(lock: &LockView, event: &Event) -> bool {
+    *event.namespace == *lock.namespace && event.kind.any_name_matches(|name| name == lock.name)
 }
 
 /// Pairs the events of one lock into entries.
@@ -64,7 +66,7 @@ impl<'a> Timeline<'a> {
         Self { lock, limit, queued: BTreeMap::new(), granted: BTreeMap::new(), ended: VecDeque::new() }
     }
 
-    fn add(&mut self, event: &Event, unix_ms: u64) {
+    fn add_event(&mut self, event: &Event, unix_ms: u64) {
         let (name, now) = (&self.lock.name, event.at);
         match &event.kind {
             EventKind::Queued { request, locks, .. } => {
@@ -85,17 +87,17 @@ impl<'a> Timeline<'a> {
             EventKind::WaitEnded { request, reason, owner, .. } => {
                 let (since, mode) = self.queued.remove(request).unzip();
                 let waited_ms = since.map(|since| since.ms_until(now));
-                self.end(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
+                self.push_ended(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
             }
             EventKind::Lost { token, mode, owner, reason, note, .. } => {
                 let entry = self.take_grant(*token, now);
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*token), owner, Some(*mode)));
-                self.end(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
+                self.push_ended(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
             }
             EventKind::Converted { replaced, owner, .. } => {
                 let entry = self.take_grant(*replaced, now);
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*replaced), owner, None));
-                self.end(entry, LossReason::Converted, unix_ms);
+                self.push_ended(entry, LossReason::Converted, unix_ms);
             }
             EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
         }
@@ -107,7 +109,7 @@ impl<'a> Timeline<'a> {
         Some(v1::HistoryEntry { held_ms: Some(since.ms_until(now)), ..entry })
     }
 
-    fn end(&mut self, entry: v1::HistoryEntry, reason: LossReason, unix_ms: u64) {
+    fn push_ended(&mut self, entry: v1::HistoryEntry, reason: LossReason, unix_ms: u64) {
         let reason = loss_reason(Some(reason)).into();
         self.ended.truncate(self.limit);
         self.ended.push_front(v1::HistoryEntry { ended_unix_ms: Some(unix_ms), reason, ..entry });
@@ -117,11 +119,11 @@ impl<'a> Timeline<'a> {
     fn finish(mut self, since_unix_ms: u64, now_unix_ms: u64) -> v1::HistoryResponse {
         let truncated = self.lock.holder_count + self.ended.len() > self.limit;
         let current = self.lock.holders.iter().rev().map(|holder| {
-            let older = || v1::HistoryEntry {
+            let entry_without_event = || v1::HistoryEntry {
                 acquired_unix_ms: Some(now_unix_ms.saturating_sub(holder.held_ms)),
                 ..history_entry(Some(holder.token), &holder.owner, Some(holder.mode))
             };
-            let entry = self.granted.remove(&holder.token).map_or_else(older, |(_, entry)| entry);
+            let entry = self.granted.remove(&holder.token).map_or_else(entry_without_event, |(_, entry)| entry);
             v1::HistoryEntry { held_ms: Some(holder.held_ms), ..entry }
         });
         let entries = current.chain(self.ended).take(self.limit).collect();
@@ -131,18 +133,18 @@ impl<'a> Timeline<'a> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{Granted, GrantedLock, LeaseId, LockRequest, Revision};
+    use leasehold_state_machine::{GrantOutcome, GrantedLock, LeaseId, LockRequest, Revision};
 
     use super::*;
 
     #[test]
-    fn a_wait_counts_from_when_it_was_first_queued() {
+    fn wait_time_is_measured_from_first_queued_event() {
         let (request, name, mode) = (RequestId { client: 1, counter: 1 }, "a".to_owned(), Mode::Shared);
         let (token, lease) = (FencingToken(7), LeaseId(1));
         let locks = vec![LockRequest { name: name.clone(), mode }];
         let queued = EventKind::Queued { request, attempt: 1, locks, owner: "bob".into(), lease: None };
         let grants = [GrantedLock { name: name.clone(), mode, token }].into_iter().collect();
-        let granted = Granted { lease, grants, left_ms: 0, confirm: true, forced: 0 };
+        let granted = GrantOutcome { lease, grants, left_ms: 0, confirm: true, forced: 0 };
         let granted = EventKind::Granted { request, attempt: 2, granted, owner: "bob".into() };
         let (reason, note) = (LossReason::Expired, String::new());
         let lost = EventKind::Lost { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
@@ -151,7 +153,7 @@ mod tests {
         let mut timeline = Timeline::new(&lock, 10);
         for (at, kind) in [(100, queued.clone()), (300, queued), (500, granted), (2_500, lost)] {
             let event = Event { revision: Revision::default(), at: LogTime(at), namespace: "default".into(), kind };
-            timeline.add(&event, 10_000 + at);
+            timeline.add_event(&event, 10_000 + at);
         }
         let entry = timeline.finish(0, 0).entries.remove(0);
         assert_eq!((entry.waited_ms, entry.held_ms), (Some(400), Some(2_000)));

@@ -12,18 +12,18 @@ use leasehold_state_machine::{Event, LeaseId, Revision};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::filter::{Filter, Target};
-use super::ring::before;
+use super::filter::{WatchFilter, WatchTarget};
+use super::ring::previous_revision;
 
 /// Notifies one watch of events.
 #[derive(Debug, Default)]
-pub(crate) struct Signal {
+pub(crate) struct WatchSignal {
     /// The first event for the watch follows this revision. Those before it do not concern the watch.
     pending_after: Mutex<Option<Revision>>,
     pub(crate) notified: Notify,
 }
 
-impl Signal {
+impl WatchSignal {
     /// Says that an event for the watch may follow `revision`. An earlier revision that was not taken yet stands.
     pub(crate) fn notify(&self, revision: Revision) {
         {
@@ -39,22 +39,22 @@ impl Signal {
     }
 }
 
-type Signals = BTreeMap<u64, Arc<Signal>>;
+type Signals = BTreeMap<u64, Arc<WatchSignal>>;
 
 /// The watches of one namespace.
 #[derive(Debug, Default)]
-struct Namespace {
+struct NamespaceWatches {
     locks: HashMap<String, Signals>,
     /// The watches of a prefix, or (None) of the whole namespace.
-    wide: BTreeMap<u64, (Option<String>, Arc<Signal>)>,
+    prefix_watches: BTreeMap<u64, (Option<String>, Arc<WatchSignal>)>,
 }
 
 /// All watches of a node, by what they are about.
 #[derive(Debug, Default)]
 pub(crate) struct WatchIndex {
-    namespaces: HashMap<String, Namespace>,
+    namespaces: HashMap<String, NamespaceWatches>,
     sessions: HashMap<LeaseId, Signals>,
-    last: u64,
+    last_key: u64,
     count: usize,
 }
 
@@ -65,35 +65,37 @@ impl WatchIndex {
     }
 
     /// Adds a watch. Returns the key to remove it with.
-    pub(crate) fn insert(&mut self, filter: &Filter, signal: Arc<Signal>) -> u64 {
-        self.last += 1;
+    pub(crate) fn insert(&mut self, filter: &WatchFilter, signal: Arc<WatchSignal>) -> u64 {
+        self.last_key += 1;
         self.count += 1;
-        let key = self.last;
-        if let Target::Session(session) = &filter.target {
+        let key = self.last_key;
+        if let WatchTarget::Session(session) = &filter.target {
             self.sessions.entry(*session).or_default().insert(key, signal);
             return key;
         }
         let namespace = self.namespaces.entry(filter.namespace.clone()).or_default();
         match &filter.target {
-            Target::Lock(name) => drop(namespace.locks.entry(name.clone()).or_default().insert(key, signal)),
-            Target::Prefix(prefix) => drop(namespace.wide.insert(key, (Some(prefix.clone()), signal))),
-            Target::Namespace | Target::Session(_) => drop(namespace.wide.insert(key, (None, signal))),
+            WatchTarget::Lock(name) => drop(namespace.locks.entry(name.clone()).or_default().insert(key, signal)),
+            WatchTarget::Prefix(prefix) => drop(namespace.prefix_watches.insert(key, (Some(prefix.clone()), signal))),
+            WatchTarget::Namespace | WatchTarget::Session(_) => {
+                drop(namespace.prefix_watches.insert(key, (None, signal)))
+            }
         }
         key
     }
 
     /// Removes a watch.
-    pub(crate) fn remove(&mut self, filter: &Filter, key: u64) {
+    pub(crate) fn remove(&mut self, filter: &WatchFilter, key: u64) {
         let removed = match &filter.target {
-            Target::Session(session) => remove_from(&mut self.sessions, session, key),
+            WatchTarget::Session(session) => remove_from(&mut self.sessions, session, key),
             target => match self.namespaces.get_mut(&filter.namespace) {
                 None => false,
                 Some(namespace) => {
                     let removed = match target {
-                        Target::Lock(name) => remove_from(&mut namespace.locks, name, key),
-                        _ => namespace.wide.remove(&key).is_some(),
+                        WatchTarget::Lock(name) => remove_from(&mut namespace.locks, name, key),
+                        _ => namespace.prefix_watches.remove(&key).is_some(),
                     };
-                    if namespace.locks.is_empty() && namespace.wide.is_empty() {
+                    if namespace.locks.is_empty() && namespace.prefix_watches.is_empty() {
                         self.namespaces.remove(&filter.namespace);
                     }
                     removed
@@ -106,7 +108,7 @@ impl WatchIndex {
 
     /// Notifies the watches that an event concerns.
     pub(crate) fn notify(&self, event: &Event) {
-        let before = before(event.revision);
+        let before = previous_revision(event.revision);
         let notify_all =
             |signals: Option<&Signals>| signals.into_iter().flat_map(Signals::values).for_each(|s| s.notify(before));
         if let Some(lease) = event.kind.lease().filter(|_| !self.sessions.is_empty()) {
@@ -115,13 +117,13 @@ impl WatchIndex {
         let Some(namespace) = self.namespaces.get(&*event.namespace) else { return };
         if !namespace.locks.is_empty() {
             // It returns false for each name, so that all names are looked at.
-            event.kind.names_any(|name| {
+            event.kind.any_name_matches(|name| {
                 notify_all(namespace.locks.get(name));
                 false
             });
         }
-        for (prefix, signal) in namespace.wide.values() {
-            if prefix.as_ref().is_none_or(|prefix| event.kind.names_any(|name| name.starts_with(prefix))) {
+        for (prefix, signal) in namespace.prefix_watches.values() {
+            if prefix.as_ref().is_none_or(|prefix| event.kind.any_name_matches(|name| name.starts_with(prefix))) {
                 signal.notify(before);
             }
         }
@@ -131,17 +133,18 @@ impl WatchIndex {
     /// concern.
     pub(crate) fn notify_all(&self, revision: Revision) {
         let locks = self.namespaces.values().flat_map(|namespace| namespace.locks.values()).flat_map(Signals::values);
-        let wide = self.namespaces.values().flat_map(|namespace| namespace.wide.values()).map(|(_, signal)| signal);
+        let prefix_watches =
+            self.namespaces.values().flat_map(|namespace| namespace.prefix_watches.values()).map(|(_, signal)| signal);
         let sessions = self.sessions.values().flat_map(Signals::values);
-        locks.chain(wide).chain(sessions).for_each(|signal| signal.notify(revision));
+        locks.chain(prefix_watches).chain(sessions).for_each(|signal| signal.notify(revision));
     }
 }
 
-fn remove_from<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, at: &K, key: u64) -> bool {
-    let Some(signals) = map.get_mut(at) else { return false };
+fn remove_from<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, target: &K, key: u64) -> bool {
+    let Some(signals) = map.get_mut(target) else { return false };
     let removed = signals.remove(&key).is_some();
     if signals.is_empty() {
-        map.remove(at);
+        map.remove(target);
     }
     removed
 }
@@ -149,7 +152,7 @@ fn remove_from<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, at: &K, k
 #[cfg(test)]
 mod tests {
     use leasehold_state_machine::{
-        EventKind, FencingToken, Granted, GrantedLock, LogTime, LossReason, Mode, RequestId,
+        EventKind, FencingToken, GrantOutcome, GrantedLock, LogTime, LossReason, Mode, RequestId,
     };
 
     use super::*;
@@ -158,9 +161,9 @@ mod tests {
         Event { revision: Revision { index: 7, ordinal: 3 }, at: LogTime(1), namespace: namespace.into(), kind }
     }
 
-    fn some_events() -> Vec<Event> {
+    fn sample_events() -> Vec<Event> {
         let lock = |name: &str| GrantedLock { name: name.into(), mode: Mode::Shared, token: FencingToken(4) };
-        let granted = Granted {
+        let granted = GrantOutcome {
             lease: LeaseId(1 << 90),
             grants: [lock("a/1"), lock("b")].into(),
             left_ms: 1,
@@ -195,10 +198,10 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_tells_an_event_was_notified_of_it() {
-        let lock = |name: &str| Target::Lock(name.into());
-        let prefix = |name: &str| Target::Prefix(name.into());
-        let session = |id| Target::Session(LeaseId(id));
+    fn index_notifies_every_watch_whose_filter_matches() {
+        let lock = |name: &str| WatchTarget::Lock(name.into());
+        let prefix = |name: &str| WatchTarget::Prefix(name.into());
+        let session = |id| WatchTarget::Session(LeaseId(id));
         let targets = [
             lock("a/1"),
             lock("a"),
@@ -211,20 +214,20 @@ mod tests {
             session(1 << 90),
             session(1 << 91),
             session(1 << 92),
-            Target::Namespace,
+            WatchTarget::Namespace,
         ];
         for namespace in ["default", "other", "third"] {
             for target in &targets {
-                let filter = Filter { namespace: namespace.into(), target: target.clone() };
-                for event in some_events() {
+                let filter = WatchFilter { namespace: namespace.into(), target: target.clone() };
+                for event in sample_events() {
                     let mut index = WatchIndex::default();
-                    let signal = Arc::new(Signal::default());
+                    let signal = Arc::new(WatchSignal::default());
                     let key = index.insert(&filter, Arc::clone(&signal));
                     index.notify(&event);
-                    let mut told = Vec::new();
-                    filter.push(&event, &mut told);
+                    let mut delivered = Vec::new();
+                    filter.push_matching(&event, &mut delivered);
                     let notified = signal.take();
-                    assert!(told.is_empty() || notified.is_some(), "{filter:?} misses {event:?}");
+                    assert!(delivered.is_empty() || notified.is_some(), "{filter:?} misses {event:?}");
                     assert!(notified.is_none_or(|after| after == Revision { index: 7, ordinal: 2 }));
                     index.remove(&filter, key);
                     assert!(index.namespaces.is_empty() && index.sessions.is_empty() && index.len() == 0);
@@ -234,17 +237,17 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_of_one_lock_is_told_of_that_lock_only() {
-        let filter = Filter { namespace: "default".into(), target: Target::Lock("b".into()) };
-        let mut told = Vec::new();
-        some_events().iter().for_each(|event| filter.push(event, &mut told));
-        assert_eq!(told.len(), 1);
-        assert_eq!((told[0].name.as_str(), told[0].r#type()), ("b", leasehold_proto::v1::EventType::Granted));
+    fn lock_filter_matches_only_that_lock() {
+        let filter = WatchFilter { namespace: "default".into(), target: WatchTarget::Lock("b".into()) };
+        let mut delivered = Vec::new();
+        sample_events().iter().for_each(|event| filter.push_matching(event, &mut delivered));
+        assert_eq!(delivered.len(), 1);
+        assert_eq!((delivered[0].name.as_str(), delivered[0].r#type()), ("b", leasehold_proto::v1::EventType::Granted));
     }
 
     #[test]
-    fn the_earliest_notification_counts() {
-        let signal = Signal::default();
+    fn signal_keeps_earliest_revision() {
+        let signal = WatchSignal::default();
         let at = |index| Revision { index, ordinal: 0 };
         signal.notify(at(5));
         signal.notify(at(9));

@@ -13,10 +13,10 @@ const REASONS_MAX: usize = 262_144;
 /// The reasons that were read so far. It is empty until the first call asks. A leader that goes away leaves many calls
 /// with the same question.
 #[derive(Debug, Default)]
-pub(super) struct LossReasonCache(Mutex<Cache>);
+pub(super) struct LossReasonCache(Mutex<CachedReasons>);
 
 #[derive(Debug, Default)]
-struct Cache {
+struct CachedReasons {
     /// The events after this revision were read …
     after: Revision,
     /// … up to this one.
@@ -30,20 +30,20 @@ pub(crate) struct LossReasons {
     /// In the order of the tokens. None: no end is known.
     pub(crate) reasons: Vec<Option<LossReason>>,
     /// All ends after this revision are known.
-    pub(crate) after: Revision,
+    pub(crate) complete_after: Revision,
 }
 
 impl EventHub {
     pub(crate) async fn loss_reasons(&self, tokens: &[FencingToken]) -> LossReasons {
-        let mut cache = self.loss_reasons.0.lock().await;
+        let mut cache = self.loss_reason_cache.0.lock().await;
         if cache.reasons.len() > REASONS_MAX {
-            *cache = Cache::default();
+            *cache = CachedReasons::default();
         }
         loop {
-            let chunk = match self.after(cache.through) {
+            let chunk = match self.events_after(cache.through) {
                 Ok(chunk) => chunk,
-                Err(gone) => {
-                    *cache = Cache { after: gone.oldest, through: gone.oldest, reasons: BTreeMap::new() };
+                Err(gap) => {
+                    *cache = CachedReasons { after: gap.oldest, through: gap.oldest, reasons: BTreeMap::new() };
                     continue;
                 }
             };
@@ -54,13 +54,13 @@ impl EventHub {
                 _ => None,
             }));
             cache.through = chunk.through;
-            if !chunk.more {
+            if !chunk.has_more {
                 break;
             }
             tokio::task::yield_now().await;
         }
         let reasons = tokens.iter().map(|token| cache.reasons.get(token).copied()).collect();
-        LossReasons { reasons, after: cache.after }
+        LossReasons { reasons, complete_after: cache.after }
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use leasehold_consensus::ApplyObserver as _;
     use leasehold_state_machine::{Batch, EntryId, Event, LeaderStamp, LeaseId, LogTime, Mode, StateMachine};
 
-    use super::super::ring::all_of;
+    use super::super::ring::last_revision_of;
     use super::*;
     use crate::options::FrontendOptions;
 
@@ -79,13 +79,13 @@ mod tests {
     const EXPIRED: Option<LossReason> = Some(LossReason::Expired);
 
     /// A node that applies entries, in each of which some grants end.
-    struct Node {
+    struct FakeLossNode {
         hub: Arc<EventHub>,
         state: StateMachine,
         index: u64,
     }
 
-    impl Node {
+    impl FakeLossNode {
         fn new(watch_events_max: usize) -> Self {
             let hub = EventHub::new(&FrontendOptions { watch_events_max, ..FrontendOptions::default() });
             let state = StateMachine::new();
@@ -93,7 +93,7 @@ mod tests {
             Self { hub, state, index: 0 }
         }
 
-        fn end(&mut self, tokens: impl IntoIterator<Item = u64>, reason: Option<LossReason>) {
+        fn end_grants(&mut self, tokens: impl IntoIterator<Item = u64>, reason: Option<LossReason>) {
             self.index += 1;
             let leader = LeaderStamp { term: 1, node: 1 };
             let batch = Batch { at: LogTime(0), stamped_by: leader, commands: Vec::new() };
@@ -113,41 +113,41 @@ mod tests {
                 },
             };
             let events = (0..).zip(tokens).map(lost).collect();
-            self.hub.applied(events, &self.state);
+            self.hub.on_applied(events, &self.state);
         }
 
         async fn loss_reasons(&self, tokens: &[u64]) -> (Vec<Option<LossReason>>, Revision) {
             let tokens: Vec<_> = tokens.iter().copied().map(FencingToken).collect();
-            let LossReasons { reasons, after } = self.hub.loss_reasons(&tokens).await;
-            (reasons, after)
+            let LossReasons { reasons, complete_after } = self.hub.loss_reasons(&tokens).await;
+            (reasons, complete_after)
         }
     }
 
     #[tokio::test]
-    async fn each_of_many_holders_is_told_how_it_ended() {
-        let mut node = Node::new(100_000);
-        node.end([1], RELEASED);
+    async fn loss_reasons_are_found_across_chunks_and_later_entries() {
+        let mut node = FakeLossNode::new(100_000);
+        node.end_grants([1], RELEASED);
         // More than are read at once.
-        node.end(10..3_000, RELEASED);
-        node.end([7], EXPIRED);
+        node.end_grants(10..3_000, RELEASED);
+        node.end_grants([7], EXPIRED);
         let all = Revision::default();
         assert_eq!(node.loss_reasons(&[7, 2_999, 5]).await, (vec![EXPIRED, RELEASED, None], all));
-        node.end([5], RELEASED);
+        node.end_grants([5], RELEASED);
         assert_eq!(node.loss_reasons(&[1, 5]).await, (vec![RELEASED, RELEASED], all), "what came since, too");
     }
 
     #[tokio::test]
-    async fn what_is_no_longer_remembered_is_told() {
-        let mut node = Node::new(10);
-        node.end([1], RELEASED);
-        node.end(10..30, RELEASED);
-        node.end([2], EXPIRED);
+    async fn evicted_or_skipped_events_advance_complete_after() {
+        let mut node = FakeLossNode::new(10);
+        node.end_grants([1], RELEASED);
+        node.end_grants(10..30, RELEASED);
+        node.end_grants([2], EXPIRED);
         assert_eq!(node.loss_reasons(&[1, 2]).await, (vec![None, EXPIRED], Revision { index: 2, ordinal: 19 }));
         // A snapshot comes: what it skips may have ended others.
         node.index = 50;
-        node.end([], RELEASED);
+        node.end_grants([], RELEASED);
         node.state = StateMachine::from_rows(node.state.rows()).unwrap();
         node.hub.reset(&node.state);
-        assert_eq!(node.loss_reasons(&[2]).await, (vec![None], all_of(51)));
+        assert_eq!(node.loss_reasons(&[2]).await, (vec![None], last_revision_of(51)));
     }
 }

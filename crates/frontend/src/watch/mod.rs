@@ -23,8 +23,8 @@ mod throttle;
 mod wall_times;
 mod watcher;
 
-pub(crate) use self::filter::{Filter, Target};
+pub(crate) use self::filter::{WatchFilter, WatchTarget};
 pub(crate) use self::hub::EventHub;
 pub(crate) use self::loss_reasons::LossReasons;
-pub(crate) use self::throttle::{Throttle, Throttles};
+pub(crate) use self::throttle::{WatchThrottle, WatchThrottles};
 pub(crate) use self::watcher::Watcher;

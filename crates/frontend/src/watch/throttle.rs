@@ -10,60 +10,66 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::auth::Standing;
-use crate::quota::Pace;
+use crate::auth::QuotaClass;
+use crate::quota::RateLimiter;
 
 /// Writing a message costs about as much as encoding so many events.
-const MESSAGE_EVENTS: usize = 16;
+const MESSAGE_COST_EVENTS: usize = 16;
 /// A watch pays once it has delivered so many events.
-const BATCH_EVENTS: usize = 256;
+const CHARGE_BATCH_EVENTS: usize = 256;
 /// The node delivers as many events as so many principals may get.
 const PRINCIPALS_AT_FULL_RATE: u32 = 2;
 const BURST: Duration = Duration::from_millis(20);
 
 /// The rates of a node and of its principals.
 #[derive(Debug)]
-pub(crate) struct Throttles {
-    per_second: usize,
-    node: Arc<Pace>,
-    principals: Mutex<BTreeMap<Standing, Weak<Pace>>>,
+pub(crate) struct WatchThrottles {
+    events_per_second: usize,
+    node: Arc<RateLimiter>,
+    principals: Mutex<BTreeMap<QuotaClass, Weak<RateLimiter>>>,
 }
 
 /// The account of one watch.
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    per_second: usize,
-    node: Arc<Pace>,
-    principal: Arc<Pace>,
-    unpaid: usize,
+pub(crate) struct WatchThrottle {
+    events_per_second: usize,
+    node: Arc<RateLimiter>,
+    principal: Arc<RateLimiter>,
+    uncharged_events: usize,
 }
 
-impl Throttles {
-    /// Delivers at most `per_second` events to all watches of one principal.
-    pub(crate) fn new(per_second: usize) -> Self {
-        Self { per_second, node: Pace::new(BURST), principals: Mutex::default() }
+impl WatchThrottles {
+    /// Delivers at most `events_per_second` events to all watches of one principal.
+    pub(crate) fn new(events_per_second: usize) -> Self {
+        Self { events_per_second, node: RateLimiter::new(BURST), principals: Mutex::default() }
     }
 
-    pub(crate) fn of(&self, standing: Standing) -> Throttle {
+    pub(crate) fn throttle_for(&self, quota_class: QuotaClass) -> WatchThrottle {
         let mut principals = self.principals.lock();
-        let principal = principals.get(&standing).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let pace = Pace::new(BURST);
-            principals.retain(|_, pace| pace.strong_count() > 0);
-            principals.insert(standing, Arc::downgrade(&pace));
-            pace
+        let principal = principals.get(&quota_class).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let limiter = RateLimiter::new(BURST);
+            principals.retain(|_, limiter| limiter.strong_count() > 0);
+            principals.insert(quota_class, Arc::downgrade(&limiter));
+            limiter
         });
-        Throttle { per_second: self.per_second, node: Arc::clone(&self.node), principal, unpaid: 0 }
+        WatchThrottle {
+            events_per_second: self.events_per_second,
+            node: Arc::clone(&self.node),
+            principal,
+            uncharged_events: 0,
+        }
     }
 }
 
-impl Throttle {
+impl WatchThrottle {
     /// Counts a message. Returns when the next one may follow, if this one completes a batch.
     pub(crate) fn charge(&mut self, events: usize) -> Option<Instant> {
-        self.unpaid += MESSAGE_EVENTS + events;
-        if self.unpaid < BATCH_EVENTS {
+        self.uncharged_events += MESSAGE_COST_EVENTS + events;
+        if self.uncharged_events < CHARGE_BATCH_EVENTS {
             return None;
         }
-        let cost = Duration::from_secs_f64(std::mem::take(&mut self.unpaid) as f64 / self.per_second as f64);
+        let cost =
+            Duration::from_secs_f64(std::mem::take(&mut self.uncharged_events) as f64 / self.events_per_second as f64);
         Some(self.principal.charge(cost).max(self.node.charge(cost / PRINCIPALS_AT_FULL_RATE)))
     }
 }

@@ -16,25 +16,25 @@ const OFFSETS_MAX: usize = 65_536;
 
 /// Wall-clock time minus log time, from one log entry on.
 #[derive(Debug, Clone, Copy)]
-struct Offset {
+struct ClockOffset {
     from_index: u64,
     ms: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct WallTimes {
+pub(super) struct WallClockMap {
     clock: Clock,
     /// Ascending in both fields.
-    offsets: VecDeque<Offset>,
+    offsets: VecDeque<ClockOffset>,
     /// The events after this log entry can be dated.
     after_index: u64,
     /// When the recording started. None once an offset has been dropped.
     started_unix_ms: Option<u64>,
 }
 
-impl WallTimes {
+impl WallClockMap {
     /// Starts recording after a log entry.
-    pub(super) fn after(after_index: u64) -> Self {
+    pub(super) fn starting_after(after_index: u64) -> Self {
         let mut times = Self { clock: Clock::system(), offsets: VecDeque::new(), after_index, started_unix_ms: None };
         times.started_unix_ms = Some(times.now_unix_ms());
         times
@@ -45,12 +45,12 @@ impl WallTimes {
     }
 
     /// The log entry after which events can be dated, and the time when it was reached, if known.
-    pub(super) fn start(&self) -> (u64, Option<u64>) {
+    pub(super) fn history_start(&self) -> (u64, Option<u64>) {
         (self.after_index, self.started_unix_ms)
     }
 
     /// Records that the entry with these events is being applied.
-    pub(super) fn applied(&mut self, events: &[Event]) {
+    pub(super) fn on_applied(&mut self, events: &[Event]) {
         if let Some(event) = events.first() {
             self.record(event.revision.index, self.now_unix_ms().saturating_sub(event.at.0));
         }
@@ -73,7 +73,7 @@ impl WallTimes {
             self.offsets.pop_front();
             (self.after_index, self.started_unix_ms) = (self.offsets[0].from_index - 1, None);
         }
-        self.offsets.push_back(Offset { from_index, ms });
+        self.offsets.push_back(ClockOffset { from_index, ms });
     }
 
     fn offset_ms(&self, index: u64) -> u64 {
@@ -88,27 +88,27 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn recorded(offsets: impl IntoIterator<Item = u64>) -> WallTimes {
-        let mut times = WallTimes::after(0);
+    fn with_offsets(offsets: impl IntoIterator<Item = u64>) -> WallClockMap {
+        let mut times = WallClockMap::starting_after(0);
         (1..).zip(offsets).for_each(|(index, ms)| times.record(index, ms));
         times
     }
 
     #[test]
-    fn an_idle_period_does_not_move_earlier_events() {
-        let times = recorded([1_000, 1_000 + TOLERANCE_MS, 6 * HOUR_MS]);
+    fn idle_period_does_not_shift_earlier_events() {
+        let times = with_offsets([1_000, 1_000 + TOLERANCE_MS, 6 * HOUR_MS]);
         assert_eq!([1, 2, 3].map(|index| times.offset_ms(index)), [1_000, 1_000, 6 * HOUR_MS]);
     }
 
     #[test]
-    fn entries_that_were_applied_late_are_backdated() {
-        let times = recorded([1_000, 90_000, 60_000, 5_000]);
+    fn late_applied_entries_are_backdated() {
+        let times = with_offsets([1_000, 90_000, 60_000, 5_000]);
         assert_eq!([1, 2, 3, 4].map(|index| times.offset_ms(index)), [1_000, 5_000, 5_000, 5_000]);
     }
 
     #[test]
-    fn the_history_ends_at_the_oldest_offset() {
-        let times = recorded((0..).step_by(1_000).take(OFFSETS_MAX + 2));
-        assert_eq!((times.offsets.len(), times.start()), (OFFSETS_MAX, (2, None)));
+    fn history_start_advances_when_offsets_are_evicted() {
+        let times = with_offsets((0..).step_by(1_000).take(OFFSETS_MAX + 2));
+        assert_eq!((times.offsets.len(), times.history_start()), (OFFSETS_MAX, (2, None)));
     }
 }

@@ -9,51 +9,55 @@ use leasehold_state_machine::{Event, Revision};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::filter::Filter;
-use super::hub::{EventHub, Registration};
-use super::ring::{Chunk, Gone, before};
+use super::filter::WatchFilter;
+use super::hub::{EventHub, WatchRegistration};
+use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
 use crate::error::CallError;
 
 /// A message is sent once it has so many events, or is so long. The events of one revision always come in one message,
 /// because a watch resumes after a revision.
 const EVENTS_PER_MESSAGE: usize = 256;
-const MESSAGE_BYTES: usize = 256 << 10;
+const BYTES_PER_MESSAGE: usize = 256 << 10;
 
 /// A watch, and how far it has come. It costs nothing while its client does not read, or while no event concerns it.
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    registration: Registration,
+    registration: WatchRegistration,
     /// All events up to this were told, or do not concern this watch.
     cursor: Revision,
     /// The revision after which the watch begins. None: the first message has told it.
-    begins: Option<Revision>,
-    progress_every: Duration,
+    unsent_start: Option<Revision>,
+    progress_interval: Duration,
     next_progress: Instant,
 }
 
 impl Watcher {
     /// Registers a watch, which is notified of events from here on. Call [`Watcher::begin_after`] before you use it.
-    pub(crate) fn register(hub: &Arc<EventHub>, filter: Filter, progress_every: Duration) -> Result<Self, CallError> {
+    pub(crate) fn register(
+        hub: &Arc<EventHub>,
+        filter: WatchFilter,
+        progress_interval: Duration,
+    ) -> Result<Self, CallError> {
         let registration = hub.register(filter)?;
-        let next_progress = deadline_after(progress_every);
-        Ok(Self { registration, cursor: Revision::default(), begins: None, progress_every, next_progress })
+        let next_progress = deadline_after(progress_interval);
+        Ok(Self { registration, cursor: Revision::default(), unsent_start: None, progress_interval, next_progress })
     }
 
     /// Begins with the events after `revision`, if the ring has all of them.
     pub(crate) async fn begin_after(&mut self, revision: Revision) -> Result<(), CallError> {
-        (self.cursor, self.begins) = (revision, Some(revision));
-        let gone = |Gone { oldest, .. }| CallError::RevisionGone { revision, oldest };
+        (self.cursor, self.unsent_start) = (revision, Some(revision));
+        let compacted_error = |EventGap { oldest, .. }| CallError::RevisionCompacted { revision, oldest };
         loop {
-            let chunk = self.registration.hub().after(self.cursor).map_err(gone)?;
+            let chunk = self.registration.hub().events_after(self.cursor).map_err(compacted_error)?;
             // The events before the first one for this watch count as read, so that the watch does not fall out of the
             // ring.
-            if let Some(first) = self.first_of(&chunk) {
-                self.registration.signal().notify(before(first));
+            if let Some(first) = self.first_match(&chunk) {
+                self.registration.signal().notify(previous_revision(first));
                 return Ok(());
             }
             self.cursor = chunk.through;
-            if !chunk.more {
+            if !chunk.has_more {
                 return Ok(());
             }
             tokio::task::yield_now().await;
@@ -61,37 +65,37 @@ impl Watcher {
     }
 
     /// The first event of a chunk that concerns this watch.
-    fn first_of(&self, chunk: &Chunk) -> Option<Revision> {
-        let mut told = Vec::new();
+    fn first_match(&self, chunk: &EventChunk) -> Option<Revision> {
+        let mut matched = Vec::new();
         let mut events = chunk.entries.iter().flat_map(|entry| entry.iter());
         let first = events.find(|event| {
             if event.revision > self.cursor {
-                self.registration.filter().push(event, &mut told);
+                self.registration.filter().push_matching(event, &mut matched);
             }
-            !told.is_empty()
+            !matched.is_empty()
         });
         first.map(|event| event.revision)
     }
 
     /// The next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> Result<v1::WatchResponse, CallError> {
-        if let Some(from) = self.begins.take() {
+        if let Some(from) = self.unsent_start.take() {
             return Ok(v1::WatchResponse { from: Some(convert::revision(from)), ..Default::default() });
         }
         loop {
-            if let Some(message) = self.read()? {
+            if let Some(message) = self.try_read()? {
                 return Ok(message);
             }
             tokio::select! {
                 biased;
                 () = self.registration.hub().closed() => return Err(CallError::Stopping),
-                () = self.registration.hub().lost_leader() => return Err(CallError::WatchAdrift),
+                () = self.registration.hub().wait_for_leader_loss() => return Err(CallError::WatchLeaderLost),
                 () = self.registration.signal().notified.notified() => {}
                 () = tokio::time::sleep_until(self.next_progress) => {
-                    if let Some(message) = self.read()? {
+                    if let Some(message) = self.try_read()? {
                         return Ok(message);
                     }
-                    self.next_progress = deadline_after(self.progress_every);
+                    self.next_progress = deadline_after(self.progress_interval);
                     let progress = Some(convert::revision(self.cursor));
                     return Ok(v1::WatchResponse { progress, ..Default::default() });
                 }
@@ -102,50 +106,50 @@ impl Watcher {
 
     /// Reads on to the next events for this watch, without waiting. None: there were none in what was read. If more
     /// follows, the watch was notified.
-    fn read(&mut self) -> Result<Option<v1::WatchResponse>, CallError> {
+    fn try_read(&mut self) -> Result<Option<v1::WatchResponse>, CallError> {
         // In this order, so that a notification between the two calls is seen by the second.
-        let quiet_through = self.registration.hub().notified_through();
+        let notified_through = self.registration.hub().notified_through();
         let Some(pending_after) = self.registration.signal().take() else {
-            self.cursor = self.cursor.max(quiet_through);
+            self.cursor = self.cursor.max(notified_through);
             return Ok(None);
         };
         self.cursor = self.cursor.max(pending_after);
-        let chunk = self.registration.hub().after(self.cursor).map_err(|gone| self.fell_out(gone))?;
-        let events = self.take(&chunk);
+        let chunk = self.registration.hub().events_after(self.cursor).map_err(|gap| self.gap_error(gap))?;
+        let events = self.next_batch(&chunk);
         if events.is_empty() {
             return Ok(None);
         }
-        self.next_progress = deadline_after(self.progress_every);
+        self.next_progress = deadline_after(self.progress_interval);
         Ok(Some(v1::WatchResponse { events, ..Default::default() }))
     }
 
     /// The events of a chunk that go into the next message.
-    fn take(&mut self, chunk: &Chunk) -> Vec<v1::WatchEvent> {
+    fn next_batch(&mut self, chunk: &EventChunk) -> Vec<v1::WatchEvent> {
         let mut events: Vec<v1::WatchEvent> = Vec::new();
         let mut bytes = 0;
-        let (read, entries) = (self.cursor, chunk.entries.iter().flat_map(|entry| entry.iter()));
-        for event in entries.filter(|event: &&Event| event.revision > read) {
-            if events.len() >= EVENTS_PER_MESSAGE || bytes >= MESSAGE_BYTES {
+        let (cursor, entries) = (self.cursor, chunk.entries.iter().flat_map(|entry| entry.iter()));
+        for event in entries.filter(|event: &&Event| event.revision > cursor) {
+            if events.len() >= EVENTS_PER_MESSAGE || bytes >= BYTES_PER_MESSAGE {
                 // The rest is for the next message.
                 self.registration.signal().notify(self.cursor);
                 return events;
             }
-            let told = events.len();
-            self.registration.filter().push(event, &mut events);
-            bytes += events.iter().skip(told).map(Message::encoded_len).sum::<usize>();
+            let len_before = events.len();
+            self.registration.filter().push_matching(event, &mut events);
+            bytes += events.iter().skip(len_before).map(Message::encoded_len).sum::<usize>();
             self.cursor = event.revision;
         }
         self.cursor = chunk.through;
-        if chunk.more {
+        if chunk.has_more {
             self.registration.signal().notify(self.cursor);
         }
         events
     }
 
-    fn fell_out(&self, gone: Gone) -> CallError {
-        let (revision, oldest) = (self.cursor, gone.oldest);
-        if gone.skipped {
-            CallError::RevisionGone { revision, oldest }
+    fn gap_error(&self, gap: EventGap) -> CallError {
+        let (revision, oldest) = (self.cursor, gap.oldest);
+        if gap.skipped {
+            CallError::RevisionCompacted { revision, oldest }
         } else {
             CallError::WatchTooSlow { revision, oldest }
         }

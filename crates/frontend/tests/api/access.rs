@@ -14,7 +14,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::server::{
-    Server, acquire, eventually, granted, open_session, release, renewal, request_id, session_id, soon, under, verdict,
+    Server, acquire, code_and_reason, eventually, expect_granted, open_session, release, renewal, request_id,
+    session_acquire, session_id, with_timeout,
 };
 
 /// Sends a token with each call.
@@ -28,175 +29,200 @@ impl Interceptor for Bearer {
     }
 }
 
-type Locks = LockServiceClient<InterceptedService<Channel, Bearer>>;
+type AuthenticatedClient = LockServiceClient<InterceptedService<Channel, Bearer>>;
 
-fn with_token(server: &Server, token: &str) -> Locks {
+fn client_with_token(server: &Server, token: &str) -> AuthenticatedClient {
     LockServiceClient::with_interceptor(server.channel(), Bearer(format!("Bearer {token}").parse().unwrap()))
 }
 
-fn in_billing(name: &str) -> v1::AcquireRequest {
+fn acquire_in_billing(name: &str) -> v1::AcquireRequest {
     v1::AcquireRequest { namespace: "billing".into(), ..acquire(name, None) }
 }
 
-fn get(namespace: &str, name: &str) -> v1::GetRequest {
+fn get_request(namespace: &str, name: &str) -> v1::GetRequest {
     v1::GetRequest { namespace: namespace.into(), name: name.into(), ..Default::default() }
 }
 
-fn refused(code: Code, reason: &str) -> (Code, String) {
+fn expected_error(code: Code, reason: &str) -> (Code, String) {
     (code, reason.into())
 }
 
 #[tokio::test]
-async fn a_token_opens_its_namespaces_and_nothing_else() {
+async fn token_grants_access_only_to_its_namespaces() {
     let server = Server::start().await;
-    server.grant("billing", "lht_billing", Role::Use, &["billing*"]).await;
-    server.grant("rival", "lht_rival", Role::Use, &["*"]).await;
-    server.grant("boss", "lht_boss", Role::Admin, &["bill*"]).await;
-    let denied = refused(Code::PermissionDenied, "ACCESS_DENIED");
-    let (mut billing, mut rival) = (with_token(&server, "lht_billing"), with_token(&server, "lht_rival"));
+    server.grant_access("billing", "lht_billing", Role::Use, &["billing*"]).await;
+    server.grant_access("rival", "lht_rival", Role::Use, &["*"]).await;
+    server.grant_access("boss", "lht_boss", Role::Admin, &["bill*"]).await;
+    let denied = expected_error(Code::PermissionDenied, "ACCESS_DENIED");
+    let (mut billing, mut rival) = (client_with_token(&server, "lht_billing"), client_with_token(&server, "lht_rival"));
 
-    let held = granted(billing.acquire(in_billing("a")).await.unwrap().into_inner());
+    let held = expect_granted(billing.acquire(acquire_in_billing("a")).await.unwrap().into_inner());
     let elsewhere = billing.acquire(acquire("a", None)).await.unwrap_err();
     assert!(elsewhere.message().contains("billing") && elsewhere.message().contains("default"), "{elsewhere:?}");
-    assert_eq!(verdict(Err::<(), _>(elsewhere)), denied);
-    assert_eq!(verdict(billing.get(get("default", "a")).await), denied);
+    assert_eq!(code_and_reason(Err::<(), _>(elsewhere)), denied);
+    assert_eq!(code_and_reason(billing.get(get_request("default", "a")).await), denied);
 
     let history = |namespace: &str| v1::HistoryRequest { namespace: namespace.into(), name: "a".into(), limit: 0 };
-    assert_eq!(verdict(billing.history(history("default")).await), denied);
+    assert_eq!(code_and_reason(billing.history(history("default")).await), denied);
     assert_eq!(billing.history(history("billing")).await.unwrap().into_inner().entries.len(), 1);
 
     // A fencing token is a public number, and no right to the lock.
-    let give_up = v1::ReleaseRequest { namespace: "billing".into(), ..release("a", held.grants[0].token) };
-    assert_eq!(verdict(rival.release(give_up.clone()).await), denied);
+    let release_request = v1::ReleaseRequest { namespace: "billing".into(), ..release("a", held.grants[0].token) };
+    assert_eq!(code_and_reason(rival.release(release_request.clone()).await), denied);
     let renew = renewal(vec![v1::RenewLease { lease: held.lease.clone(), ..Default::default() }]);
-    assert_eq!(verdict(rival.renew(renew.clone()).await), denied);
+    assert_eq!(code_and_reason(rival.renew(renew.clone()).await), denied);
     assert!(billing.renew(renew).await.unwrap().into_inner().leases[0].alive);
-    assert!(with_token(&server, "lht_boss").release(give_up).await.unwrap().into_inner().released);
+    assert!(client_with_token(&server, "lht_boss").release(release_request).await.unwrap().into_inner().released);
 
-    let unknown = refused(Code::Unauthenticated, "TOKEN_UNKNOWN");
-    assert_eq!(verdict(with_token(&server, "lht_other").acquire(in_billing("b")).await), unknown);
+    let unknown = expected_error(Code::Unauthenticated, "TOKEN_UNKNOWN");
+    assert_eq!(
+        code_and_reason(client_with_token(&server, "lht_other").acquire(acquire_in_billing("b")).await),
+        unknown
+    );
     // What a proxy on the way asks for is none of ours.
-    granted(with_token(&server, "eyJhbGciOiJub25lIn0.e30.").acquire(in_billing("b")).await.unwrap().into_inner());
+    expect_granted(
+        client_with_token(&server, "eyJhbGciOiJub25lIn0.e30.")
+            .acquire(acquire_in_billing("b"))
+            .await
+            .unwrap()
+            .into_inner(),
+    );
 }
 
 #[tokio::test]
-async fn contended_locks_are_listed_in_all_namespaces_that_a_token_may_read() {
+async fn contended_locks_are_listed_across_readable_namespaces() {
     let server = Server::start().await;
-    server.grant("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
     // The locks have the same name, so only the namespace tells them apart.
     for namespace in ["billing-us", "stock", "billing-eu", "billing-ap"] {
-        let mut worker = with_token(&server, "lht_worker");
+        let mut worker = client_with_token(&server, "lht_worker");
         let request = |wait_ms| v1::AcquireRequest { namespace: namespace.into(), ..acquire("a", wait_ms) };
-        granted(worker.acquire(request(None)).await.unwrap().into_inner());
+        expect_granted(worker.acquire(request(None)).await.unwrap().into_inner());
         let wait = request(Some(30_000));
         leasehold_consensus::runtime::spawn(async move { worker.acquire(wait).await });
         eventually("queued", || server.node.state().waiter_count(namespace, "a") == 1).await;
     }
     let all = v1::ListRequest { all_namespaces: true, longest_wait_first: true, page_size: 2, ..Default::default() };
-    let mut viewer = with_token(&server, "lht_viewer");
+    let mut viewer = client_with_token(&server, "lht_viewer");
     let first = viewer.list(all.clone()).await.unwrap().into_inner();
     let next = v1::ListRequest { page_token: first.next_page_token.clone(), ..all.clone() };
     let last = viewer.list(next).await.unwrap().into_inner();
     let listed: Vec<_> = first.locks.iter().chain(&last.locks).map(|lock| lock.namespace.as_str()).collect();
     assert_eq!((listed, &*last.next_page_token), (vec!["billing-us", "billing-eu", "billing-ap"], ""));
 
-    assert_eq!(verdict(server.locks().list(all.clone()).await), refused(Code::Unauthenticated, "TOKEN_NEEDED"));
+    assert_eq!(
+        code_and_reason(server.locks().list(all.clone()).await),
+        expected_error(Code::Unauthenticated, "TOKEN_NEEDED")
+    );
     let by_name = viewer.list(v1::ListRequest { longest_wait_first: false, ..all }).await;
-    assert_eq!(verdict(by_name), refused(Code::InvalidArgument, "INVALID_FIELD"));
+    assert_eq!(code_and_reason(by_name), expected_error(Code::InvalidArgument, "INVALID_FIELD"));
 }
 
 #[tokio::test]
-async fn who_held_before_tokens_were_required_keeps_and_releases_it() {
+async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     let server = Server::start().await;
-    server.grant("viewer", "lht_viewer", Role::Read, &["*"]).await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("viewer", "lht_viewer", Role::Read, &["*"]).await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     let (grant, lease) = server.hold("old").await;
     server.open_session(1).await;
-    let mut worker = with_token(&server, "lht_worker");
-    let held = granted(worker.acquire(acquire("new", None)).await.unwrap().into_inner());
+    let mut worker = client_with_token(&server, "lht_worker");
+    let held = expect_granted(worker.acquire(acquire("new", None)).await.unwrap().into_inner());
     server.change_access(ChangeAccess::Require { on: true }).await;
 
-    let needed = refused(Code::Unauthenticated, "TOKEN_NEEDED");
-    let mut unnamed = server.locks();
-    assert_eq!(verdict(unnamed.acquire(acquire("free", None)).await), needed);
-    assert_eq!(verdict(unnamed.acquire(acquire("new", None)).await), needed, "it is held, and that is told to nobody");
-    assert_eq!(verdict(unnamed.acquire(under(1, "free", v1::Mode::Exclusive, None)).await), needed);
-    assert_eq!(verdict(unnamed.get(get("", "old")).await), needed);
-    assert_eq!(verdict(unnamed.list_sessions(v1::ListSessionsRequest::default()).await), needed);
-    assert_eq!(verdict(unnamed.watch(v1::WatchRequest::default()).await), needed);
+    let needed = expected_error(Code::Unauthenticated, "TOKEN_NEEDED");
+    let mut anonymous = server.locks();
+    assert_eq!(code_and_reason(anonymous.acquire(acquire("free", None)).await), needed);
+    assert_eq!(
+        code_and_reason(anonymous.acquire(acquire("new", None)).await),
+        needed,
+        "it is held, and that is told to nobody"
+    );
+    assert_eq!(code_and_reason(anonymous.acquire(session_acquire(1, "free", v1::Mode::Exclusive, None)).await), needed);
+    assert_eq!(code_and_reason(anonymous.get(get_request("", "old")).await), needed);
+    assert_eq!(code_and_reason(anonymous.list_sessions(v1::ListSessionsRequest::default()).await), needed);
+    assert_eq!(code_and_reason(anonymous.watch(v1::WatchRequest::default()).await), needed);
     let renew = renewal(vec![v1::RenewLease { lease, ..Default::default() }]);
-    assert!(unnamed.renew(renew).await.unwrap().into_inner().leases[0].alive);
-    assert!(unnamed.release(release("old", grant.token)).await.unwrap().into_inner().released);
+    assert!(anonymous.renew(renew).await.unwrap().into_inner().leases[0].alive);
+    assert!(anonymous.release(release("old", grant.token)).await.unwrap().into_inner().released);
 
     // Others see who holds a lock, but not the id that it hangs on.
-    let mut viewer = with_token(&server, "lht_viewer");
-    let seen = async |mut locks: Locks| locks.get(get("", "new")).await.unwrap().into_inner().lock.unwrap();
-    let (own, foreign) = (seen(worker.clone()).await, seen(viewer.clone()).await);
+    let mut viewer = client_with_token(&server, "lht_viewer");
+    let read_lock = async |mut locks: AuthenticatedClient| {
+        locks.get(get_request("", "new")).await.unwrap().into_inner().lock.unwrap()
+    };
+    let (own, foreign) = (read_lock(worker.clone()).await, read_lock(viewer.clone()).await);
     assert_eq!((own.holders[0].lease.as_str(), foreign.holders[0].lease.as_str()), (held.lease.as_str(), ""));
     assert_eq!(own.holders[0].owner, foreign.holders[0].owner);
     let sessions = viewer.list_sessions(v1::ListSessionsRequest::default()).await.unwrap().into_inner().sessions;
     assert_eq!(sessions.iter().map(|session| session.session.as_str()).collect::<Vec<_>>(), [""]);
-    let tried = with_token(&server, "lht_viewer").acquire(acquire("new", None)).await;
-    assert_eq!(verdict(tried), refused(Code::PermissionDenied, "ACCESS_DENIED"), "it may only look");
-    server.grant("second", "lht_second", Role::Use, &["*"]).await;
-    match with_token(&server, "lht_second").acquire(acquire("new", None)).await.unwrap().into_inner().result {
+    let tried = client_with_token(&server, "lht_viewer").acquire(acquire("new", None)).await;
+    assert_eq!(code_and_reason(tried), expected_error(Code::PermissionDenied, "ACCESS_DENIED"), "it may only look");
+    server.grant_access("second", "lht_second", Role::Use, &["*"]).await;
+    match client_with_token(&server, "lht_second").acquire(acquire("new", None)).await.unwrap().into_inner().result {
         Some(Acquired::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
         other => panic!("it is held: {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn a_revoked_caller_waits_and_watches_no_longer() {
+async fn revocation_ends_waits_and_watches() {
     let server = Server::start().await;
-    server.grant("gone", "lht_gone", Role::Use, &["*"]).await;
-    let mut gone = with_token(&server, "lht_gone");
-    gone.open_session(open_session(1)).await.unwrap();
+    server.grant_access("gone", "lht_gone", Role::Use, &["*"]).await;
+    let mut revoked = client_with_token(&server, "lht_gone");
+    revoked.open_session(open_session(1)).await.unwrap();
     server.hold("a").await;
-    let mut watch = gone.watch(v1::WatchRequest::default()).await.unwrap().into_inner();
-    assert!(soon(watch.message()).await.unwrap().unwrap().from.is_some());
+    let mut watch = revoked.watch(v1::WatchRequest::default()).await.unwrap().into_inner();
+    assert!(with_timeout(watch.message()).await.unwrap().unwrap().from.is_some());
     let wait = v1::AcquireRequest { request_id: request_id(1), ..acquire("a", Some(30_000)) };
-    let waiting = tokio::spawn(async move { gone.acquire(wait).await.map(tonic::Response::into_inner) });
-    soon(async {
+    let waiting = tokio::spawn(async move { revoked.acquire(wait).await.map(tonic::Response::into_inner) });
+    with_timeout(async {
         while server.queue_length("a") == 0 {
             tokio::task::yield_now().await
         }
     })
     .await;
-    let queued = soon(watch.message()).await.unwrap().unwrap();
+    let queued = with_timeout(watch.message()).await.unwrap().unwrap();
     assert_eq!(queued.events[0].name, "a");
 
     server.change_access(ChangeAccess::Revoke { name: "gone".into() }).await;
-    let unknown = refused(Code::Unauthenticated, "TOKEN_UNKNOWN");
-    assert_eq!(verdict(soon(watch.message()).await), unknown);
-    assert_eq!(verdict(soon(waiting).await.unwrap()), unknown, "it is told at once, and nobody waits behind it");
+    let unknown = expected_error(Code::Unauthenticated, "TOKEN_UNKNOWN");
+    assert_eq!(code_and_reason(with_timeout(watch.message()).await), unknown);
+    assert_eq!(
+        code_and_reason(with_timeout(waiting).await.unwrap()),
+        unknown,
+        "it is told at once, and nobody waits behind it"
+    );
     assert_eq!(server.queue_length("a"), 0);
     let session = v1::GetSessionRequest { session: session_id(1), ..Default::default() };
-    assert_eq!(verdict(with_token(&server, "lht_gone").get_session(session).await), unknown);
+    assert_eq!(code_and_reason(client_with_token(&server, "lht_gone").get_session(session).await), unknown);
 }
 
 #[tokio::test]
-async fn a_stream_has_one_caller() {
+async fn stream_authorizes_each_operation_as_its_principal() {
     let server = Server::start().await;
-    server.grant("billing", "lht_billing", Role::Use, &["billing"]).await;
+    server.grant_access("billing", "lht_billing", Role::Use, &["billing"]).await;
     let operation = |id, request| v1::Operation {
         id,
         operation: Some(v1::operation::Operation::Acquire(request)),
         ..Default::default()
     };
-    let operations = vec![operation(1, in_billing("a")), operation(2, acquire("a", None))];
+    let operations = vec![operation(1, acquire_in_billing("a")), operation(2, acquire("a", None))];
     let (sender, requests) = tokio::sync::mpsc::channel(1);
     sender.send(v1::ConnectRequest { operations }).await.unwrap();
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let mut answers = with_token(&server, "lht_billing").connect(requests).await.unwrap().into_inner();
-    let mut told = std::collections::BTreeMap::new();
-    while told.len() < 2 {
-        let message = soon(answers.message()).await.unwrap().unwrap();
-        told.extend(message.answers.into_iter().map(|answer| (answer.id, answer.answer.unwrap())));
+    let mut responses = client_with_token(&server, "lht_billing").connect(requests).await.unwrap().into_inner();
+    let mut received = std::collections::BTreeMap::new();
+    while received.len() < 2 {
+        let message = with_timeout(responses.message()).await.unwrap().unwrap();
+        received.extend(message.answers.into_iter().map(|response| (response.id, response.answer.unwrap())));
     }
-    assert!(matches!(&told[&1], v1::answer::Answer::Acquire(_)), "{told:?}");
-    assert!(matches!(&told[&2], v1::answer::Answer::Error(error) if error.reason == "ACCESS_DENIED"), "{told:?}");
+    assert!(matches!(&received[&1], v1::answer::Answer::Acquire(_)), "{received:?}");
+    assert!(
+        matches!(&received[&2], v1::answer::Answer::Error(error) if error.reason == "ACCESS_DENIED"),
+        "{received:?}"
+    );
 }
 
 /// Takes a lock through Dapr's API over HTTP. Returns the status and the body.
@@ -206,20 +232,20 @@ async fn lock_over_http(server: &Server, resource: &str, header: &str) -> (Strin
     let request = format!("{head}{header}content-length: {}\r\n\r\n{body}", body.len());
     let mut stream = TcpStream::connect(server.http).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
-    let status = answer.split(' ').nth(1).unwrap().to_owned();
-    (status, answer.split("\r\n\r\n").nth(1).unwrap().to_owned())
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    let status = response.split(' ').nth(1).unwrap().to_owned();
+    (status, response.split("\r\n\r\n").nth(1).unwrap().to_owned())
 }
 
 #[tokio::test]
-async fn dapr_takes_tokens_in_its_own_header_and_as_bearer() {
-    let dapr = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
+async fn dapr_accepts_token_in_dapr_header_or_as_bearer() {
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { dapr, ..FrontendOptions::default() }).await;
-    server.grant("app", "lht_app", Role::Use, &["default"]).await;
-    server.grant("other", "lht_other", Role::Use, &["other"]).await;
+    server.grant_access("app", "lht_app", Role::Use, &["default"]).await;
+    server.grant_access("other", "lht_other", Role::Use, &["other"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
-    for (header, status, told) in [
+    for (header, status, expected) in [
         ("dapr-api-token: lht_app\r\n", "200", "true"),
         ("authorization: Bearer lht_app\r\n", "200", "false"),
         ("dapr-api-token: lht_other\r\n", "403", "default"),
@@ -227,6 +253,6 @@ async fn dapr_takes_tokens_in_its_own_header_and_as_bearer() {
         ("", "401", "token"),
     ] {
         let (code, body) = lock_over_http(&server, "r", header).await;
-        assert!(code == status && body.contains(told), "{header}: {code} {body}");
+        assert!(code == status && body.contains(expected), "{header}: {code} {body}");
     }
 }

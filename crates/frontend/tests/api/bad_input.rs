@@ -7,10 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
-use crate::server::{Server, acquire, bad_field, open_session, release, renewal, soon, verdict};
+use crate::server::{Server, acquire, code_and_reason, invalid_field, open_session, release, renewal, with_timeout};
 
 #[tokio::test]
-async fn bad_fields_are_named_and_nothing_changes() {
+async fn invalid_field_is_reported_and_nothing_is_logged() {
     let server = Server::start().await;
     let before = server.node.state().applied();
     type Change = fn(&mut v1::AcquireRequest);
@@ -50,16 +50,16 @@ async fn bad_fields_are_named_and_nothing_changes() {
     for (field, change) in cases {
         let mut message = acquire("a", None);
         change(&mut message);
-        assert_eq!(bad_field(server.locks().acquire(message).await), field);
+        assert_eq!(invalid_field(server.locks().acquire(message).await), field);
     }
     let leases = vec![v1::RenewLease { lease: "g".repeat(16), ttl_ms: 0, exact_for_token: 0 }];
-    assert_eq!(bad_field(server.locks().renew(renewal(leases)).await), "leases[0].lease");
-    assert_eq!(bad_field(server.locks().renew(v1::RenewRequest::default()).await), "leases");
+    assert_eq!(invalid_field(server.locks().renew(renewal(leases)).await), "leases[0].lease");
+    assert_eq!(invalid_field(server.locks().renew(v1::RenewRequest::default()).await), "leases");
     let close = v1::CloseLeaseRequest { lease: "0".into() };
-    assert_eq!(bad_field(server.locks().close_lease(close).await), "lease");
+    assert_eq!(invalid_field(server.locks().close_lease(close).await), "lease");
     let cancel = v1::CancelAcquireRequest::default();
-    assert_eq!(bad_field(server.locks().cancel_acquire(cancel).await), "request_id");
-    assert_eq!(bad_field(server.locks().get(v1::GetRequest::default()).await), "name");
+    assert_eq!(invalid_field(server.locks().cancel_acquire(cancel).await), "request_id");
+    assert_eq!(invalid_field(server.locks().get(v1::GetRequest::default()).await), "name");
     let open = |change: fn(&mut v1::OpenSessionRequest)| {
         let mut message = open_session(1);
         change(&mut message);
@@ -74,7 +74,7 @@ async fn bad_fields_are_named_and_nothing_changes() {
         ("metadata", open(|m| m.metadata = "x".repeat(1_025))),
         ("namespace", open(|m| m.namespace = "\n".into())),
     ] {
-        assert_eq!(bad_field(server.locks().open_session(message).await), field);
+        assert_eq!(invalid_field(server.locks().open_session(message).await), field);
     }
     let set = |name: &str, token, value: usize| v1::SetValueRequest {
         name: name.into(),
@@ -83,7 +83,7 @@ async fn bad_fields_are_named_and_nothing_changes() {
         ..Default::default()
     };
     for (field, message) in [("name", set("", 1, 0)), ("token", set("a", 0, 0)), ("value", set("a", 1, 4_097))] {
-        assert_eq!(bad_field(server.locks().set_value(message).await), field);
+        assert_eq!(invalid_field(server.locks().set_value(message).await), field);
     }
     let force = |name: &str, token, reason: &str| v1::ForceReleaseRequest {
         name: name.into(),
@@ -97,20 +97,20 @@ async fn bad_fields_are_named_and_nothing_changes() {
         ("reason", force("a", 1, "")),
         ("reason", force("a", 1, &"x".repeat(513))),
     ] {
-        assert_eq!(bad_field(server.locks().force_release(message).await), field);
+        assert_eq!(invalid_field(server.locks().force_release(message).await), field);
     }
     let check = |name: &str, token| v1::CheckTokenRequest { name: name.into(), token, ..Default::default() };
     for (field, message) in [("name", check("", 1)), ("token", check("a", 0))] {
-        assert_eq!(bad_field(server.locks().check_token(message).await), field);
+        assert_eq!(invalid_field(server.locks().check_token(message).await), field);
     }
     let both = v1::ReleaseRequest { locks: vec![v1::HeldLock { name: "a".into(), token: 1 }], ..release("a", 1) };
-    assert_eq!(bad_field(server.locks().release(both).await), "name");
+    assert_eq!(invalid_field(server.locks().release(both).await), "name");
     let exact = v1::RenewLease { lease: session.clone(), ttl_ms: 0, exact_for_token: 1 };
-    assert_eq!(bad_field(server.locks().renew(renewal(vec![exact])).await), "leases[0].ttl_ms");
+    assert_eq!(invalid_field(server.locks().renew(renewal(vec![exact])).await), "leases[0].ttl_ms");
     let get = v1::GetSessionRequest { session: session.to_uppercase() + "0", stale: true };
-    assert_eq!(bad_field(server.locks().get_session(get).await), "session");
+    assert_eq!(invalid_field(server.locks().get_session(get).await), "session");
     let list = v1::ListSessionsRequest { page_size: 1_001, ..Default::default() };
-    assert_eq!(bad_field(server.locks().list_sessions(list).await), "page_size");
+    assert_eq!(invalid_field(server.locks().list_sessions(list).await), "page_size");
     use v1::watch_request::Target;
     for (field, target) in [
         ("name", Target::Name(String::new())),
@@ -118,7 +118,7 @@ async fn bad_fields_are_named_and_nothing_changes() {
         ("session", Target::Session("0000000000000001".into())),
     ] {
         let message = v1::WatchRequest { target: Some(target), ..Default::default() };
-        assert_eq!(bad_field(server.locks().watch(message).await.map(drop)), field);
+        assert_eq!(invalid_field(server.locks().watch(message).await.map(drop)), field);
     }
     assert_eq!(server.node.state().applied(), before, "nothing reached the log");
 }
@@ -128,30 +128,30 @@ fn permits(permits: u32, limit: u32) -> v1::LockRequest {
 }
 
 #[tokio::test]
-async fn the_limit_stands_in_the_message() {
+async fn error_message_includes_limit() {
     let server = Server::start().await;
     let mut locks = server.locks();
-    let refused = [
+    let rejected = [
         (locks.acquire(v1::AcquireRequest { value: vec![0; 9_000], ..acquire("a", None) }).await.unwrap_err(), "4096"),
         (locks.acquire(v1::AcquireRequest { lock_delay_ms: 70_000, ..acquire("a", None) }).await.unwrap_err(), "60000"),
         (locks.acquire(v1::AcquireRequest { ttl_ms: 1, ..acquire("a", None) }).await.unwrap_err(), "100"),
     ];
-    for (status, limit) in refused {
+    for (status, limit) in rejected {
         assert!(status.message().contains(limit), "{status:?}");
     }
 }
 
 #[tokio::test]
-async fn a_token_never_given_is_refused() {
+async fn release_with_unissued_token_is_rejected() {
     let server = Server::start().await;
     assert_eq!(
-        verdict(server.locks().release(release("a", u64::MAX)).await),
+        code_and_reason(server.locks().release(release("a", u64::MAX)).await),
         (Code::FailedPrecondition, "WRONG_TOKEN".into())
     );
 }
 
 #[tokio::test]
-async fn a_request_beyond_the_size_limit_is_refused() {
+async fn oversized_request_is_rejected() {
     let server = Server::start().await;
     let mut message = acquire("a", None);
     message.metadata = "x".repeat(5 << 20);
@@ -161,17 +161,17 @@ async fn a_request_beyond_the_size_limit_is_refused() {
 }
 
 /// Sends bytes and reads until the other side ends the connection.
-async fn throw(at: SocketAddr, bytes: &[u8]) {
-    let mut stream = TcpStream::connect(at).await.unwrap();
+async fn send_and_drain(address: SocketAddr, bytes: &[u8]) {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     // The server may close the connection before it has read everything.
     let _closed = stream.write_all(bytes).await;
     let _half = stream.shutdown().await;
     let mut sink = Vec::new();
-    let _reset = soon(stream.read_to_end(&mut sink)).await;
+    let _reset = with_timeout(stream.read_to_end(&mut sink)).await;
 }
 
 #[tokio::test]
-async fn garbage_on_any_port_ends_the_connection_and_the_node_lives() {
+async fn garbage_on_any_port_closes_connection_and_node_survives() {
     let server = Server::start().await;
     let noise: Vec<u8> = (0..64 * 1024_u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
     let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
@@ -179,19 +179,19 @@ async fn garbage_on_any_port_ends_the_connection_and_the_node_lives() {
     let mut huge_header = b"GET / HTTP/1.1\r\nx: ".to_vec();
     huge_header.extend(std::iter::repeat_n(b'a', 1 << 20));
     for port in [server.client, server.peer, server.http] {
-        throw(port, b"").await;
-        throw(port, b"\0").await;
-        throw(port, &noise).await;
-        throw(port, b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-        throw(port, &frames).await;
-        throw(port, &huge_header).await;
+        send_and_drain(port, b"").await;
+        send_and_drain(port, b"\0").await;
+        send_and_drain(port, &noise).await;
+        send_and_drain(port, b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+        send_and_drain(port, &frames).await;
+        send_and_drain(port, &huge_header).await;
     }
     let (grant, _) = server.hold("a").await;
     server.release("a", grant.token).await;
 }
 
 #[tokio::test]
-async fn a_message_that_is_no_protobuf_is_refused() {
+async fn malformed_protobuf_is_rejected() {
     let server = Server::start().await;
     let mut grpc = tonic::client::Grpc::new(server.channel());
     grpc.ready().await.unwrap();

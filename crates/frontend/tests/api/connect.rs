@@ -11,82 +11,82 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, eventually, granted, release, renewal, request_id, soon};
-use crate::stream::Stream;
+use crate::server::{Server, acquire, eventually, expect_granted, release, renewal, request_id, with_timeout};
+use crate::stream::ConnectStream;
 
-fn get(name: &str) -> Asked {
+fn get_operation(name: &str) -> Asked {
     Asked::Get(v1::GetRequest { name: name.into(), ..Default::default() })
 }
 
 #[tokio::test]
-async fn many_operations_of_one_message_are_all_answered() {
+async fn every_operation_in_batch_gets_response() {
     let server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let operations = (1..=500).map(|i| (i, Asked::Acquire(acquire(&format!("lock-{i}"), None)))).collect();
-    stream.ask(operations).await;
+    stream.send(operations).await;
     for i in 1..=500 {
-        let Body::Acquire(response) = stream.answer(i).await else { panic!("not an acquire") };
-        assert_eq!(granted(response).grants[0].name, format!("lock-{i}"));
+        let Body::Acquire(response) = stream.response(i).await else { panic!("not an acquire") };
+        assert_eq!(expect_granted(response).grants[0].name, format!("lock-{i}"));
     }
 }
 
 #[tokio::test]
-async fn a_stream_renews_releases_lists_and_closes() {
+async fn stream_supports_renew_list_get_release_and_close() {
     let server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let (grant, lease) = server.hold("a").await;
     let leases = vec![v1::RenewLease { lease: lease.clone(), ttl_ms: 0, exact_for_token: 0 }];
-    stream.ask(vec![(1, Asked::Renew(renewal(leases)))]).await;
-    assert!(matches!(stream.answer(1).await, Body::Renew(renewed) if renewed.leases[0].alive));
-    stream.ask(vec![(2, Asked::List(v1::ListRequest::default())), (3, get("a"))]).await;
-    assert!(matches!(stream.answer(2).await, Body::List(list) if list.locks.len() == 1));
-    assert!(matches!(stream.answer(3).await, Body::Get(got) if got.lock.as_ref().unwrap().holders.len() == 1));
+    stream.send(vec![(1, Asked::Renew(renewal(leases)))]).await;
+    assert!(matches!(stream.response(1).await, Body::Renew(renewed) if renewed.leases[0].alive));
+    stream.send(vec![(2, Asked::List(v1::ListRequest::default())), (3, get_operation("a"))]).await;
+    assert!(matches!(stream.response(2).await, Body::List(list) if list.locks.len() == 1));
+    assert!(matches!(stream.response(3).await, Body::Get(got) if got.lock.as_ref().unwrap().holders.len() == 1));
     let request = release("a", grant.token);
-    stream.ask(vec![(4, Asked::Release(request))]).await;
-    assert!(matches!(stream.answer(4).await, Body::Release(released) if released.released));
-    stream.ask(vec![(5, Asked::CloseLease(v1::CloseLeaseRequest { lease }))]).await;
-    assert!(matches!(stream.answer(5).await, Body::CloseLease(closed) if !closed.closed));
+    stream.send(vec![(4, Asked::Release(request))]).await;
+    assert!(matches!(stream.response(4).await, Body::Release(released) if released.released));
+    stream.send(vec![(5, Asked::CloseLease(v1::CloseLeaseRequest { lease }))]).await;
+    assert!(matches!(stream.response(5).await, Body::CloseLease(closed) if !closed.closed));
 }
 
 #[tokio::test]
-async fn a_bad_operation_fails_alone() {
+async fn invalid_operation_does_not_affect_others() {
     let server = Server::start().await;
     server.hold("held").await;
-    let mut stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(acquire("held", Some(30_000))))]).await;
+    let mut stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(acquire("held", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("held") == 1).await;
 
-    stream.ask(vec![(2, Asked::Acquire(acquire("", None))), (3, get("x"))]).await;
+    stream.send(vec![(2, Asked::Acquire(acquire("", None))), (3, get_operation("x"))]).await;
     let error = stream.error(2).await;
     assert_eq!((error.code, error.field.as_str()), (Code::InvalidArgument.into(), "locks[0].name"));
-    assert!(matches!(stream.answer(3).await, Body::Get(_)));
+    assert!(matches!(stream.response(3).await, Body::Get(_)));
 
-    stream.ask(vec![(1, get("x"))]).await;
+    stream.send(vec![(1, get_operation("x"))]).await;
     assert_eq!(stream.error(1).await.reason, "DUPLICATE_OPERATION");
-    let nothing = v1::Operation { id: 9, timeout_ms: 0, operation: None };
-    stream.requests.send(v1::ConnectRequest { operations: vec![nothing] }).await.unwrap();
+    let empty = v1::Operation { id: 9, timeout_ms: 0, operation: None };
+    stream.requests.send(v1::ConnectRequest { operations: vec![empty] }).await.unwrap();
     assert_eq!(stream.error(9).await.field, "operation");
 }
 
 #[tokio::test]
-async fn waits_do_not_hold_up_what_comes_after_them() {
+async fn waits_do_not_block_later_operations() {
     let options = FrontendOptions { stream_operations_max: 2, stream_waits_max: 8, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
     let (grant, _) = server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let waiting = v1::AcquireRequest { request_id: request_id(1), attempt: 1, ..acquire("a", Some(30_000)) };
     let others = (2..=9).map(|i| (i, Asked::Acquire(acquire("a", Some(30_000)))));
-    stream.ask(std::iter::once((1, Asked::Acquire(waiting.clone()))).chain(others).collect()).await;
-    let refused = stream.error(9).await;
-    assert_eq!((refused.code, refused.field.as_str()), (Code::ResourceExhausted.into(), "stream_waits_max"));
+    stream.send(std::iter::once((1, Asked::Acquire(waiting.clone()))).chain(others).collect()).await;
+    let rejected = stream.error(9).await;
+    assert_eq!((rejected.code, rejected.field.as_str()), (Code::ResourceExhausted.into(), "stream_waits_max"));
     eventually("queued", || server.queue_length("a") == 8).await;
     // A request that waits may be sent again.
     let again = v1::AcquireRequest { attempt: 2, ..waiting };
-    stream.ask(vec![(10, Asked::Acquire(again))]).await;
+    stream.send(vec![(10, Asked::Acquire(again))]).await;
     assert_eq!(stream.error(1).await.reason, "SUPERSEDED");
     let request = release("a", grant.token);
-    stream.ask(vec![(20, Asked::Release(request))]).await;
-    assert!(matches!(stream.answer(20).await, Body::Release(released) if released.released));
+    stream.send(vec![(20, Asked::Release(request))]).await;
+    assert!(matches!(stream.response(20).await, Body::Release(released) if released.released));
     eventually("one granted", || server.queue_length("a") == 7).await;
 }
 
@@ -98,53 +98,53 @@ async fn count_calls(server: &Server, labels: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn answers_that_nobody_reads_are_bounded() {
+async fn unread_responses_are_bounded() {
     let options = FrontendOptions { stream_unread_bytes_max: 1 << 20, ..FrontendOptions::default() };
-    leave_unread(options, "stream_unread_bytes_max").await;
+    assert_unread_limit_enforced(options, "stream_unread_bytes_max").await;
     // Each stream may leave much unread, and a node has thousands of streams.
     let options = FrontendOptions { unread_bytes_max: 1 << 20, ..FrontendOptions::default() };
-    leave_unread(options, "unread_bytes_max").await;
+    assert_unread_limit_enforced(options, "unread_bytes_max").await;
 }
 
-async fn leave_unread(options: FrontendOptions, limit: &str) {
+async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     const READS: u64 = 400;
     let server = Server::start_with(options).await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let locks: Vec<_> = (1..=100).map(|i| Asked::Acquire(acquire(&format!("{i}{}", "n".repeat(400)), None))).collect();
-    stream.ask((1..).zip(locks).collect()).await;
+    stream.send((1..).zip(locks).collect()).await;
     for i in 1..=100 {
-        assert!(matches!(stream.answer(i).await, Body::Acquire(_)));
+        assert!(matches!(stream.response(i).await, Body::Acquire(_)));
     }
     let lists = r#"{door="connect",call="list","#;
     let before = count_calls(&server, lists).await;
     // Some 50 KB each, of which the connection takes a few MB.
-    stream.ask((1..=READS).map(|i| (i, Asked::List(v1::ListRequest::default()))).collect()).await;
+    stream.send((1..=READS).map(|i| (i, Asked::List(v1::ListRequest::default()))).collect()).await;
     let all_done = async {
         // The memory is that of the process, and other tests add a little.
         while count_calls(&server, lists).await < before + READS {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    soon(all_done).await;
-    let mut reader = Stream::open(&server).await;
-    reader.ask(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
-    assert!(matches!(reader.answer(1).await, Body::List(_)), "who reads does not pay for who does not");
-    let (mut read, mut refused) = (0, 0);
+    with_timeout(all_done).await;
+    let mut reader = ConnectStream::open(&server).await;
+    reader.send(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
+    assert!(matches!(reader.response(1).await, Body::List(_)), "who reads does not pay for who does not");
+    let (mut read, mut rejected) = (0, 0);
     for i in 1..=READS {
-        match stream.answer(i).await {
+        match stream.response(i).await {
             Body::List(list) => read += usize::from(!list.locks.is_empty()),
-            Body::Error(error) => refused += usize::from(error.field == limit),
+            Body::Error(error) => rejected += usize::from(error.field == limit),
             other => panic!("{other:?}"),
         }
     }
-    assert!(read > 20 && refused > 0 && read + refused == 400, "{read} read, {refused} refused");
-    stream.ask(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
-    assert!(matches!(stream.answer(1).await, Body::List(_)), "once they are read there is room");
+    assert!(read > 20 && rejected > 0 && read + rejected == 400, "{read} read, {rejected} refused");
+    stream.send(vec![(1, Asked::List(v1::ListRequest::default()))]).await;
+    assert!(matches!(stream.response(1).await, Body::List(_)), "once they are read there is room");
 }
 
 /// Applications share connections, and the renewals of the others must get through.
 #[tokio::test]
-async fn streams_that_are_not_read_hold_up_no_other_one_on_their_connection() {
+async fn unread_streams_do_not_block_shared_connection() {
     let server = Server::start_with(FrontendOptions { stream_operations_max: 8, ..FrontendOptions::default() }).await;
     let mut locks = server.locks();
     for i in 1..=100 {
@@ -160,31 +160,31 @@ async fn streams_that_are_not_read_hold_up_no_other_one_on_their_connection() {
         let mut message = v1::ConnectRequest { operations: (1..=1_000).map(list).collect() };
         while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), requests.send(message)).await {
             sent.unwrap();
-            let operation = Some(get(&"n".repeat(100_000)));
+            let operation = Some(get_operation(&"n".repeat(100_000)));
             message = v1::ConnectRequest { operations: vec![v1::Operation { id: 0, timeout_ms: 0, operation }] };
         }
     }
-    let answer = soon(locks.get(v1::GetRequest { name: "n".repeat(500), ..Default::default() })).await;
-    assert!(answer.is_ok(), "{answer:?}");
+    let response = with_timeout(locks.get(v1::GetRequest { name: "n".repeat(500), ..Default::default() })).await;
+    assert!(response.is_ok(), "{response:?}");
 }
 
 #[tokio::test]
-async fn a_message_of_very_many_operations_is_refused() {
+async fn message_with_too_many_operations_is_rejected() {
     let server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let operations = vec![v1::Operation::default(); 16_385];
     stream.requests.send(v1::ConnectRequest { operations }).await.unwrap();
-    let refused = soon(stream.answers.message()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("operations: 16385 in one message"), "{refused:?}");
+    let rejected = with_timeout(stream.responses.message()).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::InvalidArgument);
+    assert!(rejected.message().contains("operations: 16385 in one message"), "{rejected:?}");
 }
 
 #[tokio::test]
-async fn a_broken_stream_gives_up_its_waits() {
+async fn dropped_stream_cancels_its_waits() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    let stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     drop(stream);
     eventually("left the queue", || server.queue_length("a") == 0).await;
@@ -193,44 +193,44 @@ async fn a_broken_stream_gives_up_its_waits() {
 }
 
 #[tokio::test]
-async fn a_client_that_has_asked_its_last_is_still_answered() {
+async fn half_closed_stream_still_receives_responses() {
     let server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(acquire("a", None)))]).await;
+    let mut stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(acquire("a", None)))]).await;
     let (closed, _) = mpsc::channel(1);
     stream.requests = closed;
-    assert!(matches!(stream.answer(1).await, Body::Acquire(_)));
-    assert!(soon(stream.answers.message()).await.unwrap().is_none(), "then the stream ends");
+    assert!(matches!(stream.response(1).await, Body::Acquire(_)));
+    assert!(with_timeout(stream.responses.message()).await.unwrap().is_none(), "then the stream ends");
 }
 
 #[tokio::test]
-async fn a_stopping_node_ends_its_streams() {
+async fn shutdown_closes_streams() {
     let mut server = Server::start().await;
     server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    let mut stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     server.stop.cancel();
     assert_eq!(stream.error(1).await.reason, "STOPPING");
-    assert!(soon(stream.answers.message()).await.unwrap().is_none(), "then the stream ends");
+    assert!(with_timeout(stream.responses.message()).await.unwrap().is_none(), "then the stream ends");
     server.stop_frontend().await;
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_long_is_refused_and_the_stream_goes_on() {
+async fn oversized_message_is_rejected_and_stream_stays_open() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
+    let mut stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     let long = v1::AcquireRequest { value: vec![0; 2 << 20], ..acquire("b", None) };
-    stream.ask(vec![(2, Asked::Acquire(long)), (3, get("a"))]).await;
+    stream.send(vec![(2, Asked::Acquire(long)), (3, get_operation("a"))]).await;
     for id in [2, 3] {
         let error = stream.error(id).await;
         assert!(error.code == i32::from(Code::InvalidArgument) && error.message.contains("1048576"), "{error:?}");
     }
-    stream.ask(vec![(4, Asked::Release(release("a", grant.token)))]).await;
-    assert!(matches!(stream.answer(4).await, Body::Release(released) if released.released));
-    let Body::Acquire(response) = stream.answer(1).await else { panic!("not an acquire") };
-    assert_eq!(granted(response).grants[0].name, "a");
+    stream.send(vec![(4, Asked::Release(release("a", grant.token)))]).await;
+    assert!(matches!(stream.response(4).await, Body::Release(released) if released.released));
+    let Body::Acquire(response) = stream.response(1).await else { panic!("not an acquire") };
+    assert_eq!(expect_granted(response).grants[0].name, "a");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_platform::net::{Dialer, Plaintext, Security};
-use leasehold_platform::tls::{ClientTls, ClusterSecret, NodeTls, authorities_pem};
+use leasehold_platform::tls::{ClientTls, ClusterSecret, NodeTls, ca_certificates_pem};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,13 +18,13 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::Endpoint;
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, granted, soon};
+use crate::server::{Server, acquire, expect_granted, with_timeout};
 
 /// A node that takes only TLS, and what a client needs for it.
 async fn start() -> (Server, [ClusterSecret; 1]) {
     let secrets = [ClusterSecret::generate().unwrap()];
     let tls = NodeTls::of_secrets(&secrets, Vec::new()).unwrap();
-    let dapr = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let security = Some(Security::new(tls, Plaintext::Refused));
     (Server::start_with(FrontendOptions { security, dapr, ..FrontendOptions::default() }).await, secrets)
 }
@@ -35,38 +35,38 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Connects as a program does that has only the certificate of the cluster.
-async fn connect(secrets: &[ClusterSecret], at: SocketAddr) -> TlsStream<TcpStream> {
+async fn connect(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
-    let authority = authorities_pem(secrets).unwrap();
+    let authority = ca_certificates_pem(secrets).unwrap();
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
-    let tcp = TcpStream::connect(at).await.unwrap();
-    soon(TlsConnector::from(Arc::new(config)).connect(ServerName::from(at.ip()), tcp)).await.unwrap()
+    let tcp = TcpStream::connect(address).await.unwrap();
+    with_timeout(TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), tcp)).await.unwrap()
 }
 
-async fn lock(server: &Server, secrets: &[ClusterSecret], name: &str) {
+async fn acquire_over_tls(server: &Server, secrets: &[ClusterSecret], name: &str) {
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(secrets).unwrap());
     let endpoint = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
-    let mut client = LockServiceClient::new(soon(dialer.connect(&endpoint)).await.unwrap());
-    granted(soon(client.acquire(acquire(name, None))).await.unwrap().into_inner());
+    let mut client = LockServiceClient::new(with_timeout(dialer.connect(&endpoint)).await.unwrap());
+    expect_granted(with_timeout(client.acquire(acquire(name, None))).await.unwrap().into_inner());
 }
 
 #[tokio::test]
-async fn each_door_takes_tls_and_refuses_the_rest_in_its_own_words() {
+async fn every_api_accepts_tls_and_rejects_plaintext() {
     let (server, secrets) = start().await;
-    lock(&server, &secrets, "over-grpc").await;
+    acquire_over_tls(&server, &secrets, "over-grpc").await;
 
     let mut redis = connect(&secrets, server.redis).await;
     redis.write_all(b"SET over-redis me NX PX 60000\r\n").await.unwrap();
-    let mut answer = [0; 5];
-    soon(redis.read_exact(&mut answer)).await.unwrap();
-    assert_eq!(&answer, b"+OK\r\n");
+    let mut response = [0; 5];
+    with_timeout(redis.read_exact(&mut response)).await.unwrap();
+    assert_eq!(&response, b"+OK\r\n");
     // What a client asks before it ends its sending side is answered.
     redis.write_all(b"SET last me NX PX 60000\r\nGET over-redis\r\n").await.unwrap();
     redis.shutdown().await.unwrap();
     let mut rest = String::new();
-    soon(redis.read_to_string(&mut rest)).await.unwrap();
+    with_timeout(redis.read_to_string(&mut rest)).await.unwrap();
     assert_eq!(rest, "+OK\r\n$2\r\nme\r\n");
 
     let body = r#"{"resourceId":"over-http","lockOwner":"me","expiryInSeconds":60}"#;
@@ -74,23 +74,23 @@ async fn each_door_takes_tls_and_refuses_the_rest_in_its_own_words() {
     let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
     let mut http = connect(&secrets, server.http).await;
     http.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon(http.read_to_string(&mut answer)).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(r#"{"success":true}"#), "{answer}");
+    let mut response = String::new();
+    with_timeout(http.read_to_string(&mut response)).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(r#"{"success":true}"#), "{response}");
 
-    let say = async |at: SocketAddr, text: &str| {
-        let mut stream = TcpStream::connect(at).await.unwrap();
+    let send_plaintext = async |address: SocketAddr, text: &str| {
+        let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(text.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        soon(stream.read_to_end(&mut answer)).await.unwrap();
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        with_timeout(stream.read_to_end(&mut response)).await.unwrap();
+        String::from_utf8_lossy(&response).into_owned()
     };
-    let refused = say(server.http, &request).await;
-    assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("use https://"), "{refused}");
-    let refused = say(server.redis, "PING\r\n").await;
-    assert!(refused.starts_with("-ERR") && refused.contains("rediss://"), "{refused}");
-    let refused = server.locks().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
-    assert!(leasehold_platform::net::says_only_tls(&refused), "{refused:?}");
+    let rejected = send_plaintext(server.http, &request).await;
+    assert!(rejected.starts_with("HTTP/1.1 403") && rejected.contains("use https://"), "{rejected}");
+    let rejected = send_plaintext(server.redis, "PING\r\n").await;
+    assert!(rejected.starts_with("-ERR") && rejected.contains("rediss://"), "{rejected}");
+    let rejected = server.locks().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
+    assert!(leasehold_platform::net::is_tls_required(&rejected), "{rejected:?}");
 
     // Probes and scrapers have no certificates.
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
@@ -105,22 +105,22 @@ async fn each_door_takes_tls_and_refuses_the_rest_in_its_own_words() {
 }
 
 #[tokio::test]
-async fn handshakes_that_never_end_hold_up_nobody() {
+async fn stalled_handshakes_do_not_block_other_clients() {
     let (server, secrets) = start().await;
     let mut open = Vec::new();
-    for at in [server.client, server.http, server.redis] {
+    for address in [server.client, server.http, server.redis] {
         for _ in 0..200 {
-            let mut stream = TcpStream::connect(at).await.unwrap();
+            let mut stream = TcpStream::connect(address).await.unwrap();
             // The beginning of a message that says how long it is.
             stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).await.unwrap();
             open.push(stream);
         }
     }
-    lock(&server, &secrets, "beside").await;
+    acquire_over_tls(&server, &secrets, "beside").await;
     let mut redis = connect(&secrets, server.redis).await;
     redis.write_all(b"PING\r\n").await.unwrap();
-    let mut answer = [0; 7];
-    soon(redis.read_exact(&mut answer)).await.unwrap();
-    assert_eq!(&answer, b"+PONG\r\n");
+    let mut response = [0; 7];
+    with_timeout(redis.read_exact(&mut response)).await.unwrap();
+    assert_eq!(&response, b"+PONG\r\n");
     drop(open);
 }

@@ -8,11 +8,11 @@ use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::hold_service_client::HoldServiceClient;
 
 use crate::server::{Server, acquire, renewal};
-use crate::three_nodes::ThreeNodes;
+use crate::three_nodes::ThreeNodeCluster;
 
 const ROUNDS: u64 = 3;
 
-async fn locks(follower: &Server) {
+async fn run_lock_calls(follower: &Server) {
     for _ in 0..ROUNDS {
         let (grant, lease) = follower.hold("lock").await;
         let exact = v1::RenewLease { lease, ttl_ms: 30_000, exact_for_token: grant.token };
@@ -24,7 +24,7 @@ async fn locks(follower: &Server) {
     }
 }
 
-async fn holds(follower: &Server) {
+async fn run_hold_calls(follower: &Server) {
     let mut client = HoldServiceClient::new(follower.channel());
     for round in 1..=ROUNDS {
         let (id, locks) = (format!("{round:032x}"), acquire("hold", None).locks);
@@ -35,7 +35,7 @@ async fn holds(follower: &Server) {
     }
 }
 
-async fn dapr(follower: &Server) {
+async fn run_dapr_calls(follower: &Server) {
     let mut client = DaprClient::new(follower.channel());
     let unlock = UnlockRequest { store_name: "store".into(), resource_id: "dapr".into(), lock_owner: "me".into() };
     for _ in 0..ROUNDS {
@@ -49,10 +49,10 @@ async fn dapr(follower: &Server) {
 
 #[tokio::test]
 async fn call_after_own_write_needs_no_read_barrier() {
-    let stores = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
-    let nodes = ThreeNodes::start(FrontendOptions { dapr: stores, ..FrontendOptions::default() }).await;
+    let stores = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
+    let nodes = ThreeNodeCluster::start(FrontendOptions { dapr: stores, ..FrontendOptions::default() }).await;
     let follower = &nodes.follower.server;
-    nodes.assert_no_read_barriers("locks", Box::pin(locks(follower))).await;
-    nodes.assert_no_read_barriers("holds", Box::pin(holds(follower))).await;
-    nodes.assert_no_read_barriers("Dapr", Box::pin(dapr(follower))).await;
+    nodes.assert_no_read_barriers("locks", Box::pin(run_lock_calls(follower))).await;
+    nodes.assert_no_read_barriers("holds", Box::pin(run_hold_calls(follower))).await;
+    nodes.assert_no_read_barriers("Dapr", Box::pin(run_dapr_calls(follower))).await;
 }

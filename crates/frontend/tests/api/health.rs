@@ -12,38 +12,38 @@ use tonic_health::pb::health_check_response::ServingStatus as PbStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::server::{Server, eventually, soon};
+use crate::server::{Server, eventually, with_timeout};
 
-pub(crate) async fn http_get(at: SocketAddr, path: &str) -> String {
-    send(at, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
+pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
+    send(address, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
 }
 
-async fn send(at: SocketAddr, request: &str) -> String {
-    let mut stream = TcpStream::connect(at).await.unwrap();
+async fn send(address: SocketAddr, request: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
-    answer
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    response
 }
 
-fn of(service: &str) -> HealthCheckRequest {
+fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.into() }
 }
 
-fn is(answer: &HealthCheckResponse, status: ServingStatus) -> bool {
-    answer.status == i32::try_from(status as u32).unwrap()
+fn has_status(response: &HealthCheckResponse, status: ServingStatus) -> bool {
+    response.status == i32::try_from(status as u32).unwrap()
 }
 
 #[tokio::test]
-async fn a_ready_node_says_so_everywhere() {
+async fn ready_node_reports_healthy_over_grpc_and_http() {
     let server = Server::start().await;
     let mut health = HealthClient::new(server.channel());
     for service in ["", "leasehold.v1.LockService", "leasehold.v1.ClusterService", "dapr.proto.runtime.v1.Dapr"] {
-        let mut watch = health.watch(of(service)).await.unwrap().into_inner();
-        while !is(&soon(watch.message()).await.unwrap().unwrap(), ServingStatus::Serving) {}
+        let mut watch = health.watch(health_request(service)).await.unwrap().into_inner();
+        while !has_status(&with_timeout(watch.message()).await.unwrap().unwrap(), ServingStatus::Serving) {}
     }
-    assert_eq!(health.check(of("nonsense")).await.unwrap_err().code(), Code::NotFound);
-    let mut unknown = health.watch(of("nonsense")).await.unwrap().into_inner();
+    assert_eq!(health.check(health_request("nonsense")).await.unwrap_err().code(), Code::NotFound);
+    let mut unknown = health.watch(health_request("nonsense")).await.unwrap().into_inner();
     assert_eq!(unknown.message().await.unwrap().unwrap().status, i32::from(PbStatus::ServiceUnknown));
     assert!(http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200"));
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
@@ -53,10 +53,11 @@ async fn a_ready_node_says_so_everywhere() {
 }
 
 #[tokio::test]
-async fn a_node_without_leader_lives_but_is_not_ready() {
+async fn leaderless_node_is_live_but_not_ready() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
-    let answer = soon(HealthClient::new(server.channel()).check(of(""))).await.unwrap().into_inner();
-    assert!(is(&answer, ServingStatus::NotServing));
+    let response =
+        with_timeout(HealthClient::new(server.channel()).check(health_request(""))).await.unwrap().into_inner();
+    assert!(has_status(&response, ServingStatus::NotServing));
     assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
     let readyz = http_get(server.http, "/readyz").await;
     assert!(readyz.starts_with("HTTP/1.1 503") && readyz.contains("not ready"), "{readyz}");
@@ -64,7 +65,7 @@ async fn a_node_without_leader_lives_but_is_not_ready() {
 
 /// HAProxy's default check is `OPTIONS` over HTTP/1.0, without a host header.
 #[tokio::test]
-async fn health_endpoints_accept_the_default_methods_of_load_balancers() {
+async fn health_endpoints_accept_get_head_and_options() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     for method in ["GET", "HEAD", "OPTIONS"] {
         for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/v1.0/healthz", "500")] {
@@ -75,7 +76,7 @@ async fn health_endpoints_accept_the_default_methods_of_load_balancers() {
 }
 
 #[tokio::test]
-async fn an_idle_cluster_of_one_stays_ready() {
+async fn idle_single_node_cluster_stays_ready() {
     let server = Server::start().await;
     let mut leader = server.node.leader();
     // Longer than a leader with followers may be without an answer of theirs.
@@ -85,7 +86,7 @@ async fn an_idle_cluster_of_one_stays_ready() {
 }
 
 #[tokio::test]
-async fn reflection_lists_the_services_in_both_versions() {
+async fn reflection_v1_and_v1alpha_list_services() {
     let server = Server::start().await;
     let expected = [
         "dapr.proto.runtime.v1.Dapr",
@@ -102,7 +103,7 @@ async fn reflection_lists_the_services_in_both_versions() {
             };
             let mut client = pb::server_reflection_client::ServerReflectionClient::new(server.channel());
             let mut answers = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap().into_inner();
-            let answer = soon(answers.message()).await.unwrap().unwrap().message_response;
+            let answer = with_timeout(answers.message()).await.unwrap().unwrap().message_response;
             let Some(pb::server_reflection_response::MessageResponse::ListServicesResponse(list)) = answer else {
                 panic!("no list: {answer:?}");
             };
@@ -115,10 +116,10 @@ async fn reflection_lists_the_services_in_both_versions() {
 }
 
 #[tokio::test]
-async fn an_open_health_watch_does_not_hold_up_the_stop() {
+async fn open_health_watch_does_not_block_shutdown() {
     let mut server = Server::start().await;
     let mut health = HealthClient::new(server.channel());
-    let _open = health.watch(of("")).await.unwrap();
+    let _open = health.watch(health_request("")).await.unwrap();
     server.stop_frontend().await;
     eventually("port closed", || std::net::TcpStream::connect(server.client).is_err()).await;
 }

@@ -3,7 +3,7 @@
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1::{self, LossReason, Mode};
 
-use crate::server::{Server, acquire, bad_field, granted, under, wait_for};
+use crate::server::{Server, acquire, expect_granted, invalid_field, session_acquire, spawn_waiter};
 
 fn request(limit: u32) -> v1::HistoryRequest {
     v1::HistoryRequest { name: "job".into(), limit, ..Default::default() }
@@ -13,7 +13,7 @@ async fn history(server: &Server, limit: u32) -> v1::HistoryResponse {
     server.locks().history(request(limit)).await.unwrap().into_inner()
 }
 
-fn by(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
+fn acquire_as(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest { owner: owner.into(), ..acquire("job", wait_ms) }
 }
 
@@ -21,26 +21,26 @@ fn by(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
 async fn holders_and_failed_waits_are_listed_newest_first() {
     let server = Server::start().await;
     server.hold("another lock").await;
-    server.take(v1::AcquireRequest { namespace: "another".into(), ..by("eve", None) }).await;
-    let alice = server.take(by("alice", None)).await.token;
-    server.locks().acquire(by("impatient", Some(1))).await.unwrap();
-    let waiting = wait_for(&server, by("bob", Some(30_000))).await;
+    server.acquire_now(v1::AcquireRequest { namespace: "another".into(), ..acquire_as("eve", None) }).await;
+    let alice = server.acquire_now(acquire_as("alice", None)).await.token;
+    server.locks().acquire(acquire_as("impatient", Some(1))).await.unwrap();
+    let waiting = spawn_waiter(&server, acquire_as("bob", Some(30_000))).await;
     let force =
         v1::ForceReleaseRequest { name: "job".into(), token: alice, reason: "stuck".into(), ..Default::default() };
     server.locks().force_release(force).await.unwrap();
-    let bob = granted(waiting.await.unwrap().unwrap()).grants[0].token;
+    let bob = expect_granted(waiting.await.unwrap().unwrap()).grants[0].token;
     server.release("job", bob).await;
-    let carol = server.take(by("carol", None)).await.token;
+    let carol = server.acquire_now(acquire_as("carol", None)).await.token;
 
     let all = history(&server, 0).await;
-    let seen: Vec<_> = all.entries.iter().map(|it| (&*it.owner, it.token, it.reason(), &*it.note)).collect();
+    let actual: Vec<_> = all.entries.iter().map(|it| (&*it.owner, it.token, it.reason(), &*it.note)).collect();
     let expected = [
         ("carol", carol, LossReason::Unspecified, ""),
         ("bob", bob, LossReason::Released, ""),
         ("alice", alice, LossReason::Forced, "stuck"),
         ("impatient", 0, LossReason::Expired, ""),
     ];
-    assert_eq!((seen.as_slice(), all.truncated), (&expected[..], false));
+    assert_eq!((actual.as_slice(), all.truncated), (&expected[..], false));
     let [carol, bob, alice, impatient] = all.entries.as_slice() else { unreachable!() };
     assert_eq!((carol.ended_unix_ms, carol.waited_ms, impatient.acquired_unix_ms), (None, Some(0), None));
     assert!(impatient.waited_ms > Some(0) && alice.held_ms >= impatient.waited_ms, "{all:?}");
@@ -50,25 +50,25 @@ async fn holders_and_failed_waits_are_listed_newest_first() {
     let newest = history(&server, 3).await;
     assert_eq!((newest.entries.len(), &*newest.entries[2].owner, newest.truncated), (3, "alice", true));
     assert!(!history(&server, 4).await.truncated);
-    assert_eq!(bad_field(server.locks().history(request(1_001)).await), "limit");
+    assert_eq!(invalid_field(server.locks().history(request(1_001)).await), "limit");
 }
 
 #[tokio::test]
-async fn a_conversion_ends_one_grant_and_starts_another() {
+async fn conversion_ends_one_grant_and_starts_another() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let replaces = server.take(under(1, "job", Mode::Shared, None)).await.token;
-    server.take(v1::AcquireRequest { replaces, ttl_ms: 0, ..by("", None) }).await;
-    let seen: Vec<_> = history(&server, 0).await.entries.iter().map(|it| (it.mode(), it.reason())).collect();
-    assert_eq!(seen, [(Mode::Exclusive, LossReason::Unspecified), (Mode::Shared, LossReason::Converted)]);
+    let replaces = server.acquire_now(session_acquire(1, "job", Mode::Shared, None)).await.token;
+    server.acquire_now(v1::AcquireRequest { replaces, ttl_ms: 0, ..acquire_as("", None) }).await;
+    let actual: Vec<_> = history(&server, 0).await.entries.iter().map(|it| (it.mode(), it.reason())).collect();
+    assert_eq!(actual, [(Mode::Exclusive, LossReason::Unspecified), (Mode::Shared, LossReason::Converted)]);
 }
 
 #[tokio::test]
-async fn a_grant_that_is_older_than_the_events_is_still_listed() {
+async fn grant_older_than_event_buffer_is_still_listed() {
     let server = Server::start_with(FrontendOptions { watch_events_max: 2, ..FrontendOptions::default() }).await;
-    let forgotten = server.take(by("forgotten", None)).await.token;
+    let forgotten = server.acquire_now(acquire_as("forgotten", None)).await.token;
     server.release("job", forgotten).await;
-    let token = server.take(by("alice", None)).await.token;
+    let token = server.acquire_now(acquire_as("alice", None)).await.token;
     server.hold("one").await;
     server.hold("two").await;
 

@@ -12,20 +12,20 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
-use crate::server::{Server, acquire, eventually, soon};
+use crate::server::{Server, acquire, eventually, with_timeout};
 
 /// A node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, `lht_other` is not.
 async fn start(options: FrontendOptions) -> Server {
-    let dapr = DaprOptions { stores: vec![DaprStore::open_to_all("store")], ..DaprOptions::default() };
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { dapr, ..options }).await;
     for (name, namespace) in [("a", "default"), ("b", "default"), ("other", "other")] {
-        server.grant(name, &format!("lht_{name}"), Role::Use, &[namespace]).await;
+        server.grant_access(name, &format!("lht_{name}"), Role::Use, &[namespace]).await;
     }
     server.change_access(ChangeAccess::Require { on: true }).await;
     server
 }
 
-fn with<T>(token: &str, message: T) -> Request<T> {
+fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     request
@@ -37,32 +37,32 @@ fn post(path: &str, token: &str, body: &str) -> String {
 }
 
 /// The same, and the node closes the connection after it.
-fn last(request: &str) -> String {
+fn with_connection_close(request: &str) -> String {
     request.replacen("\r\n", "\r\nconnection: close\r\n", 1)
 }
 
 /// Sends all of a request before it reads, as simple clients do.
 async fn send(to: SocketAddr, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(to).await.unwrap();
-    soon(stream.write_all(request.as_bytes())).await.unwrap();
+    with_timeout(stream.write_all(request.as_bytes())).await.unwrap();
     stream
 }
 
-async fn status(stream: &mut TcpStream) -> String {
+async fn read_status(stream: &mut TcpStream) -> String {
     let mut line = [0; "HTTP/1.1 200".len()];
-    soon(stream.read_exact(&mut line)).await.unwrap();
+    with_timeout(stream.read_exact(&mut line)).await.unwrap();
     String::from_utf8_lossy(&line[line.len() - 3..]).into_owned()
 }
 
 /// All that arrives until the node closes or resets the connection.
-async fn rest(mut stream: TcpStream) -> String {
+async fn read_until_closed(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
-    let _reset = soon(stream.read_to_end(&mut bytes)).await;
+    let _reset = with_timeout(stream.read_to_end(&mut bytes)).await;
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[tokio::test]
-async fn headers_that_trickle_in_have_a_deadline() {
+async fn slowly_sent_headers_time_out() {
     let idle_max = Duration::from_millis(300);
     let server = Server::start_with(FrontendOptions { idle_max, ..FrontendOptions::default() }).await;
     for before in ["", "GET /livez HTTP/1.1\r\n\r\n"] {
@@ -72,21 +72,21 @@ async fn headers_that_trickle_in_have_a_deadline() {
                 tokio::time::sleep(idle_max / 10).await;
             }
         };
-        soon(trickle).await;
+        with_timeout(trickle).await;
     }
 }
 
 #[tokio::test]
-async fn headers_get_a_small_buffer() {
+async fn oversized_headers_return_431() {
     let server = Server::start().await;
     for (bytes, expected) in [(30_000, "200"), (100_000, "431")] {
         let request = format!("GET /livez HTTP/1.1\r\ncookie: {}\r\n\r\n", "x".repeat(bytes));
-        assert_eq!(status(&mut send(server.http, &request).await).await, expected);
+        assert_eq!(read_status(&mut send(server.http, &request).await).await, expected);
     }
 }
 
 #[tokio::test]
-async fn a_body_over_the_limit_always_gets_its_error() {
+async fn oversized_body_always_gets_error_response() {
     let server = start(FrontendOptions::default()).await;
     // More than the socket buffers hold, so the client is still sending when the node responds.
     let body = " ".repeat(16 << 20);
@@ -98,44 +98,47 @@ async fn a_body_over_the_limit_always_gets_its_error() {
         // Dapr reports it as a malformed request.
         (post("/v1.0-alpha1/lock/store", "lht_a", &body), "400"),
     ] {
-        assert_eq!(status(&mut send(server.http, &request).await).await, expected, "{:.100}", request);
+        assert_eq!(read_status(&mut send(server.http, &request).await).await, expected, "{:.100}", request);
     }
 }
 
 #[tokio::test]
-async fn unauthenticated_connections_make_room_for_new_ones() {
+async fn unauthenticated_connections_are_evicted_at_limit() {
     let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
     let get = |token| post("/v1/lock", token, r#"{"name": "a"}"#);
     let (mut first, mut denied) = (send(server.http, &get("lht_a")).await, send(server.http, &get("lht_no")).await);
-    assert_eq!([status(&mut first).await, status(&mut denied).await], ["200", "401"]);
-    assert_eq!(status(&mut send(server.http, &get("lht_b")).await).await, "200");
-    rest(denied).await;
-    first.write_all(last(&get("lht_a")).as_bytes()).await.unwrap();
-    assert!(rest(first).await.contains("HTTP/1.1 200"), "the oldest connection is authenticated, and stays open");
+    assert_eq!([read_status(&mut first).await, read_status(&mut denied).await], ["200", "401"]);
+    assert_eq!(read_status(&mut send(server.http, &get("lht_b")).await).await, "200");
+    read_until_closed(denied).await;
+    first.write_all(with_connection_close(&get("lht_a")).as_bytes()).await.unwrap();
+    assert!(
+        read_until_closed(first).await.contains("HTTP/1.1 200"),
+        "the oldest connection is authenticated, and stays open"
+    );
 
     let _silent = [send(server.client, "").await, send(server.client, "PRI * ").await];
-    server.locks().acquire(with("lht_a", acquire("a", None))).await.unwrap();
+    server.locks().acquire(with_token("lht_a", acquire("a", None))).await.unwrap();
 }
 
 #[tokio::test]
-async fn connections_beyond_a_share_make_room_for_other_principals() {
+async fn connections_over_fair_share_are_evicted_for_other_principals() {
     let server = start(FrontendOptions { connections_max: 4, ..FrontendOptions::default() }).await;
     let mut open = Vec::new();
     for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
         let mut stream = send(server.http, &post("/v1/lock", token, r#"{"name": "a"}"#)).await;
-        assert_eq!(status(&mut stream).await, "200");
+        assert_eq!(read_status(&mut stream).await, "200");
         open.push(stream);
     }
-    rest(open.remove(3)).await;
+    read_until_closed(open.remove(3)).await;
 }
 
 #[tokio::test]
-async fn an_unauthenticated_connection_has_few_calls_open() {
+async fn unauthenticated_connection_has_low_stream_limit() {
     let server = start(FrontendOptions::default()).await;
     for (token, fits) in [("lht_a", true), ("lht_no", false)] {
         let (mut locks, mut open) = (server.locks(), Vec::new());
         while open.len() < 40
-            && let Ok(stream) = soon(locks.connect(with(token, tokio_stream::pending()))).await
+            && let Ok(stream) = with_timeout(locks.connect(with_token(token, tokio_stream::pending()))).await
         {
             open.push(stream);
         }
@@ -144,52 +147,55 @@ async fn an_unauthenticated_connection_has_few_calls_open() {
 }
 
 #[tokio::test]
-async fn a_principal_leaves_watches_to_others() {
+async fn watches_are_limited_per_principal() {
     let server = start(FrontendOptions { watches_max: 4, ..FrontendOptions::default() }).await;
-    let watch = async |token| server.locks().watch(with(token, v1::WatchRequest::default())).await;
+    let watch = async |token| server.locks().watch(with_token(token, v1::WatchRequest::default())).await;
     let _open = [watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap()];
     let rejected = watch("lht_a").await.map(drop).unwrap_err();
     assert!(rejected.code() == Code::ResourceExhausted && rejected.message().contains("principal_watches_max"));
-    assert_eq!(status(&mut send(server.http, &post("/v1/events", "lht_a", "{}")).await).await, "503");
+    assert_eq!(read_status(&mut send(server.http, &post("/v1/events", "lht_a", "{}")).await).await, "503");
     watch("lht_b").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_principal_leaves_lasting_http_requests_to_others() {
+async fn long_lived_http_requests_are_limited_per_principal() {
     let server = start(FrontendOptions { connections_max: 8, ..FrontendOptions::default() }).await;
     let mut open = Vec::new();
     for (token, expected) in [[("lht_a", "200"); 5].as_slice(), &[("lht_a", "503"), ("lht_b", "200")]].concat() {
         let mut stream = send(server.http, &post("/v1/events", token, "{}")).await;
-        assert_eq!(status(&mut stream).await, expected);
+        assert_eq!(read_status(&mut stream).await, expected);
         open.push(stream);
     }
 }
 
 #[tokio::test]
-async fn a_principal_leaves_waits_to_others() {
+async fn waits_are_limited_per_principal() {
     let server = start(FrontendOptions { waits_max: 4, ..FrontendOptions::default() }).await;
-    server.locks().acquire(with("lht_b", acquire("hot", None))).await.unwrap();
+    server.locks().acquire(with_token("lht_b", acquire("hot", None))).await.unwrap();
     let wait = |token| {
-        let (mut locks, request) = (server.locks(), with(token, acquire("hot", Some(30_000))));
+        let (mut locks, request) = (server.locks(), with_token(token, acquire("hot", Some(30_000))));
         tokio::spawn(async move { locks.acquire(request).await })
     };
     let mut waits: FuturesUnordered<_> = ["lht_a"; 4].into_iter().map(wait).collect();
-    let rejected = soon(waits.next()).await.unwrap().unwrap().unwrap_err();
+    let rejected = with_timeout(waits.next()).await.unwrap().unwrap().unwrap_err();
     assert!(rejected.message().contains("principal_waits_max"), "{rejected:?}");
     let hold = r#"{"id": "0000000000000b0b0000000000000001", "lock": "hot", "ttl_ms": 60000, "wait_ms": 9000}"#;
     assert!(
-        rest(send(server.http, &last(&post("/v1/hold", "lht_a", hold))).await).await.contains("principal_waits_max")
+        read_until_closed(send(server.http, &with_connection_close(&post("/v1/hold", "lht_a", hold))).await)
+            .await
+            .contains("principal_waits_max")
     );
     let _other = wait("lht_b");
     eventually("the other principal is queued", || server.queue_length("hot") == 4).await;
 }
 
 #[tokio::test]
-async fn a_denied_dapr_unlock_does_not_reveal_the_owner() {
+async fn denied_dapr_unlock_does_not_reveal_owner() {
     let server = start(FrontendOptions::default()).await;
     let call = async |path, token, owner| {
         let body = format!(r#"{{"resourceId":"r","lockOwner":"{owner}","expiryInSeconds":600}}"#);
-        let response = rest(send(server.http, &last(&post(path, token, &body))).await).await;
+        let response =
+            read_until_closed(send(server.http, &with_connection_close(&post(path, token, &body))).await).await;
         response.split_once("\r\n\r\n").unwrap().1.to_owned()
     };
     assert!(call("/v1.0-alpha1/lock/store", "lht_a", "me").await.contains("true"));
@@ -200,24 +206,24 @@ async fn a_denied_dapr_unlock_does_not_reveal_the_owner() {
 }
 
 #[tokio::test]
-async fn watches_of_a_principal_are_throttled_without_slowing_others() {
+async fn watch_events_are_throttled_per_principal() {
     let mut server = start(FrontendOptions { watch_events_per_second: 1, ..FrontendOptions::default() }).await;
     let watch = async |token, prefix: &str| {
         let target = Some(v1::watch_request::Target::Prefix(prefix.into()));
-        let request = with(token, v1::WatchRequest { target, ..Default::default() });
+        let request = with_token(token, v1::WatchRequest { target, ..Default::default() });
         server.locks().watch(request).await.unwrap().into_inner()
     };
     let (mut broad, mut narrow) = (watch("lht_a", "").await, watch("lht_b", "last").await);
     for number in 0..8 {
         let lock = |part| v1::LockRequest { name: format!("{number}/{part}"), ..Default::default() };
         let request = v1::AcquireRequest { locks: (0..64).map(lock).collect(), ..acquire("", None) };
-        server.locks().acquire(with("lht_b", request)).await.unwrap();
+        server.locks().acquire(with_token("lht_b", request)).await.unwrap();
     }
-    server.locks().acquire(with("lht_b", acquire("last", None))).await.unwrap();
-    while soon(narrow.message()).await.unwrap().unwrap().events.is_empty() {}
+    server.locks().acquire(with_token("lht_b", acquire("last", None))).await.unwrap();
+    while with_timeout(narrow.message()).await.unwrap().unwrap().events.is_empty() {}
     server.stop_frontend().await;
     let mut events = 0;
-    while let Ok(Some(message)) = soon(broad.message()).await {
+    while let Ok(Some(message)) = with_timeout(broad.message()).await {
         events += message.events.len();
     }
     assert!(events < 8 * 64, "{events} events: it pauses for minutes after its first batch");
@@ -232,34 +238,34 @@ fn empty_operations() -> impl Stream<Item = v1::ConnectRequest> {
 }
 
 #[tokio::test]
-async fn a_large_unauthenticated_body_is_not_read_before_its_turn() {
+async fn large_unauthenticated_body_is_throttled_before_being_read() {
     let server =
         start(FrontendOptions { call_default: Duration::from_millis(200), ..FrontendOptions::default() }).await;
     let _queued = server.locks().connect(empty_operations()).await.unwrap();
     let request = post("/v1/lock", "lht_no", &" ".repeat(30_000));
-    soon(async { while status(&mut send(server.http, &request).await).await != "408" {} }).await;
+    with_timeout(async { while read_status(&mut send(server.http, &request).await).await != "408" {} }).await;
 }
 
 #[tokio::test]
-async fn a_principal_leaves_streams_to_others() {
+async fn streams_are_limited_per_principal() {
     let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
     let (mut locks, mut opened) = (server.locks(), Vec::new());
     for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
-        opened.push(soon(locks.connect(with(token, tokio_stream::pending()))).await);
+        opened.push(with_timeout(locks.connect(with_token(token, tokio_stream::pending()))).await);
     }
     assert!(opened.remove(3).is_err_and(|rejected| rejected.message().contains("principal_streams_max")));
     assert!(opened.iter().all(Result::is_ok));
 }
 
 #[tokio::test]
-async fn unauthenticated_requests_queue_and_probes_do_not() {
+async fn unauthenticated_requests_are_throttled_but_probes_are_not() {
     let server = start(FrontendOptions::default()).await;
     let mut queued = server.locks().connect(empty_operations()).await.unwrap().into_inner();
-    let mut served = server.locks().connect(with("lht_a", empty_operations())).await.unwrap().into_inner();
-    let mut answers = 0;
-    while answers < OPERATIONS {
-        answers += soon(served.message()).await.unwrap().unwrap().answers.len();
+    let mut served = server.locks().connect(with_token("lht_a", empty_operations())).await.unwrap().into_inner();
+    let mut response_count = 0;
+    while response_count < OPERATIONS {
+        response_count += with_timeout(served.message()).await.unwrap().unwrap().answers.len();
     }
-    assert_eq!(status(&mut send(server.http, "GET /readyz HTTP/1.1\r\n\r\n").await).await, "200");
+    assert_eq!(read_status(&mut send(server.http, "GET /readyz HTTP/1.1\r\n\r\n").await).await, "200");
     assert!(queued.message().now_or_never().is_none());
 }

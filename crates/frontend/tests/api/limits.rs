@@ -7,9 +7,9 @@ use leasehold_state_machine::Limits;
 use tonic::{Code, Status};
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, bad_field, granted, release, renewal, soon, verdict};
+use crate::server::{Server, acquire, code_and_reason, expect_granted, invalid_field, release, renewal, with_timeout};
 
-async fn set(
+async fn set_limits(
     server: &Server,
     namespace: &str,
     changes: &[(&str, Option<u64>)],
@@ -17,22 +17,22 @@ async fn set(
     let change = |(name, value): &(&str, Option<u64>)| v1::LimitChange { name: (*name).into(), value: *value };
     let changes = changes.iter().map(change).collect();
     let request = v1::SetLimitsRequest { namespace: namespace.into(), changes };
-    let answer = ClusterServiceClient::new(server.channel()).set_limits(request).await;
-    answer.map(|answer| answer.into_inner().limits)
+    let response = ClusterServiceClient::new(server.channel()).set_limits(request).await;
+    response.map(|response| response.into_inner().limits)
 }
 
-async fn get(server: &Server, namespace: &str, name: &str) -> v1::LimitInfo {
+async fn get_limit(server: &Server, namespace: &str, name: &str) -> v1::LimitInfo {
     let request = v1::GetLimitsRequest { namespace: namespace.into(), stale: false };
     let limits = ClusterServiceClient::new(server.channel()).get_limits(request).await.unwrap().into_inner().limits;
     limits.into_iter().find(|limit| limit.name == name).unwrap()
 }
 
 #[tokio::test]
-async fn changes_at_once_do_not_undo_each_other() {
+async fn concurrent_limit_changes_are_all_applied() {
     let server = Server::start().await;
     let (one, other) = tokio::join!(
-        set(&server, "", &[("leases_max", Some(9))]),
-        set(&server, "", &[("value_bytes_max", Some(8)), ("actor_bytes_max", Some(100))])
+        set_limits(&server, "", &[("leases_max", Some(9))]),
+        set_limits(&server, "", &[("value_bytes_max", Some(8)), ("actor_bytes_max", Some(100))])
     );
     assert_eq!((one.unwrap().len(), other.unwrap().len()), (1, 2));
     let expected = Limits { leases_max: 9, value_bytes_max: 8, actor_bytes_max: 100, ..Limits::default() };
@@ -40,32 +40,32 @@ async fn changes_at_once_do_not_undo_each_other() {
 }
 
 #[tokio::test]
-async fn a_namespace_follows_the_cluster_until_it_has_a_value_of_its_own() {
+async fn namespace_inherits_cluster_limit_unless_overridden() {
     let server = Server::start().await;
-    let changed = set(&server, "a", &[("leases_max", Some(5))]).await.unwrap().remove(0);
+    let changed = set_limits(&server, "a", &[("leases_max", Some(5))]).await.unwrap().remove(0);
     assert_eq!(changed.value_before, Limits::default().leases_max);
     let limit = changed.limit.unwrap();
     assert_eq!((limit.value, limit.own, limit.default_value), (5, true, Limits::default().leases_max));
-    set(&server, "", &[("leases_max", Some(70)), ("lock_delay_ms_max", Some(0))]).await.unwrap();
-    let limit = get(&server, "a", "leases_max").await;
+    set_limits(&server, "", &[("leases_max", Some(70)), ("lock_delay_ms_max", Some(0))]).await.unwrap();
+    let limit = get_limit(&server, "a", "leases_max").await;
     assert_eq!((limit.value, limit.own, limit.default_value), (5, true, 70));
-    assert_eq!(get(&server, "a", "lock_delay_ms_max").await.value, 0);
-    let changed = set(&server, "a", &[("leases_max", None)]).await.unwrap().remove(0);
+    assert_eq!(get_limit(&server, "a", "lock_delay_ms_max").await.value, 0);
+    let changed = set_limits(&server, "a", &[("leases_max", None)]).await.unwrap().remove(0);
     assert_eq!((changed.value_before, changed.limit.unwrap().value), (5, 70));
-    assert!(!get(&server, "a", "leases_max").await.own);
+    assert!(!get_limit(&server, "a", "leases_max").await.own);
 }
 
 /// The names and owners of what is held may be longer than the new limits.
 #[tokio::test]
-async fn what_is_held_can_be_used_whatever_the_limits_are_now() {
+async fn lowered_limits_do_not_affect_existing_grants() {
     let server = Server::start().await;
     let name = "n".repeat(500);
     let (grant, lease) = server.hold(&name).await;
     let lowered = [("name_bytes_max", Some(64)), ("ttl_ms_max", Some(30_000)), ("leases_max", Some(1))];
-    set(&server, "", &lowered).await.unwrap();
-    assert_eq!(bad_field(server.locks().acquire(acquire(&name, None)).await), "ttl_ms");
+    set_limits(&server, "", &lowered).await.unwrap();
+    assert_eq!(invalid_field(server.locks().acquire(acquire(&name, None)).await), "ttl_ms");
     let short = v1::AcquireRequest { ttl_ms: 0, ..acquire(&name, None) };
-    assert_eq!(bad_field(server.locks().acquire(short).await), "locks[0].name");
+    assert_eq!(invalid_field(server.locks().acquire(short).await), "locks[0].name");
     let again = renewal(vec![v1::RenewLease { lease, ttl_ms: 60_000, exact_for_token: 0 }]);
     assert!(server.locks().renew(again).await.unwrap().into_inner().leases[0].alive);
     assert_eq!(server.get(&name).await.holders[0].token, grant.token);
@@ -76,24 +76,24 @@ async fn what_is_held_can_be_used_whatever_the_limits_are_now() {
 }
 
 #[tokio::test]
-async fn bad_changes_are_refused_by_name() {
+async fn invalid_limit_change_reports_field() {
     let server = Server::start().await;
     let before = server.node.state().applied();
-    assert_eq!(bad_field(set(&server, "", &[]).await), "changes");
-    assert_eq!(bad_field(set(&server, "", &[("nonsense", None)]).await), "changes");
-    assert_eq!(bad_field(set(&server, "", &[("leases_max", Some(0))]).await), "leases_max");
-    assert_eq!(bad_field(set(&server, "\n", &[("leases_max", Some(1))]).await), "namespace");
+    assert_eq!(invalid_field(set_limits(&server, "", &[]).await), "changes");
+    assert_eq!(invalid_field(set_limits(&server, "", &[("nonsense", None)]).await), "changes");
+    assert_eq!(invalid_field(set_limits(&server, "", &[("leases_max", Some(0))]).await), "leases_max");
+    assert_eq!(invalid_field(set_limits(&server, "\n", &[("leases_max", Some(1))]).await), "namespace");
     assert_eq!(server.node.state().applied(), before, "nothing reached the log");
     let one = vec![v1::LimitChange { name: "leases_max".into(), value: Some(0) }];
     let request = v1::SetLimitsRequest { namespace: String::new(), changes: one };
-    let refused = ClusterServiceClient::new(server.channel()).set_limits(request).await;
-    assert_eq!(verdict(refused), (Code::InvalidArgument, "INVALID_FIELD".into()));
+    let rejected = ClusterServiceClient::new(server.channel()).set_limits(request).await;
+    assert_eq!(code_and_reason(rejected), (Code::InvalidArgument, "INVALID_FIELD".into()));
 }
 
 #[tokio::test]
-async fn the_metric_tells_how_full_limits_are() {
+async fn metric_reports_limit_usage_ratio() {
     let server = Server::start().await;
-    set(&server, "default", &[("leases_max", Some(4))]).await.unwrap();
+    set_limits(&server, "default", &[("leases_max", Some(4))]).await.unwrap();
     let (grant, _) = server.hold("a").await;
     let text = http_get(server.http, "/metrics").await;
     assert!(text.contains("\n# TYPE leasehold_limit_use_ratio gauge\n"), "{text}");
@@ -105,27 +105,27 @@ async fn the_metric_tells_how_full_limits_are() {
 }
 
 #[tokio::test]
-async fn without_memory_new_locks_are_refused_until_others_are_released() {
+async fn acquire_is_rejected_at_memory_limit_until_locks_are_released() {
     let server = Server::start_with(FrontendOptions { memory_max: Some(1), ..FrontendOptions::default() }).await;
     let (mut locks, mut held) = (server.locks(), Vec::new());
-    let refused = loop {
+    let rejected = loop {
         let lock = |number| v1::LockRequest { name: format!("{}-{number}", held.len()), ..Default::default() };
         let several = v1::AcquireRequest { locks: (0..64).map(lock).collect(), ..acquire("", None) };
         match locks.acquire(several).await {
-            Ok(answer) => held.push(granted(answer.into_inner()).lease),
+            Ok(response) => held.push(expect_granted(response.into_inner()).lease),
             Err(status) => break status,
         }
     };
-    assert!(refused.message().contains("memory-mib"), "{refused:?}");
-    assert_eq!(verdict::<()>(Err(refused)), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
+    assert!(rejected.message().contains("memory-mib"), "{rejected:?}");
+    assert_eq!(code_and_reason::<()>(Err(rejected)), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
     let again = renewal(vec![v1::RenewLease { lease: held[0].clone(), ..Default::default() }]);
     assert!(locks.renew(again).await.unwrap().into_inner().leases[0].alive);
-    let room = async {
+    let memory_freed = async {
         while locks.acquire(acquire("late", None)).await.is_err() {
             if let Some(lease) = held.pop() {
                 assert!(locks.close_lease(v1::CloseLeaseRequest { lease }).await.unwrap().into_inner().closed);
             }
         }
     };
-    soon(room).await;
+    with_timeout(memory_freed).await;
 }

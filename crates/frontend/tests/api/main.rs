@@ -3,11 +3,12 @@
 
 mod access;
 mod bad_input;
-mod calls;
 mod connect;
-mod converts;
+mod conversions;
 mod dapr;
+mod duplicate_requests;
 mod encryption;
+mod fencing_tokens;
 mod forwarding;
 mod health;
 mod history;
@@ -20,16 +21,15 @@ mod metrics;
 mod modes;
 mod monitoring;
 mod no_leader;
-mod one_connection;
 mod operators;
 mod permissions;
-mod repeated_sends;
 mod server;
 mod sessions;
+mod shared_connection;
 mod stream;
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod three_nodes;
-mod tokens;
+mod unary;
 mod waits;
 mod watch;
 mod watch_stream;

@@ -10,21 +10,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, granted, open_session, soon, wait_for};
+use crate::server::{Server, acquire, expect_granted, open_session, spawn_waiter, with_timeout};
 
 /// The value of a line that begins with this name and these labels.
-fn value(text: &str, series: &str) -> Option<f64> {
+fn sample_value(text: &str, series: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
 }
 
 #[tokio::test]
-async fn metrics_count_calls_by_door_and_result() {
+async fn metrics_count_calls_by_api_and_result() {
     let server = Server::start().await;
     // All tests of the process share the recorder, so each counts under other names.
     server.hold("counted").await;
-    let refused = server.locks().acquire(acquire("counted", None)).await.unwrap();
-    assert!(refused.into_inner().result.is_some());
+    let rejected = server.locks().acquire(acquire("counted", None)).await.unwrap();
+    assert!(rejected.into_inner().result.is_some());
     server.locks().get(v1::GetRequest::default()).await.unwrap_err();
     let text = http_get(server.http, "/metrics").await;
     assert!(text.contains("content-type: text/plain; version=0.0.4"), "{text}");
@@ -39,13 +39,13 @@ async fn metrics_count_calls_by_door_and_result() {
 }
 
 #[tokio::test]
-async fn a_node_tells_of_its_cluster_and_its_tables() {
+async fn metrics_report_cluster_and_lock_state() {
     let server = Server::start().await;
     server.open_session(1).await;
     let (grant, _) = server.hold("a").await;
-    let waiting = wait_for(&server, acquire("a", Some(30_000))).await;
+    let waiting = spawn_waiter(&server, acquire("a", Some(30_000))).await;
     // The frontend looks at its node now and then.
-    soon(async { while !http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
+    with_timeout(async { while !http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
     let text = http_get(server.http, "/metrics").await;
     for (series, expected) in [
         ("leasehold_ready", 1.0),
@@ -62,7 +62,7 @@ async fn a_node_tells_of_its_cluster_and_its_tables() {
         (r#"leasehold_leases_ended_total{reason="released"}"#, 0.0),
         ("leasehold_lock_wait_seconds_count", 0.0),
     ] {
-        assert_eq!(value(&text, series), Some(expected), "{series} in {text}");
+        assert_eq!(sample_value(&text, series), Some(expected), "{series} in {text}");
     }
     for series in [
         "leasehold_term",
@@ -77,22 +77,23 @@ async fn a_node_tells_of_its_cluster_and_its_tables() {
         r#"leasehold_connections{door="grpc",api="grpc"}"#,
         r#"leasehold_connections{door="http",api="http"}"#,
     ] {
-        assert!(value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
+        assert!(sample_value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
     }
     // Log time goes on while somebody waits.
     let has_waited = async {
-        while value(&http_get(server.http, "/metrics").await, "leasehold_longest_wait_seconds").unwrap() <= 0.0 {}
+        while sample_value(&http_get(server.http, "/metrics").await, "leasehold_longest_wait_seconds").unwrap() <= 0.0 {
+        }
     };
-    soon(has_waited).await;
+    with_timeout(has_waited).await;
     let info = format!(r#"leasehold_build_info{{version="{}",level="#, env!("CARGO_PKG_VERSION"));
     assert!(text.contains(&info), "{text}");
 
     server.release("a", grant.token).await;
-    granted(soon(waiting).await.unwrap().unwrap());
+    expect_granted(with_timeout(waiting).await.unwrap().unwrap());
     let text = http_get(server.http, "/metrics").await;
-    assert_eq!(value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
-    assert_eq!(value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
-    assert_eq!(value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
+    assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
+    assert_eq!(sample_value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
+    assert_eq!(sample_value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
 }
 
 #[tokio::test]
@@ -117,29 +118,29 @@ async fn legacy_metric_names_and_labels_match_the_current_ones() {
 
 /// A restart replays the log. What was counted before does not count again.
 #[tokio::test]
-async fn what_a_node_replays_is_not_counted() {
+async fn replayed_entries_are_not_counted() {
     let server = Server::start().await;
     for _ in 0..5 {
         let (grant, _) = server.hold("a").await;
         server.release("a", grant.token).await;
     }
-    let folder = server.folder_as_it_is();
+    let dir = server.crash_image();
     drop(server);
-    let again = crate::server::Setup { folder: Arc::clone(&folder), ..Default::default() }.start().await;
+    let again = crate::server::ServerConfig { temp_dir: Arc::clone(&dir), ..Default::default() }.start().await;
     let text = http_get(again.http, "/metrics").await;
-    assert_eq!(value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(0.0), "{text}");
+    assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(0.0), "{text}");
 }
 
-async fn redis(at: SocketAddr, command: &str) -> String {
-    let mut stream = TcpStream::connect(at).await.unwrap();
+async fn redis_command(address: SocketAddr, command: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("{command}\r\nQUIT\r\n").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
-    answer
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    response
 }
 
 /// The names and types in the table of the documentation.
-pub(crate) fn documented() -> BTreeSet<(String, String)> {
+pub(crate) fn documented_metrics() -> BTreeSet<(String, String)> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
     let page = std::fs::read_to_string(path).unwrap();
     let section = page.split("\n## ").next().unwrap();
@@ -151,17 +152,17 @@ pub(crate) fn documented() -> BTreeSet<(String, String)> {
 }
 
 #[tokio::test]
-async fn the_documentation_lists_exactly_the_metrics_that_there_are() {
+async fn documented_metrics_match_exported_metrics() {
     let redis_options = RedisOptions { set_without_ttl: SetWithoutTtl::Allow, ..RedisOptions::default() };
     let server = Server::start_with(FrontendOptions { redis: redis_options, ..FrontendOptions::default() }).await;
     // Some are there only once they have counted something.
     server.locks().open_session(open_session(1)).await.unwrap();
-    assert!(redis(server.redis, "SET a me NX").await.starts_with("+OK"));
-    assert!(redis(server.redis, "DEL a").await.starts_with("-"));
+    assert!(redis_command(server.redis, "SET a me NX").await.starts_with("+OK"));
+    assert!(redis_command(server.redis, "DEL a").await.starts_with("-"));
     let text = http_get(server.http, "/metrics").await;
-    let told = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let told: Vec<(String, String)> = told.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
-    let names: BTreeSet<_> = told.iter().cloned().collect();
-    assert_eq!(names.len(), told.len(), "each has one type: {told:?}");
-    assert_eq!(names, documented(), "left: the product, right: docs/reference/metrics.md");
+    let exported = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+    let exported: Vec<(String, String)> = exported.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
+    let names: BTreeSet<_> = exported.iter().cloned().collect();
+    assert_eq!(names.len(), exported.len(), "each has one type: {exported:?}");
+    assert_eq!(names, documented_metrics(), "left: the product, right: docs/reference/metrics.md");
 }

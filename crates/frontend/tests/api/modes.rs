@@ -5,7 +5,8 @@ use leasehold_proto::v1::acquire_response::Result as Acquired;
 use tonic::Code;
 
 use crate::server::{
-    Server, acquire, eventually, granted, release, request_id, session_id, soon, under, verdict, wait_for,
+    Server, acquire, code_and_reason, eventually, expect_granted, release, request_id, session_acquire, session_id,
+    spawn_waiter, with_timeout,
 };
 
 fn permits(name: &str, permits: u32, limit: u32) -> v1::AcquireRequest {
@@ -14,56 +15,56 @@ fn permits(name: &str, permits: u32, limit: u32) -> v1::AcquireRequest {
     request
 }
 
-async fn held(server: &Server, request: v1::AcquireRequest) -> v1::Held {
-    let answer = server.locks().acquire(request).await.unwrap().into_inner();
-    match answer.result {
+async fn expect_busy(server: &Server, request: v1::AcquireRequest) -> v1::Held {
+    let response = server.locks().acquire(request).await.unwrap().into_inner();
+    match response.result {
         Some(Acquired::Held(held)) => held,
         other => panic!("not held: {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn readers_share_and_a_writer_waits_its_turn() {
+async fn readers_share_lock_and_cannot_overtake_queued_writer() {
     let server = Server::start().await;
     for session in 1..=3 {
         server.open_session(session).await;
     }
-    let first = server.take(under(1, "a", v1::Mode::Shared, None)).await;
-    let second = server.take(under(2, "a", v1::Mode::Shared, None)).await;
+    let first = server.acquire_now(session_acquire(1, "a", v1::Mode::Shared, None)).await;
+    let second = server.acquire_now(session_acquire(2, "a", v1::Mode::Shared, None)).await;
     assert_eq!(first.mode(), v1::Mode::Shared);
-    let writer = wait_for(&server, under(3, "a", v1::Mode::Exclusive, Some(30_000))).await;
-    let late = held(&server, under(1, "a", v1::Mode::Shared, None)).await;
+    let writer = spawn_waiter(&server, session_acquire(3, "a", v1::Mode::Exclusive, Some(30_000))).await;
+    let late = expect_busy(&server, session_acquire(1, "a", v1::Mode::Shared, None)).await;
     assert_eq!((late.holders.len(), late.waiters, late.by_self), (2, 1, true), "no barging past a writer");
-    assert!(!held(&server, acquire("a", None)).await.by_self);
+    assert!(!expect_busy(&server, acquire("a", None)).await.by_self);
     server.release("a", first.token).await;
     server.release("a", second.token).await;
-    let writing = granted(soon(writer).await.unwrap().unwrap());
+    let writing = expect_granted(with_timeout(writer).await.unwrap().unwrap());
     assert_eq!(writing.grants[0].mode(), v1::Mode::Exclusive);
     assert!(!writing.confirm, "its session is what counts");
 }
 
 #[tokio::test]
-async fn permits_are_counted_and_their_limit_is_set_by_the_first() {
+async fn permits_are_counted_and_first_holder_sets_limit() {
     let server = Server::start().await;
-    let two = server.take(permits("pool", 2, 3)).await;
+    let two = server.acquire_now(permits("pool", 2, 3)).await;
     assert_eq!((two.mode(), two.permits, two.limit), (v1::Mode::Permits, 2, 3));
-    assert_eq!(held(&server, permits("pool", 2, 3)).await.holders[0].permits, 2);
-    server.take(permits("pool", 1, 3)).await;
+    assert_eq!(expect_busy(&server, permits("pool", 2, 3)).await.holders[0].permits, 2);
+    server.acquire_now(permits("pool", 1, 3)).await;
     let status = server.locks().acquire(permits("pool", 1, 4)).await.unwrap_err();
     assert!(status.message().contains('3') && status.message().contains('4'), "both limits: {status:?}");
-    assert_eq!(verdict::<()>(Err(status)), (Code::FailedPrecondition, "LIMIT_CONFLICT".into()));
+    assert_eq!(code_and_reason::<()>(Err(status)), (Code::FailedPrecondition, "LIMIT_CONFLICT".into()));
     let lock = server.get("pool").await;
     assert_eq!((lock.holder_count, lock.holders[1].permits, lock.holders[1].limit), (2, 1, 3));
-    assert_eq!(held(&server, acquire("pool", None)).await.name, "pool", "nobody holds it alone beside them");
+    assert_eq!(expect_busy(&server, acquire("pool", None)).await.name, "pool", "nobody holds it alone beside them");
 }
 
 #[tokio::test]
-async fn several_locks_come_in_mixed_modes_with_a_token_each() {
+async fn multi_lock_acquire_mixes_modes_with_one_token_per_lock() {
     let server = Server::start().await;
     let mut request = permits("c", 1, 2);
     request.locks.push(v1::LockRequest { name: "a".into(), mode: v1::Mode::Shared.into(), ..Default::default() });
     request.locks.push(v1::LockRequest { name: "b".into(), ..Default::default() });
-    let all = granted(server.locks().acquire(request).await.unwrap().into_inner());
+    let all = expect_granted(server.locks().acquire(request).await.unwrap().into_inner());
     let names: Vec<(&str, v1::Mode)> = all.grants.iter().map(|grant| (grant.name.as_str(), grant.mode())).collect();
     assert_eq!(names, [("c", v1::Mode::Permits), ("a", v1::Mode::Shared), ("b", v1::Mode::Exclusive)]);
     let mut tokens: Vec<u64> = all.grants.iter().map(|grant| grant.token).collect();
@@ -83,25 +84,25 @@ async fn several_locks_come_in_mixed_modes_with_a_token_each() {
     assert!(server.get("b").await.holders.is_empty());
     let mut wrong = release("b", 0);
     wrong.token = locks[0].token;
-    assert_eq!(verdict(server.locks().release(wrong).await), (Code::FailedPrecondition, "WRONG_TOKEN".into()));
+    assert_eq!(code_and_reason(server.locks().release(wrong).await), (Code::FailedPrecondition, "WRONG_TOKEN".into()));
 }
 
 #[tokio::test]
-async fn who_would_close_a_cycle_of_waits_is_told_the_cycle() {
+async fn wait_that_would_deadlock_returns_cycle() {
     let server = Server::start().await;
     let with_actor = |session, name: &str, wait_ms| v1::AcquireRequest {
         actor: format!("task {session}"),
-        ..under(session, name, v1::Mode::Exclusive, wait_ms)
+        ..session_acquire(session, name, v1::Mode::Exclusive, wait_ms)
     };
     for session in [1, 2] {
         server.open_session(session).await;
     }
-    server.take(with_actor(1, "a", None)).await;
-    server.take(with_actor(2, "b", None)).await;
-    let _first = wait_for(&server, with_actor(1, "b", Some(30_000))).await;
+    server.acquire_now(with_actor(1, "a", None)).await;
+    server.acquire_now(with_actor(2, "b", None)).await;
+    let _first = spawn_waiter(&server, with_actor(1, "b", Some(30_000))).await;
     let closing = v1::AcquireRequest { request_id: request_id(1), ..with_actor(2, "a", Some(30_000)) };
-    let answer = soon(server.locks().acquire(closing)).await.unwrap().into_inner();
-    let Some(Acquired::Deadlock(deadlock)) = answer.result else { panic!("{answer:?}") };
+    let response = with_timeout(server.locks().acquire(closing)).await.unwrap().into_inner();
+    let Some(Acquired::Deadlock(deadlock)) = response.result else { panic!("{response:?}") };
     let steps: Vec<(&str, &str, &str)> =
         deadlock.cycle.iter().map(|step| (step.session.as_str(), step.actor.as_str(), step.name.as_str())).collect();
     assert_eq!(steps, [(&*session_id(2), "task 2", "a"), (&*session_id(1), "task 1", "b")]);
@@ -110,11 +111,11 @@ async fn who_would_close_a_cycle_of_waits_is_told_the_cycle() {
 }
 
 #[tokio::test]
-async fn a_lock_delay_follows_a_forced_release_and_is_told() {
+async fn force_release_starts_visible_lock_delay() {
     let server = Server::start().await;
     let mut request = acquire("a", None);
     request.lock_delay_ms = 60_000;
-    let grant = server.take(request).await;
+    let grant = server.acquire_now(request).await;
     let force = v1::ForceReleaseRequest {
         name: "a".into(),
         token: grant.token,
@@ -123,8 +124,8 @@ async fn a_lock_delay_follows_a_forced_release_and_is_told() {
     };
     let forced = server.locks().force_release(force.clone()).await.unwrap().into_inner();
     assert!(forced.released);
-    let refused = held(&server, acquire("a", None)).await;
-    assert!(refused.holders.is_empty() && refused.delay_left_ms > 0, "{refused:?}");
+    let rejected = expect_busy(&server, acquire("a", None)).await;
+    assert!(rejected.holders.is_empty() && rejected.delay_left_ms > 0, "{rejected:?}");
     let lock = server.get("a").await;
     assert!((1..=60_001).contains(&lock.delay_left_ms));
     let loss = lock.loss.unwrap();
@@ -136,7 +137,7 @@ async fn a_lock_delay_follows_a_forced_release_and_is_told() {
 }
 
 #[tokio::test]
-async fn what_a_holder_says_of_itself_is_shown() {
+async fn get_returns_holder_and_waiter_metadata() {
     let server = Server::start().await;
     server.open_session(1).await;
     let request = v1::AcquireRequest {
@@ -144,14 +145,14 @@ async fn what_a_holder_says_of_itself_is_shown() {
         metadata: "build 9".into(),
         value: b"phase 1".to_vec(),
         owner: "another name".into(),
-        ..under(1, "a", v1::Mode::Exclusive, None)
+        ..session_acquire(1, "a", v1::Mode::Exclusive, None)
     };
-    server.take(request).await;
+    server.acquire_now(request).await;
     let holder = server.get("a").await.holders.remove(0);
     assert_eq!((holder.owner.as_str(), holder.actor.as_str()), ("another name", "worker 7"));
     assert_eq!((holder.metadata.as_str(), holder.value.as_slice(), holder.version), ("build 9", &b"phase 1"[..], 0));
     let waiting = v1::AcquireRequest { metadata: "next".into(), ..acquire("a", Some(30_000)) };
-    let _call = wait_for(&server, waiting).await;
+    let _call = spawn_waiter(&server, waiting).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     let lock = server.get("a").await;
     assert_eq!((lock.waiter_count, lock.waiters[0].metadata.as_str()), (1, "next"));
@@ -159,20 +160,20 @@ async fn what_a_holder_says_of_itself_is_shown() {
 }
 
 #[tokio::test]
-async fn a_try_on_a_held_lock_writes_no_log_entry_and_one_that_may_be_repeated_does() {
+async fn denied_try_lock_is_logged_only_on_later_attempts() {
     let server = Server::start().await;
     // With no deadline near there are no ticks, so only calls write entries.
     let mut request = acquire("a", None);
     request.ttl_ms = 3_600_000;
-    let grant = server.take(request).await;
+    let grant = server.acquire_now(request).await;
     let applied = || server.node.state().applied().unwrap().index;
-    let mut known = acquire("a", None);
-    known.request_id = request_id(7);
+    let mut with_id = acquire("a", None);
+    with_id.request_id = request_id(7);
     let (before, since) = (applied(), server.node.now());
     for _ in 0..200 {
-        let refused = held(&server, acquire("a", None)).await;
-        assert_eq!(refused.holders[0].token, grant.token);
-        held(&server, known.clone()).await;
+        let rejected = expect_busy(&server, acquire("a", None)).await;
+        assert_eq!(rejected.holders[0].token, grant.token);
+        expect_busy(&server, with_id.clone()).await;
     }
     // While a lease is pending the leader writes the time, every 250 ms at most.
     let ticks = (server.node.now().0 - since.0) / 250 + 1;
@@ -180,10 +181,10 @@ async fn a_try_on_a_held_lock_writes_no_log_entry_and_one_that_may_be_repeated_d
 
     // A later attempt is remembered, so that a delayed earlier one takes no effect.
     let before = applied();
-    known.attempt = 2;
-    held(&server, known.clone()).await;
+    with_id.attempt = 2;
+    expect_busy(&server, with_id.clone()).await;
     assert!(applied() > before);
-    known.attempt = 1;
-    let late = server.locks().acquire(known).await;
-    assert_eq!(verdict(late), (Code::Aborted, "SUPERSEDED".to_owned()));
+    with_id.attempt = 1;
+    let late = server.locks().acquire(with_id).await;
+    assert_eq!(code_and_reason(late), (Code::Aborted, "SUPERSEDED".to_owned()));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::metrics::documented;
+use crate::metrics::documented_metrics;
 
 fn repository() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
@@ -31,8 +31,8 @@ fn anchors(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn rules_and_dashboard_name_metrics_that_exist() {
-    let known: BTreeSet<String> = documented().into_iter().map(|(name, _)| name).collect();
+fn rules_and_dashboard_use_only_existing_metrics() {
+    let known: BTreeSet<String> = documented_metrics().into_iter().map(|(name, _)| name).collect();
     let dashboard = read("deploy/monitoring/dashboard.json");
     serde_json::from_str::<serde_json::Value>(&dashboard).unwrap();
     for (what, text) in [("rules", read("deploy/monitoring/alerts.yaml")), ("dashboard", dashboard)] {
@@ -43,7 +43,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
 }
 
 #[test]
-fn each_alert_says_what_to_do_and_where_to_read_more() {
+fn every_alert_has_action_and_runbook_link() {
     let (rules, page) = (read("deploy/monitoring/alerts.yaml"), read("docs/runbook.md"));
     let anchors = anchors(&page);
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::server::{Server, soon, verdict};
+use crate::server::{Server, code_and_reason, with_timeout};
 
 /// A node with a secret and a password for Redis, and a client that has the secret, too.
 async fn start(plaintext: Plaintext) -> (Server, Channel) {
@@ -24,7 +24,7 @@ async fn start(plaintext: Plaintext) -> (Server, Channel) {
     let server = Server::start_with(FrontendOptions { security, redis, ..FrontendOptions::default() }).await;
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(&secrets).unwrap());
     let endpoint = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
-    let channel = soon(dialer.connect(&endpoint)).await.unwrap();
+    let channel = with_timeout(dialer.connect(&endpoint)).await.unwrap();
     (server, channel)
 }
 
@@ -39,7 +39,7 @@ async fn change(channel: &Channel, change: Change) -> Result<Option<v1::AccessEn
 }
 
 fn grant(name: &str, token: &str) -> Change {
-    let token_sha256 = TokenHash::of(token.as_bytes()).0.to_vec();
+    let token_sha256 = TokenHash::from_token(token.as_bytes()).0.to_vec();
     let (name, namespaces) = (name.to_owned(), vec!["*".to_owned()]);
     Change::Grant(v1::GrantAccess { name, token_sha256, role: v1::AccessRole::Use.into(), namespaces })
 }
@@ -53,27 +53,27 @@ async fn set_over_redis(server: &Server, name: &str) -> String {
     let mut stream = TcpStream::connect(server.redis).await.unwrap();
     let commands = format!("AUTH sesame\r\nSET {name} me NX PX 60000\r\nQUIT\r\n");
     stream.write_all(commands.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
-    answer
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    response
 }
 
 #[tokio::test]
-async fn only_who_has_the_secret_changes_the_cluster() {
+async fn cluster_changes_require_cluster_secret() {
     let (server, operator) = start(Plaintext::Taken).await;
     let denied = (Code::PermissionDenied, "ACCESS_DENIED".to_owned());
-    let anybody = server.channel();
-    assert_eq!(verdict(list(&anybody).await), denied);
-    assert_eq!(verdict(change(&anybody, grant("me", "lht_me")).await), denied);
+    let anonymous = server.channel();
+    assert_eq!(code_and_reason(list(&anonymous).await), denied);
+    assert_eq!(code_and_reason(change(&anonymous, grant("me", "lht_me")).await), denied);
     let change_limit = |namespace: &str| v1::SetLimitsRequest {
         namespace: namespace.into(),
         changes: vec![v1::LimitChange { name: "leases_max".into(), value: Some(1_000) }],
     };
-    let mut cluster = ClusterServiceClient::new(anybody);
-    assert_eq!(verdict(cluster.set_limits(change_limit("")).await), denied);
-    assert_eq!(verdict(cluster.raise_level(v1::RaiseLevelRequest::default()).await), denied);
-    assert_eq!(verdict(cluster.remove_node(v1::RemoveNodeRequest { node: 1 }).await), denied);
-    assert_eq!(verdict(cluster.transfer_leader(v1::TransferLeaderRequest::default()).await), denied);
+    let mut cluster = ClusterServiceClient::new(anonymous);
+    assert_eq!(code_and_reason(cluster.set_limits(change_limit("")).await), denied);
+    assert_eq!(code_and_reason(cluster.raise_level(v1::RaiseLevelRequest::default()).await), denied);
+    assert_eq!(code_and_reason(cluster.remove_node(v1::RemoveNodeRequest { node: 1 }).await), denied);
+    assert_eq!(code_and_reason(cluster.transfer_leader(v1::TransferLeaderRequest::default()).await), denied);
     cluster.set_limits(change_limit("team")).await.expect("a namespace is nobody's yet");
     ClusterServiceClient::new(operator.clone()).set_limits(change_limit("")).await.unwrap();
 
@@ -82,17 +82,17 @@ async fn only_who_has_the_secret_changes_the_cluster() {
     let again = change(&operator, grant("app", "lht_app")).await.expect("the first answer may have been lost");
     assert_eq!(again.unwrap().tokens, 1);
     let other = change(&operator, grant("app", "lht_another")).await;
-    assert_eq!(verdict(other), (Code::FailedPrecondition, "CALLER_CONFLICT".to_owned()));
+    assert_eq!(code_and_reason(other), (Code::FailedPrecondition, "CALLER_CONFLICT".to_owned()));
     let revoke = Change::Revoke(v1::RevokeAccess { name: "nobody".to_owned() });
-    assert_eq!(verdict(change(&operator, revoke).await), (Code::NotFound, "NO_CALLER".to_owned()));
+    assert_eq!(code_and_reason(change(&operator, revoke).await), (Code::NotFound, "NO_CALLER".to_owned()));
     // The node itself refuses plaintext nowhere.
-    let refused = change(&operator, require(true, true)).await.unwrap_err();
-    assert!(refused.message().contains("node 1"), "{refused:?}");
-    assert_eq!(verdict(Err::<(), _>(refused)), (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT".to_owned()));
+    let rejected = change(&operator, require(true, true)).await.unwrap_err();
+    assert!(rejected.message().contains("node 1"), "{rejected:?}");
+    assert_eq!(code_and_reason(Err::<(), _>(rejected)), (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT".to_owned()));
 }
 
 #[tokio::test]
-async fn a_password_of_the_configuration_can_be_revoked() {
+async fn configured_password_can_be_revoked() {
     let (server, operator) = start(Plaintext::Taken).await;
     assert_eq!(set_over_redis(&server, "a").await, "+OK\r\n+OK\r\n+OK\r\n");
     let listed = list(&operator).await.unwrap();
@@ -100,17 +100,17 @@ async fn a_password_of_the_configuration_can_be_revoked() {
     assert!(password.configured && password.name.starts_with("redis:default@team#"), "{password:?}");
     assert_eq!(password.namespaces, ["team"]);
     change(&operator, Change::Revoke(v1::RevokeAccess { name: password.name.clone() })).await.unwrap();
-    let refused = set_over_redis(&server, "b").await;
-    assert!(refused.starts_with("+OK\r\n-WRONGPASS"), "{refused}");
+    let rejected = set_over_redis(&server, "b").await;
+    assert!(rejected.starts_with("+OK\r\n-WRONGPASS"), "{rejected}");
 }
 
 #[tokio::test]
-async fn tokens_are_required_once_all_peers_are_encrypted() {
+async fn tokens_can_be_required_once_all_peers_use_tls() {
     let (server, operator) = start(Plaintext::Refused).await;
     change(&operator, require(true, true)).await.unwrap();
     assert!(!list(&operator).await.unwrap().required, "it was only asked");
     change(&operator, require(true, false)).await.unwrap();
     let listed = list(&operator).await.unwrap();
     assert!(listed.required && listed.unnamed.is_some_and(|unnamed| unnamed.node_id == 1));
-    assert!(server.node.state().access_required());
+    assert!(server.node.state().is_token_required());
 }

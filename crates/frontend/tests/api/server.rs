@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 /// Anything that a test waits for must happen within this time.
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {
     pub(crate) node: Node,
@@ -37,35 +37,35 @@ pub(crate) struct Server {
     pub(crate) redis: SocketAddr,
     pub(crate) stop: CancellationToken,
     frontend: JoinHandle<Result<(), FrontendError>>,
-    folder: Arc<TempDir>,
+    temp_dir: Arc<TempDir>,
 }
 
 /// How a server of a test is started.
-pub(crate) struct Setup {
+pub(crate) struct ServerConfig {
     pub(crate) options: FrontendOptions,
     pub(crate) tuning: Tuning,
     pub(crate) level_max: u32,
     pub(crate) storage: Storage,
     /// Members beside node 1.
-    pub(crate) others: &'static [(u64, &'static str)],
+    pub(crate) other_peers: &'static [(u64, &'static str)],
     /// Its data lies in `node` in this folder.
-    pub(crate) folder: Arc<TempDir>,
+    pub(crate) temp_dir: Arc<TempDir>,
 }
 
-impl Default for Setup {
+impl Default for ServerConfig {
     fn default() -> Self {
         Self {
             options: FrontendOptions::default(),
             tuning: Tuning::default(),
             level_max: LEVEL_MAX,
             storage: Storage::files(),
-            others: &[],
-            folder: Arc::new(tempfile::tempdir().unwrap()),
+            other_peers: &[],
+            temp_dir: Arc::new(tempfile::tempdir().unwrap()),
         }
     }
 }
 
-impl Setup {
+impl ServerConfig {
     /// Launches it, and waits until it is ready.
     pub(crate) async fn start(self) -> Server {
         let server = self.launch().await;
@@ -75,7 +75,8 @@ impl Setup {
 
     async fn launch(self) -> Server {
         let peer_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut peers: BTreeMap<u64, String> = self.others.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
+        let mut peers: BTreeMap<u64, String> =
+            self.other_peers.iter().map(|(id, address)| (*id, (*address).to_owned())).collect();
         peers.insert(1, peer_listener.local_addr().unwrap().to_string());
         self.launch_member(1, peer_listener, peers).await
     }
@@ -95,14 +96,14 @@ impl Setup {
         let redis = address(&redis_listener);
         let node_options = NodeOptions {
             node_id,
-            data_dir: self.folder.path().join("node"),
+            data_dir: self.temp_dir.path().join("node"),
             peer_address: peers[&node_id].clone(),
             client_address: client.to_string(),
             peers,
             bootstrap: true,
             leader_priority: 0,
             join: false,
-            anew: None,
+            restore: None,
             level_max: self.level_max,
             tuning: self.tuning,
             clock: Clock::system(),
@@ -118,29 +119,30 @@ impl Setup {
         let listeners =
             Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis: Some(redis_listener) };
         let frontend = tokio::spawn(frontend.run(listeners, node.clone(), stop.clone()));
-        Server { node, client, peer, http, dapr: dapr_addresses, redis, stop, frontend, folder: self.folder }
+        Server { node, client, peer, http, dapr: dapr_addresses, redis, stop, frontend, temp_dir: self.temp_dir }
     }
 }
 
 impl Server {
     /// A cluster of one that is ready.
     pub(crate) async fn start() -> Self {
-        Setup::default().start().await
+        ServerConfig::default().start().await
     }
 
     pub(crate) async fn start_with(options: FrontendOptions) -> Self {
-        Setup { options, ..Setup::default() }.start().await
+        ServerConfig { options, ..ServerConfig::default() }.start().await
     }
 
     /// A node that waits for another one to form a cluster, in vain. It has noticed that the other one is silent.
     pub(crate) async fn start_without_quorum(options: FrontendOptions) -> Self {
-        let server = Setup { options, others: &[(2, "127.0.0.1:1")], ..Setup::default() }.launch().await;
+        let server =
+            ServerConfig { options, other_peers: &[(2, "127.0.0.1:1")], ..ServerConfig::default() }.launch().await;
         let noticed = async {
-            while !server.node.status().await.trouble.is_some_and(|trouble| trouble.contains("unreachable: node 2")) {
+            while !server.node.status().await.problem.is_some_and(|problem| problem.contains("unreachable: node 2")) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        soon(noticed).await;
+        with_timeout(noticed).await;
         server
     }
 
@@ -148,17 +150,17 @@ impl Server {
     pub(crate) async fn shut_down(mut self) -> Arc<TempDir> {
         self.stop_frontend().await;
         self.node.shutdown().await;
-        self.folder
+        self.temp_dir
     }
 
     /// Copies what is on the disk now, as after a power cut: the log is synced, and the checkpoint may be old.
-    pub(crate) fn folder_as_it_is(&self) -> Arc<TempDir> {
+    pub(crate) fn crash_image(&self) -> Arc<TempDir> {
         // The node may rename a file while it is being copied.
-        let whole = (0..100).find_map(|_| {
+        let image = (0..100).find_map(|_| {
             let copy = tempfile::tempdir().unwrap();
-            copy_folder(&self.folder.path().join("node"), &copy.path().join("node")).ok().map(|()| copy)
+            copy_dir(&self.temp_dir.path().join("node"), &copy.path().join("node")).ok().map(|()| copy)
         });
-        Arc::new(whole.expect("the data directory can be copied"))
+        Arc::new(image.expect("the data directory can be copied"))
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -179,8 +181,8 @@ impl Server {
     }
 
     /// Takes a lock at once.
-    pub(crate) async fn take(&self, request: v1::AcquireRequest) -> v1::Grant {
-        granted(self.locks().acquire(request).await.unwrap().into_inner()).grants[0].clone()
+    pub(crate) async fn acquire_now(&self, request: v1::AcquireRequest) -> v1::Grant {
+        expect_granted(self.locks().acquire(request).await.unwrap().into_inner()).grants[0].clone()
     }
 
     /// One lock, as its clients see it.
@@ -192,7 +194,7 @@ impl Server {
     /// Takes a lock for a minute. Returns its grant and lease.
     pub(crate) async fn hold(&self, name: &str) -> (v1::Grant, String) {
         let held = self.locks().acquire(acquire(name, None)).await.unwrap().into_inner();
-        let granted = granted(held);
+        let granted = expect_granted(held);
         (granted.grants[0].clone(), granted.lease)
     }
 
@@ -203,31 +205,31 @@ impl Server {
     /// Changes who may do what, as somebody who has the secret of the cluster.
     pub(crate) async fn change_access(&self, change: ChangeAccess) {
         let (secret, change) = (Some(Principal::Secret), Operation::ChangeAccess(change));
-        let changed = self.node.submit_for(secret, change, deadline_after(SOON)).await.unwrap();
-        assert_eq!(changed.certain(), Ok(Outcome::AccessChanged));
-        self.node.read_barrier(deadline_after(SOON)).await.unwrap();
+        let changed = self.node.submit_as(secret, change, deadline_after(TIMEOUT)).await.unwrap();
+        assert_eq!(changed.into_certain(), Ok(Outcome::AccessChanged));
+        self.node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
     }
 
-    pub(crate) async fn grant(&self, name: &str, token: &str, role: Role, namespaces: &[&str]) {
+    pub(crate) async fn grant_access(&self, name: &str, token: &str, role: Role, namespaces: &[&str]) {
         let namespaces = namespaces.iter().map(|&pattern| pattern.to_owned()).collect();
-        let token = TokenHash::of(token.as_bytes());
+        let token = TokenHash::from_token(token.as_bytes());
         self.change_access(ChangeAccess::Grant { name: name.into(), token, role, namespaces }).await;
     }
 
     /// Stops the frontend only.
     pub(crate) async fn stop_frontend(&mut self) {
         self.stop.cancel();
-        tokio::time::timeout(SOON, &mut self.frontend).await.expect("stops in time").unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, &mut self.frontend).await.expect("stops in time").unwrap().unwrap();
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target)?;
         } else {
             std::fs::copy(entry.path(), target)?;
         }
@@ -242,13 +244,13 @@ pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(SOON, wait).await.is_ok(), "not in time: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "not in time: {what}");
 }
 
-pub(crate) type Call = JoinHandle<Result<v1::AcquireResponse, Status>>;
+pub(crate) type PendingAcquire = JoinHandle<Result<v1::AcquireResponse, Status>>;
 
 /// Starts a call that waits. Returns once it is in the queue.
-pub(crate) async fn wait_for(server: &Server, request: v1::AcquireRequest) -> Call {
+pub(crate) async fn spawn_waiter(server: &Server, request: v1::AcquireRequest) -> PendingAcquire {
     let name = request.locks[0].name.clone();
     let before = server.queue_length(&name);
     let mut locks = server.locks();
@@ -258,8 +260,8 @@ pub(crate) async fn wait_for(server: &Server, request: v1::AcquireRequest) -> Ca
 }
 
 /// Bounds a test's wait.
-pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(SOON, future).await.expect("in time")
+pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(TIMEOUT, future).await.expect("in time")
 }
 
 pub(crate) fn acquire(name: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
@@ -291,7 +293,7 @@ pub(crate) fn open_session(number: u64) -> v1::OpenSessionRequest {
 }
 
 /// Under a session of a test, with its owner.
-pub(crate) fn under(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
+pub(crate) fn session_acquire(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: name.into(), mode: mode.into(), ..Default::default() }],
         session: session_id(session),
@@ -304,7 +306,7 @@ pub(crate) fn request_id(counter: u64) -> Option<v1::RequestId> {
     Some(v1::RequestId { client: 0xC1, counter })
 }
 
-pub(crate) fn granted(response: v1::AcquireResponse) -> v1::Granted {
+pub(crate) fn expect_granted(response: v1::AcquireResponse) -> v1::Granted {
     match response.result {
         Some(v1::acquire_response::Result::Granted(granted)) => granted,
         other => panic!("not granted: {other:?}"),
@@ -312,7 +314,7 @@ pub(crate) fn granted(response: v1::AcquireResponse) -> v1::Granted {
 }
 
 /// Code and reason of a failed call.
-pub(crate) fn verdict<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
+pub(crate) fn code_and_reason<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
     let status = result.expect_err("the call fails");
     let info = status.get_details_error_info().unwrap_or_else(|| panic!("no ErrorInfo in {status:?}"));
     assert_eq!(info.domain, "leasehold");
@@ -320,7 +322,7 @@ pub(crate) fn verdict<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, S
 }
 
 /// The field that an INVALID_ARGUMENT names.
-pub(crate) fn bad_field<T: std::fmt::Debug>(result: Result<T, Status>) -> String {
+pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> String {
     let status = result.expect_err("the call fails");
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     status.get_details_bad_request().expect("a BadRequest").field_violations[0].field.clone()

@@ -11,15 +11,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::server::{Server, soon};
+use crate::server::{Server, with_timeout};
 
-pub(crate) struct Stream {
+pub(crate) struct ConnectStream {
     pub(crate) requests: mpsc::Sender<v1::ConnectRequest>,
-    pub(crate) answers: Streaming<v1::ConnectResponse>,
-    early: HashMap<u64, VecDeque<Body>>,
+    pub(crate) responses: Streaming<v1::ConnectResponse>,
+    buffered: HashMap<u64, VecDeque<Body>>,
 }
 
-impl Stream {
+impl ConnectStream {
     pub(crate) async fn open(server: &Server) -> Self {
         Self::open_on(&mut server.locks()).await
     }
@@ -27,43 +27,43 @@ impl Stream {
     /// Opens a stream on the connection of a client.
     pub(crate) async fn open_on(locks: &mut LockServiceClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(64);
-        let answers = locks.connect(ReceiverStream::new(receiver)).await.unwrap().into_inner();
-        Self { requests, answers, early: HashMap::new() }
+        let responses = locks.connect(ReceiverStream::new(receiver)).await.unwrap().into_inner();
+        Self { requests, responses, buffered: HashMap::new() }
     }
 
-    pub(crate) async fn ask(&self, operations: Vec<(u64, Asked)>) {
+    pub(crate) async fn send(&self, operations: Vec<(u64, Asked)>) {
         let operations = operations
             .into_iter()
-            .map(|(id, asked)| v1::Operation { id, timeout_ms: 0, operation: Some(asked) })
+            .map(|(id, operation)| v1::Operation { id, timeout_ms: 0, operation: Some(operation) })
             .collect();
         self.requests.send(v1::ConnectRequest { operations }).await.unwrap();
     }
 
     /// The next answer to one operation. Others that come before it are kept. Only watches have more than one answer.
-    pub(crate) async fn answer(&mut self, id: u64) -> Body {
+    pub(crate) async fn response(&mut self, id: u64) -> Body {
         loop {
-            if let Some(body) = self.early.get_mut(&id).and_then(VecDeque::pop_front) {
+            if let Some(body) = self.buffered.get_mut(&id).and_then(VecDeque::pop_front) {
                 return body;
             }
-            let message = soon(self.answers.message()).await.unwrap().expect("the stream goes on");
+            let message = with_timeout(self.responses.message()).await.unwrap().expect("the stream goes on");
             for answer in message.answers {
                 let body = answer.answer.unwrap();
-                let early = self.early.entry(answer.id).or_default();
-                assert!(early.is_empty() || matches!(early.back(), Some(Body::Watch(_))), "answered twice");
-                early.push_back(body);
+                let buffered = self.buffered.entry(answer.id).or_default();
+                assert!(buffered.is_empty() || matches!(buffered.back(), Some(Body::Watch(_))), "answered twice");
+                buffered.push_back(body);
             }
         }
     }
 
     pub(crate) async fn error(&mut self, id: u64) -> v1::Error {
-        match self.answer(id).await {
+        match self.response(id).await {
             Body::Error(error) => error,
             other => panic!("no error: {other:?}"),
         }
     }
 
     /// The answers that came and were not read.
-    pub(crate) fn unread(&self, id: u64) -> usize {
-        self.early.get(&id).map_or(0, VecDeque::len)
+    pub(crate) fn unread_count(&self, id: u64) -> usize {
+        self.buffered.get(&id).map_or(0, VecDeque::len)
     }
 }

@@ -10,38 +10,38 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::server::{Server, Setup, eventually};
+use crate::server::{Server, ServerConfig, eventually};
 
 /// What a proxy does to the connections that other nodes open to its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Link {
+pub(crate) enum LinkState {
     Healthy,
     /// Requests are delayed. A follower then lags behind the outcomes of the commands that it forwards.
     Slow,
     /// Forwarded commands arrive, and their outcomes do not. Their connection closes when the link is healthy again.
-    LosesOutcomes,
+    DropsOutcomes,
 }
 
 const DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Member {
     pub(crate) server: Server,
-    pub(crate) link: watch::Sender<Link>,
+    pub(crate) link: watch::Sender<LinkState>,
 }
 
-pub(crate) struct ThreeNodes {
+pub(crate) struct ThreeNodeCluster {
     pub(crate) leader: Member,
     pub(crate) follower: Member,
     _other: Member,
 }
 
-impl ThreeNodes {
+impl ThreeNodeCluster {
     pub(crate) async fn start(options: FrontendOptions) -> Self {
         let (mut peers, mut ports) = (BTreeMap::new(), Vec::new());
         for id in 1..=3 {
             let bind = || TcpListener::bind("127.0.0.1:0");
             let (front, back) = (bind().await.unwrap(), bind().await.unwrap());
-            let link = watch::Sender::new(Link::Healthy);
+            let link = watch::Sender::new(LinkState::Healthy);
             peers.insert(id, front.local_addr().unwrap().to_string());
             tokio::spawn(proxy(front, back.local_addr().unwrap(), link.subscribe()));
             ports.push((id, back, link));
@@ -51,7 +51,7 @@ impl ThreeNodes {
             // A busy machine must not cause an election.
             let (election_min, election_max) = (Duration::from_secs(1), Duration::from_secs(2));
             let tuning = Tuning { election_min, election_max, ..Tuning::default() };
-            let setup = Setup { options: options.clone(), tuning, ..Setup::default() };
+            let setup = ServerConfig { options: options.clone(), tuning, ..ServerConfig::default() };
             members.push(Member { server: setup.launch_member(id, listener, peers.clone()).await, link });
         }
         eventually("ready", || members.iter().all(|member| member.server.node.readiness() == Readiness::Ready)).await;
@@ -62,21 +62,21 @@ impl ThreeNodes {
 
     /// Asserts that `calls` need no read barrier on a follower that applies each write after it has acknowledged it.
     pub(crate) async fn assert_no_read_barriers(&self, what: &str, calls: impl Future<Output = ()>) {
-        self.follower.link.send_replace(Link::Slow);
+        self.follower.link.send_replace(LinkState::Slow);
         let before = self.follower.server.node.read_index_requests();
         calls.await;
         assert_eq!(self.follower.server.node.read_index_requests() - before, 0, "read barriers of {what}");
     }
 }
 
-async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<Link>) {
+async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<LinkState>) {
     while let Ok((from, _)) = listener.accept().await {
         link.mark_unchanged();
         tokio::spawn(relay(from, TcpStream::connect(target).await.unwrap(), link.clone()));
     }
 }
 
-async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver<Link>) -> std::io::Result<()> {
+async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver<LinkState>) -> std::io::Result<()> {
     from.set_nodelay(true).and(to.set_nodelay(true))?;
     let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     // Forwarded commands have their own connection, which is recognized by the namespace in an acquire.
@@ -86,17 +86,17 @@ async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver
             read = from.read(&mut request) => {
                 let bytes @ [_, ..] = &request[..read?] else { return Ok(()) };
                 forwards |= bytes.windows(7).any(|word| word == b"default");
-                if *link.borrow() == Link::Slow {
+                if *link.borrow() == LinkState::Slow {
                     tokio::time::sleep(DELAY).await;
                 }
                 to.write_all(bytes).await?;
             }
-            read = to.read(&mut response), if !(forwards && *link.borrow() == Link::LosesOutcomes) => {
+            read = to.read(&mut response), if !(forwards && *link.borrow() == LinkState::DropsOutcomes) => {
                 let bytes @ [_, ..] = &response[..read?] else { return Ok(()) };
                 from.write_all(bytes).await?;
             }
             Ok(()) = link.changed() => {
-                if forwards && *link.borrow() == Link::Healthy {
+                if forwards && *link.borrow() == LinkState::Healthy {
                     return Ok(());
                 }
             }

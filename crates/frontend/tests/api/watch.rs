@@ -11,7 +11,9 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
-use crate::server::{Server, Setup, acquire, session_id, soon, under, verdict, wait_for};
+use crate::server::{
+    Server, ServerConfig, acquire, code_and_reason, session_acquire, session_id, spawn_waiter, with_timeout,
+};
 
 /// One watch, read event by event.
 struct Watch {
@@ -20,37 +22,37 @@ struct Watch {
     events: Vec<v1::WatchEvent>,
 }
 
-fn all() -> v1::WatchRequest {
+fn watch_all() -> v1::WatchRequest {
     v1::WatchRequest::default()
 }
 
-fn about(target: Target) -> v1::WatchRequest {
-    v1::WatchRequest { target: Some(target), ..all() }
+fn watch_target(target: Target) -> v1::WatchRequest {
+    v1::WatchRequest { target: Some(target), ..watch_all() }
 }
 
-fn lock(name: &str) -> v1::WatchRequest {
-    about(Target::Name(name.into()))
+fn watch_lock(name: &str) -> v1::WatchRequest {
+    watch_target(Target::Name(name.into()))
 }
 
-fn after(revision: v1::Revision, request: v1::WatchRequest) -> v1::WatchRequest {
+fn resume_after(revision: v1::Revision, request: v1::WatchRequest) -> v1::WatchRequest {
     v1::WatchRequest { after: Some(revision), ..request }
 }
 
 impl Watch {
-    async fn begin(server: &Server, request: v1::WatchRequest) -> Result<Self, Status> {
+    async fn try_open(server: &Server, request: v1::WatchRequest) -> Result<Self, Status> {
         let mut messages = server.locks().watch(request).await?.into_inner();
-        let first = soon(messages.message()).await?.expect("a watch begins with a message");
+        let first = with_timeout(messages.message()).await?.expect("a watch begins with a message");
         assert!(first.events.is_empty() && first.progress.is_none());
         Ok(Self { messages, from: first.from.expect("that tells from where on"), events: Vec::new() })
     }
 
     async fn open(server: &Server, request: v1::WatchRequest) -> Self {
-        Self::begin(server, request).await.unwrap()
+        Self::try_open(server, request).await.unwrap()
     }
 
     async fn try_next(&mut self) -> Result<v1::WatchEvent, Status> {
         while self.events.is_empty() {
-            let message = soon(self.messages.message()).await?.expect("a watch does not end by itself");
+            let message = with_timeout(self.messages.message()).await?.expect("a watch does not end by itself");
             assert!(message.from.is_none(), "that is told once");
             self.events = message.events;
         }
@@ -77,24 +79,24 @@ fn event(kind: Type, name: &str, token: u64) -> (Type, String, u64) {
 }
 
 #[tokio::test]
-async fn what_happens_is_told_in_order_with_all_that_matters() {
+async fn events_arrive_in_order_with_all_fields() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let mut watch = Watch::open(&server, all()).await;
-    let shared = server.take(under(1, "a", v1::Mode::Shared, None)).await;
+    let mut watch = Watch::open(&server, watch_all()).await;
+    let shared = server.acquire_now(session_acquire(1, "a", v1::Mode::Shared, None)).await;
     let convert = v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: "a".into(), ..Default::default() }],
         replaces: shared.token,
         ..Default::default()
     };
-    let alone = server.take(convert).await;
-    let waiter = wait_for(&server, acquire("a", Some(30_000))).await;
-    let value = v1::SetValueRequest { name: "a".into(), token: alone.token, value: vec![5], ..Default::default() };
+    let exclusive = server.acquire_now(convert).await;
+    let waiter = spawn_waiter(&server, acquire("a", Some(30_000))).await;
+    let value = v1::SetValueRequest { name: "a".into(), token: exclusive.token, value: vec![5], ..Default::default() };
     server.locks().set_value(value).await.unwrap();
     let (name, reason) = ("a".into(), "stuck".into());
-    let force = v1::ForceReleaseRequest { name, token: alone.token, reason, ..Default::default() };
+    let force = v1::ForceReleaseRequest { name, token: exclusive.token, reason, ..Default::default() };
     server.locks().force_release(force).await.unwrap();
-    let last = crate::server::granted(soon(waiter).await.unwrap().unwrap()).grants[0].token;
+    let last = crate::server::expect_granted(with_timeout(waiter).await.unwrap().unwrap()).grants[0].token;
     server.release("a", last).await;
     server.locks().close_lease(v1::CloseLeaseRequest { lease: session_id(1) }).await.unwrap();
 
@@ -102,16 +104,16 @@ async fn what_happens_is_told_in_order_with_all_that_matters() {
     while events.last().is_none_or(|event: &v1::WatchEvent| event.r#type() != Type::SessionLost) {
         events.push(watch.next().await);
     }
-    let told: Vec<_> = events.iter().map(|event| (event.r#type(), event.name.clone(), event.token)).collect();
+    let actual: Vec<_> = events.iter().map(|event| (event.r#type(), event.name.clone(), event.token)).collect();
     assert_eq!(
-        told,
+        actual,
         [
             event(Type::Granted, "a", shared.token),
-            event(Type::Converted, "a", alone.token),
-            event(Type::Granted, "a", alone.token),
+            event(Type::Converted, "a", exclusive.token),
+            event(Type::Granted, "a", exclusive.token),
             event(Type::Queued, "a", 0),
-            event(Type::ValueSet, "a", alone.token),
-            event(Type::ForceReleased, "a", alone.token),
+            event(Type::ValueSet, "a", exclusive.token),
+            event(Type::ForceReleased, "a", exclusive.token),
             event(Type::Granted, "a", last),
             event(Type::Released, "a", last),
             event(Type::SessionLost, "", 0),
@@ -131,26 +133,26 @@ async fn what_happens_is_told_in_order_with_all_that_matters() {
 }
 
 #[tokio::test]
-async fn watches_see_what_they_asked_for_and_nothing_else() {
+async fn watch_filters_by_name_prefix_session_and_namespace() {
     let server = Server::start().await;
     for session in [1, 2] {
         server.open_session(session).await;
     }
-    let session = about(Target::Session(session_id(1)));
-    let prefix = about(Target::Prefix("jobs/".into()));
-    let elsewhere = v1::WatchRequest { namespace: "elsewhere".into(), ..all() };
-    let mut by_name = Watch::open(&server, lock("jobs/1")).await;
+    let session = watch_target(Target::Session(session_id(1)));
+    let prefix = watch_target(Target::Prefix("jobs/".into()));
+    let elsewhere = v1::WatchRequest { namespace: "elsewhere".into(), ..watch_all() };
+    let mut by_name = Watch::open(&server, watch_lock("jobs/1")).await;
     let mut by_prefix = Watch::open(&server, prefix).await;
     let mut by_session = Watch::open(&server, session).await;
     let mut in_namespace = Watch::open(&server, elsewhere).await;
 
-    let mut several = under(1, "jobs/1", v1::Mode::Exclusive, None);
+    let mut several = session_acquire(1, "jobs/1", v1::Mode::Exclusive, None);
     several.locks.push(v1::LockRequest { name: "other".into(), ..Default::default() });
     several.locks.push(v1::LockRequest { name: "jobs/2".into(), ..Default::default() });
-    let grants = crate::server::granted(server.locks().acquire(several).await.unwrap().into_inner()).grants;
-    let second = server.take(under(2, "jobs/3", v1::Mode::Exclusive, None)).await;
+    let grants = crate::server::expect_granted(server.locks().acquire(several).await.unwrap().into_inner()).grants;
+    let second = server.acquire_now(session_acquire(2, "jobs/3", v1::Mode::Exclusive, None)).await;
     let foreign = v1::AcquireRequest { namespace: "elsewhere".into(), ..acquire("jobs/1", None) };
-    let foreign = server.take(foreign).await;
+    let foreign = server.acquire_now(foreign).await;
     server.release("jobs/1", grants[0].token).await;
 
     let granted = |grant: &v1::Grant| event(Type::Granted, &grant.name, grant.token);
@@ -163,9 +165,9 @@ async fn watches_see_what_they_asked_for_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_watch_resumes_after_what_was_seen_and_after_a_read() {
+async fn watch_resumes_from_event_or_read_revision() {
     let server = Server::start().await;
-    let mut watch = Watch::open(&server, all()).await;
+    let mut watch = Watch::open(&server, watch_all()).await;
     let mut tokens = Vec::new();
     for name in ["a", "b", "c"] {
         tokens.push(server.hold(name).await.0.token);
@@ -174,7 +176,7 @@ async fn a_watch_resumes_after_what_was_seen_and_after_a_read() {
     let second = watch.next().await;
     drop(watch);
     server.release("a", tokens[0]).await;
-    let mut resumed = Watch::open(&server, after(second.revision.unwrap(), all())).await;
+    let mut resumed = Watch::open(&server, resume_after(second.revision.unwrap(), watch_all())).await;
     assert_eq!(resumed.from, second.revision.unwrap());
     assert_eq!(resumed.read(2).await, [event(Type::Granted, "c", tokens[2]), event(Type::Released, "a", tokens[0])]);
 
@@ -182,50 +184,50 @@ async fn a_watch_resumes_after_what_was_seen_and_after_a_read() {
     let read = server.get("b").await;
     server.release("b", tokens[1]).await;
     let then = v1::Revision { index: read.revision, ordinal: u32::MAX };
-    let mut following = Watch::open(&server, after(then, lock("b"))).await;
+    let mut following = Watch::open(&server, resume_after(then, watch_lock("b"))).await;
     assert_eq!(following.read(1).await, [event(Type::Released, "b", tokens[1])]);
 }
 
 /// A cluster that was founded again counts its revisions from the start. The same number will mean something else
 /// there.
 #[tokio::test]
-async fn a_watch_after_what_the_log_does_not_reach_is_refused() {
+async fn watch_from_future_revision_is_rejected() {
     let server = Server::start().await;
     let applied = server.node.state().applied().unwrap().index;
     let far = v1::Revision { index: applied + 1_000_000, ordinal: 0 };
-    let status = Watch::begin(&server, after(far, all())).await.map(drop).unwrap_err();
-    assert_eq!(verdict::<()>(Err(status)), (Code::OutOfRange, "REVISION_AHEAD".into()));
+    let status = Watch::try_open(&server, resume_after(far, watch_all())).await.map(drop).unwrap_err();
+    assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_AHEAD".into()));
 }
 
 #[tokio::test]
-async fn what_is_no_longer_remembered_is_out_of_range() {
+async fn watch_from_evicted_revision_returns_out_of_range() {
     let options = FrontendOptions { watch_events_max: 4, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let watch = Watch::open(&server, all()).await;
+    let watch = Watch::open(&server, watch_all()).await;
     for i in 0..10 {
         server.hold(&format!("lock-{i}")).await;
     }
-    let status = Watch::begin(&server, after(watch.from, all())).await.map(drop).unwrap_err();
+    let status = Watch::try_open(&server, resume_after(watch.from, watch_all())).await.map(drop).unwrap_err();
     assert_eq!(status.code(), Code::OutOfRange);
     let info = status.get_details_error_info().unwrap();
     assert_eq!(info.reason, "REVISION_GONE");
     let (index, ordinal) = (info.metadata["revision_index"].parse(), info.metadata["revision_ordinal"].parse());
     let oldest = v1::Revision { index: index.unwrap(), ordinal: ordinal.unwrap() };
     assert!(status.message().contains(&oldest.index.to_string()), "{status:?}");
-    let mut rest = Watch::open(&server, after(oldest, all())).await;
+    let mut rest = Watch::open(&server, resume_after(oldest, watch_all())).await;
     let names: Vec<String> = rest.read(4).await.into_iter().map(|(_, name, _)| name).collect();
     assert_eq!(names, ["lock-6", "lock-7", "lock-8", "lock-9"], "nothing is missing after the oldest");
 }
 
 /// Changes a value of 4 KiB.
-async fn change(server: &Server, token: u64, version: u64) {
+async fn set_large_value(server: &Server, token: u64, version: u64) {
     let value = vec![b'x'; 4_096];
     let request = v1::SetValueRequest { name: "a".into(), token, version, value, ..Default::default() };
-    assert!(soon(server.locks().set_value(request)).await.unwrap().into_inner().set);
+    assert!(with_timeout(server.locks().set_value(request)).await.unwrap().into_inner().set);
 }
 
 #[tokio::test]
-async fn a_slow_watcher_is_cut_off_and_the_node_goes_on() {
+async fn slow_watcher_is_disconnected_without_affecting_others() {
     let options = FrontendOptions { watch_events_max: 64, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
     let (grant, _) = server.hold("a").await;
@@ -233,16 +235,16 @@ async fn a_slow_watcher_is_cut_off_and_the_node_goes_on() {
     let narrow = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
     let narrow = narrow.initial_stream_window_size(65_535).initial_connection_window_size(65_535);
     let mut locks = v1::lock_service_client::LockServiceClient::new(narrow.connect().await.unwrap());
-    let mut slow = locks.watch(lock("a")).await.unwrap().into_inner();
-    let mut quick = Watch::open(&server, lock("a")).await;
+    let mut slow = locks.watch(watch_lock("a")).await.unwrap().into_inner();
+    let mut quick = Watch::open(&server, watch_lock("a")).await;
     for version in 0..600 {
-        change(&server, grant.token, version).await;
+        set_large_value(&server, grant.token, version).await;
         assert_eq!(quick.next().await.version, version + 1);
     }
     let mut seen = slow.message().await.unwrap().unwrap().from.unwrap();
     let mut count = 0;
     let status = loop {
-        match soon(slow.message()).await {
+        match with_timeout(slow.message()).await {
             Ok(Some(message)) => {
                 for event in message.events {
                     assert_eq!(event.version, count + 1, "no gap in what was told");
@@ -256,65 +258,65 @@ async fn a_slow_watcher_is_cut_off_and_the_node_goes_on() {
     assert!(count < 500, "it was told of {count}");
     let info = status.get_details_error_info().unwrap();
     assert_eq!((status.code(), info.reason.as_str()), (Code::ResourceExhausted, "WATCH_TOO_SLOW"));
-    let had: u64 = info.metadata["revision_index"].parse().unwrap();
-    assert!(had >= seen.index && had < seen.index + 64, "it had {seen:?}: {status:?}");
+    let reported_index: u64 = info.metadata["revision_index"].parse().unwrap();
+    assert!(reported_index >= seen.index && reported_index < seen.index + 64, "it had {seen:?}: {status:?}");
     server.release("a", grant.token).await;
     assert_eq!(quick.next().await.r#type(), Type::Released);
 }
 
 #[tokio::test]
-async fn a_quiet_watch_is_told_how_far_it_has_heard() {
+async fn idle_watch_receives_progress_notifications() {
     let options = FrontendOptions { watch_progress: Duration::from_millis(50), ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let mut watch = Watch::open(&server, lock("quiet")).await;
+    let mut watch = Watch::open(&server, watch_lock("quiet")).await;
     server.hold("busy").await;
     let applied = server.node.state().applied().unwrap().index;
-    let heard = loop {
-        let message = soon(watch.messages.message()).await.unwrap().unwrap();
+    let progress_revision = loop {
+        let message = with_timeout(watch.messages.message()).await.unwrap().unwrap();
         assert!(message.events.is_empty());
         let progress = message.progress.unwrap();
         if progress.index >= applied {
             break progress;
         }
     };
-    let mut resumed = Watch::open(&server, after(heard, lock("quiet"))).await;
+    let mut resumed = Watch::open(&server, resume_after(progress_revision, watch_lock("quiet"))).await;
     let (grant, _) = server.hold("quiet").await;
     assert_eq!(resumed.read(1).await, [event(Type::Granted, "quiet", grant.token)]);
 }
 
 #[tokio::test]
-async fn watches_are_bounded_and_their_places_come_back() {
+async fn watch_limit_is_enforced_and_slots_are_reused() {
     let options = FrontendOptions { watches_max: 2, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let first = Watch::open(&server, all()).await;
-    let _second = Watch::open(&server, lock("a")).await;
-    let refused = Watch::begin(&server, all()).await.map(drop);
-    assert_eq!(verdict(refused), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
+    let first = Watch::open(&server, watch_all()).await;
+    let _second = Watch::open(&server, watch_lock("a")).await;
+    let rejected = Watch::try_open(&server, watch_all()).await.map(drop);
+    assert_eq!(code_and_reason(rejected), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
     drop(first);
     let again = async {
-        while Watch::begin(&server, all()).await.is_err() {
+        while Watch::try_open(&server, watch_all()).await.is_err() {
             tokio::task::yield_now().await;
         }
     };
-    soon(again).await;
+    with_timeout(again).await;
 }
 
 #[tokio::test]
-async fn a_stopping_node_ends_its_watches() {
+async fn shutdown_ends_watches() {
     let mut server = Server::start().await;
-    let mut watch = Watch::open(&server, all()).await;
+    let mut watch = Watch::open(&server, watch_all()).await;
     server.stop_frontend().await;
     let status = watch.try_next().await.unwrap_err();
     assert!(status.get_details_retry_info().is_some(), "{status:?}");
-    assert_eq!(verdict::<()>(Err(status)), (Code::Unavailable, "STOPPING".into()));
+    assert_eq!(code_and_reason::<()>(Err(status)), (Code::Unavailable, "STOPPING".into()));
 }
 
 #[tokio::test]
-async fn a_watch_resumes_on_a_node_that_was_killed_and_started_again() {
+async fn watch_resumes_after_crash() {
     // No checkpoint is written. So the events are only in the log, like those of the last moments before a crash.
     let tuning = Tuning { checkpoint_interval: Duration::from_secs(3_600), ..Tuning::default() };
-    let server = Setup { tuning: tuning.clone(), ..Setup::default() }.start().await;
-    let mut watch = Watch::open(&server, all()).await;
+    let server = ServerConfig { tuning: tuning.clone(), ..ServerConfig::default() }.start().await;
+    let mut watch = Watch::open(&server, watch_all()).await;
     let (first, _) = server.hold("a").await;
     let seen = watch.next().await;
     let mut rest = Vec::new();
@@ -325,11 +327,11 @@ async fn a_watch_resumes_on_a_node_that_was_killed_and_started_again() {
     for _ in 0..3 {
         rest.push(watch.next().await);
     }
-    let folder = server.folder_as_it_is();
+    let dir = server.crash_image();
     drop(server.shut_down().await);
 
-    let server = Setup { folder, tuning, ..Setup::default() }.start().await;
-    let mut resumed = Watch::open(&server, after(seen.revision.unwrap(), all())).await;
+    let server = ServerConfig { temp_dir: dir, tuning, ..ServerConfig::default() }.start().await;
+    let mut resumed = Watch::open(&server, resume_after(seen.revision.unwrap(), watch_all())).await;
     for expected in rest {
         assert_eq!(resumed.next().await, expected, "the same events under the same revisions");
     }
@@ -339,43 +341,44 @@ async fn a_watch_resumes_on_a_node_that_was_killed_and_started_again() {
 
 /// The cluster is idle: whoever has the newest event missed nothing, however often the node was restarted since.
 #[tokio::test]
-async fn a_watch_that_has_the_newest_event_resumes_after_restarts() {
+async fn up_to_date_watch_resumes_after_restarts() {
     let mut server = Server::start().await;
-    let mut watch = Watch::open(&server, all()).await;
+    let mut watch = Watch::open(&server, watch_all()).await;
     server.hold("a").await;
     let newest = watch.next().await.revision.unwrap();
     for _ in 0..2 {
         // The node writes a checkpoint when it stops.
-        let folder = server.shut_down().await;
-        server = Setup { folder, ..Setup::default() }.start().await;
-        Watch::open(&server, after(newest, all())).await;
+        let dir = server.shut_down().await;
+        server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
+        Watch::open(&server, resume_after(newest, watch_all())).await;
     }
-    let mut resumed = Watch::open(&server, after(newest, all())).await;
+    let mut resumed = Watch::open(&server, resume_after(newest, watch_all())).await;
     let (grant, _) = server.hold("b").await;
     assert_eq!(resumed.read(1).await, [event(Type::Granted, "b", grant.token)]);
 }
 
 #[tokio::test]
-async fn what_lies_behind_the_checkpoint_is_out_of_range_after_a_restart() {
+async fn revision_before_checkpoint_is_out_of_range_after_restart() {
     let server = Server::start().await;
-    let watch = Watch::open(&server, all()).await;
+    let watch = Watch::open(&server, watch_all()).await;
     server.hold("a").await;
     // The node writes a checkpoint when it stops.
-    let folder = server.shut_down().await;
-    let server = Setup { folder, ..Setup::default() }.start().await;
-    let status = Watch::begin(&server, after(watch.from, all())).await.map(drop).unwrap_err();
-    assert_eq!(verdict::<()>(Err(status)), (Code::OutOfRange, "REVISION_GONE".into()));
+    let dir = server.shut_down().await;
+    let server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
+    let status = Watch::try_open(&server, resume_after(watch.from, watch_all())).await.map(drop).unwrap_err();
+    assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_GONE".into()));
     let applied = server.get("a").await.revision;
-    let mut anew = Watch::open(&server, after(v1::Revision { index: applied, ordinal: u32::MAX }, all())).await;
+    let mut reopened =
+        Watch::open(&server, resume_after(v1::Revision { index: applied, ordinal: u32::MAX }, watch_all())).await;
     let (grant, _) = server.hold("b").await;
-    assert_eq!(anew.read(1).await, [event(Type::Granted, "b", grant.token)]);
+    assert_eq!(reopened.read(1).await, [event(Type::Granted, "b", grant.token)]);
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_takes_no_new_watch() {
+async fn leaderless_node_rejects_new_watch() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
-    let mut request = tonic::Request::new(all());
+    let mut request = tonic::Request::new(watch_all());
     request.set_timeout(Duration::from_secs(3));
-    let status = soon(server.locks().watch(request)).await.map(drop).unwrap_err();
-    assert_eq!(verdict::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));
+    let status = with_timeout(server.locks().watch(request)).await.map(drop).unwrap_err();
+    assert_eq!(code_and_reason::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));
 }

@@ -8,22 +8,22 @@ use leasehold_proto::v1::watch_request::Target;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-use crate::server::{Server, eventually, soon};
-use crate::stream::Stream;
+use crate::server::{Server, eventually, with_timeout};
+use crate::stream::ConnectStream;
 
 fn watch(name: &str) -> Asked {
     Asked::Watch(v1::WatchRequest { target: Some(Target::Name(name.into())), ..Default::default() })
 }
 
-impl Stream {
+impl ConnectStream {
     /// Begins a watch, and returns once it has begun.
     async fn watch(&mut self, id: u64, name: &str) -> v1::Revision {
-        self.ask(vec![(id, watch(name))]).await;
-        self.told(id).await.from.expect("the first message tells from where on")
+        self.send(vec![(id, watch(name))]).await;
+        self.watch_response(id).await.from.expect("the first message tells from where on")
     }
 
-    async fn told(&mut self, id: u64) -> v1::WatchResponse {
-        match self.answer(id).await {
+    async fn watch_response(&mut self, id: u64) -> v1::WatchResponse {
+        match self.response(id).await {
             Body::Watch(response) => response,
             other => panic!("not of a watch: {other:?}"),
         }
@@ -31,32 +31,32 @@ impl Stream {
 
     async fn events(&mut self, id: u64) -> Vec<v1::WatchEvent> {
         loop {
-            let told = self.told(id).await;
-            if !told.events.is_empty() {
-                return told.events;
+            let response = self.watch_response(id).await;
+            if !response.events.is_empty() {
+                return response.events;
             }
         }
     }
 }
 
 #[tokio::test]
-async fn a_watch_is_answered_many_times_until_it_is_stopped() {
+async fn watch_streams_events_until_stopped() {
     let server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     stream.watch(7, "a").await;
     let (grant, _) = server.hold("a").await;
     assert_eq!(stream.events(7).await[0].token, grant.token);
     server.release("a", grant.token).await;
     assert_eq!(stream.events(7).await[0].r#type(), v1::EventType::Released);
 
-    stream.ask(vec![(8, Asked::StopWatch(7))]).await;
+    stream.send(vec![(8, Asked::StopWatch(7))]).await;
     let stopped = stream.error(7).await;
     assert_eq!((stopped.code, stopped.reason.as_str()), (Code::Cancelled.into(), "WATCH_STOPPED"));
     server.hold("a").await;
     let get = Asked::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
-    stream.ask(vec![(9, get)]).await;
-    assert!(matches!(stream.answer(9).await, Body::Get(_)));
-    assert_eq!((stream.unread(7), stream.unread(8)), (0, 0), "no word of either afterwards");
+    stream.send(vec![(9, get)]).await;
+    assert!(matches!(stream.response(9).await, Body::Get(_)));
+    assert_eq!((stream.unread_count(7), stream.unread_count(8)), (0, 0), "no word of either afterwards");
 
     // The id can be used again.
     let from = stream.watch(7, "b").await;
@@ -66,37 +66,37 @@ async fn a_watch_is_answered_many_times_until_it_is_stopped() {
 }
 
 #[tokio::test]
-async fn stopping_what_is_no_watch_is_passed_over() {
+async fn stop_watch_with_non_watch_id_is_ignored() {
     let server = Server::start().await;
     server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
-    stream.ask(vec![(1, Asked::Acquire(crate::server::acquire("a", Some(30_000))))]).await;
+    let mut stream = ConnectStream::open(&server).await;
+    stream.send(vec![(1, Asked::Acquire(crate::server::acquire("a", Some(30_000))))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
-    stream.ask(vec![(2, Asked::StopWatch(1)), (3, Asked::StopWatch(99)), (3, watch("b"))]).await;
-    assert!(stream.told(3).await.from.is_some());
-    assert_eq!((server.queue_length("a"), stream.unread(1)), (1, 0));
+    stream.send(vec![(2, Asked::StopWatch(1)), (3, Asked::StopWatch(99)), (3, watch("b"))]).await;
+    assert!(stream.watch_response(3).await.from.is_some());
+    assert_eq!((server.queue_length("a"), stream.unread_count(1)), (1, 0));
 }
 
 #[tokio::test]
-async fn bad_and_surplus_watches_fail_alone() {
+async fn invalid_and_excess_watches_do_not_affect_others() {
     let options = FrontendOptions { stream_watches_max: 2, watch_events_max: 4, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     stream.watch(1, "a").await;
-    stream.ask(vec![(2, watch(""))]).await;
+    stream.send(vec![(2, watch(""))]).await;
     assert_eq!(stream.error(2).await.field, "name");
     stream.watch(2, "b").await;
-    stream.ask(vec![(3, watch("c")), (1, watch("c"))]).await;
+    stream.send(vec![(3, watch("c")), (1, watch("c"))]).await;
     let surplus = stream.error(3).await;
     assert_eq!((surplus.code, surplus.field.as_str()), (Code::ResourceExhausted.into(), "stream_watches_max"));
     assert_eq!(stream.error(1).await.reason, "DUPLICATE_OPERATION");
     for i in 0..8 {
         server.hold(&format!("lock-{i}")).await;
     }
-    stream.ask(vec![(4, Asked::StopWatch(2))]).await;
+    stream.send(vec![(4, Asked::StopWatch(2))]).await;
     assert_eq!(stream.error(2).await.reason, "WATCH_STOPPED");
     let after = Some(v1::Revision { index: 1, ordinal: 0 });
-    stream.ask(vec![(2, Asked::Watch(v1::WatchRequest { after, ..Default::default() }))]).await;
+    stream.send(vec![(2, Asked::Watch(v1::WatchRequest { after, ..Default::default() }))]).await;
     let gone = stream.error(2).await;
     assert_eq!((gone.code, gone.reason.as_str()), (Code::OutOfRange.into(), "REVISION_GONE"));
     assert!(gone.revision.is_some_and(|oldest| oldest.index > 1), "{gone:?}");
@@ -105,10 +105,10 @@ async fn bad_and_surplus_watches_fail_alone() {
 }
 
 #[tokio::test]
-async fn watches_that_were_stopped_while_nobody_read_say_nothing_more() {
+async fn stopped_watches_discard_their_backlog() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     let watches = [11, 12, 13];
     for id in watches {
         stream.watch(id, "a").await;
@@ -120,35 +120,35 @@ async fn watches_that_were_stopped_while_nobody_read_say_nothing_more() {
         assert!(server.locks().set_value(set).await.unwrap().into_inner().set);
     }
     let get = Asked::Get(v1::GetRequest { name: "a".into(), ..Default::default() });
-    stream.ask(watches.map(|id| (1, Asked::StopWatch(id))).into()).await;
-    stream.ask(vec![(3, get)]).await;
+    stream.send(watches.map(|id| (1, Asked::StopWatch(id))).into()).await;
+    stream.send(vec![(3, get)]).await;
     for id in watches {
-        let mut told = 0;
+        let mut event_count = 0;
         let error = loop {
-            match stream.answer(id).await {
-                Body::Watch(response) => told += response.events.len(),
+            match stream.response(id).await {
+                Body::Watch(response) => event_count += response.events.len(),
                 Body::Error(error) => break error,
                 other => panic!("{other:?}"),
             }
         };
         assert_eq!(error.reason, "WATCH_STOPPED");
-        assert!(told < 700, "it was told of {told}");
+        assert!(event_count < 700, "it was told of {event_count}");
     }
-    assert!(matches!(stream.answer(3).await, Body::Get(_)));
-    assert_eq!(watches.map(|id| stream.unread(id)), [0; 3]);
+    assert!(matches!(stream.response(3).await, Body::Get(_)));
+    assert_eq!(watches.map(|id| stream.unread_count(id)), [0; 3]);
 }
 
 #[tokio::test]
-async fn a_busy_watch_does_not_hold_up_answers() {
+async fn busy_watch_does_not_block_responses() {
     let server = Server::start().await;
     let (grant, _) = server.hold("a").await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     stream.watch(1, "a").await;
     for version in 0..200 {
         let value = vec![b'x'; 4_096];
         let set = v1::SetValueRequest { name: "a".into(), token: grant.token, version, value, ..Default::default() };
-        stream.ask(vec![(2, Asked::SetValue(set))]).await;
-        assert!(matches!(stream.answer(2).await, Body::SetValue(set) if set.set));
+        stream.send(vec![(2, Asked::SetValue(set))]).await;
+        assert!(matches!(stream.response(2).await, Body::SetValue(set) if set.set));
     }
     let mut seen = 0;
     while seen < 200 {
@@ -160,9 +160,9 @@ async fn a_busy_watch_does_not_hold_up_answers() {
 }
 
 #[tokio::test]
-async fn a_client_that_has_asked_its_last_is_still_told() {
+async fn half_closed_stream_still_receives_events() {
     let mut server = Server::start().await;
-    let mut stream = Stream::open(&server).await;
+    let mut stream = ConnectStream::open(&server).await;
     stream.watch(1, "a").await;
     let (closed, _) = mpsc::channel(1);
     stream.requests = closed;
@@ -170,6 +170,6 @@ async fn a_client_that_has_asked_its_last_is_still_told() {
     assert_eq!(stream.events(1).await[0].token, grant.token);
     server.stop.cancel();
     assert_eq!(stream.error(1).await.reason, "STOPPING");
-    assert!(soon(stream.answers.message()).await.unwrap().is_none(), "then the stream ends");
+    assert!(with_timeout(stream.responses.message()).await.unwrap().is_none(), "then the stream ends");
     server.stop_frontend().await;
 }

@@ -5,7 +5,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_frontend::RedisOptions;
 use leasehold_state_machine::{ChangeAccess, Role};
 
-use crate::resp::{Resp, Value, bulk, line, ok, request, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, encode_line, ok, request, start, start_and_connect};
 
 /// What lock libraries send to release, and to extend.
 const RELEASE: &str =
@@ -14,36 +14,36 @@ const EXTEND: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) else return 0 end";
 
 #[tokio::test]
-async fn a_token_is_a_password_of_any_user() {
-    let (server, mut unnamed) = start_and_connect().await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.grant("viewer", "lht_viewer", Role::Read, &["default"]).await;
-    server.grant("billing", "lht_billing", Role::Use, &["billing*"]).await;
-    assert_eq!(unnamed.call("SET old me NX PX 60000").await, ok());
-    assert!(unnamed.call("AUTH lht_nobody").await.error().starts_with("WRONGPASS"));
-    assert!(unnamed.call("AUTH default lht_nobody").await.error().starts_with("WRONGPASS"), "not any password");
+async fn token_works_as_password_for_any_user() {
+    let (server, mut anonymous) = start_and_connect().await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("viewer", "lht_viewer", Role::Read, &["default"]).await;
+    server.grant_access("billing", "lht_billing", Role::Use, &["billing*"]).await;
+    assert_eq!(anonymous.call("SET old me NX PX 60000").await, ok());
+    assert!(anonymous.call("AUTH lht_nobody").await.error().starts_with("WRONGPASS"));
+    assert!(anonymous.call("AUTH default lht_nobody").await.error().starts_with("WRONGPASS"), "not any password");
 
-    let mut worker = Resp::to(&server).await;
+    let mut worker = RespClient::connect_to(&server).await;
     assert_eq!(worker.call("AUTH lht_worker").await, ok());
     assert_eq!(worker.call("SET a me NX PX 60000").await, ok());
-    let mut viewer = Resp::to(&server).await;
+    let mut viewer = RespClient::connect_to(&server).await;
     assert!(matches!(viewer.call("HELLO 3 AUTH anybody lht_viewer").await, Value::Map(_)));
     assert_eq!(viewer.call("GET a").await, bulk("me"));
     assert!(viewer.call("SET b me NX PX 60000").await.error().starts_with("NOPERM viewer "));
     let stolen = viewer.eval(RELEASE, &["a"], &["me"]).await;
     assert!(stolen.error().starts_with("NOPERM"), "{stolen:?}");
-    let mut billing = Resp::to(&server).await;
+    let mut billing = RespClient::connect_to(&server).await;
     assert_eq!(billing.call("AUTH billing lht_billing").await, ok());
     assert_eq!(billing.call("SET a other NX PX 60000").await, ok(), "in its own namespace");
 
     server.change_access(ChangeAccess::Require { on: true }).await;
-    assert_eq!(unnamed.call("PING").await, Value::Status("PONG".into()));
-    for refused in ["SET new me NX PX 60000", "GET a", "SUBSCRIBE c"] {
-        let refused = unnamed.call(refused).await;
-        assert!(refused.error().starts_with("NOAUTH") && refused.error().contains("access grant"), "{refused:?}");
+    assert_eq!(anonymous.call("PING").await, Value::Status("PONG".into()));
+    for rejected in ["SET new me NX PX 60000", "GET a", "SUBSCRIBE c"] {
+        let rejected = anonymous.call(rejected).await;
+        assert!(rejected.error().starts_with("NOAUTH") && rejected.error().contains("access grant"), "{rejected:?}");
     }
-    assert_eq!(unnamed.eval(EXTEND, &["old"], &["me", "50000"]).await, Value::Integer(1), "it may keep what it has");
-    assert_eq!(unnamed.eval(RELEASE, &["old"], &["me"]).await, Value::Integer(1));
+    assert_eq!(anonymous.eval(EXTEND, &["old"], &["me", "50000"]).await, Value::Integer(1), "it may keep what it has");
+    assert_eq!(anonymous.eval(RELEASE, &["old"], &["me"]).await, Value::Integer(1));
     server.change_access(ChangeAccess::Revoke { name: "worker".into() }).await;
     assert!(worker.call("SET b me NX PX 60000").await.error().starts_with("WRONGPASS"));
     assert!(worker.call("GET a").await.error().starts_with("WRONGPASS"));
@@ -54,11 +54,11 @@ const PROBE: &str = "if redis.call('get', KEYS[1]) < ARGV[1] then return redis.c
                      return redis.call('del', KEYS[1])";
 
 #[tokio::test]
-async fn a_denied_client_gets_the_same_error_whatever_the_state_of_the_lock() {
+async fn denial_does_not_depend_on_lock_state() {
     let (server, mut anonymous) = start_and_connect().await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.grant("gone", "lht_gone", Role::Use, &["*"]).await;
-    let (mut worker, mut revoked) = (Resp::to(&server).await, Resp::to(&server).await);
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("gone", "lht_gone", Role::Use, &["*"]).await;
+    let (mut worker, mut revoked) = (RespClient::connect_to(&server).await, RespClient::connect_to(&server).await);
     assert_eq!((worker.call("AUTH lht_worker").await, revoked.call("AUTH lht_gone").await), (ok(), ok()));
     assert_eq!(worker.call("SET owned me NX PX 600000").await, ok());
     assert_eq!(anonymous.call("SET unowned other NX PX 600000").await, ok());
@@ -82,16 +82,16 @@ async fn a_denied_client_gets_the_same_error_whatever_the_state_of_the_lock() {
 }
 
 #[tokio::test]
-async fn an_unauthenticated_client_runs_no_script() {
+async fn unauthenticated_client_cannot_run_scripts() {
     let (server, mut client) = start_and_connect().await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
     assert!(client.eval("return 1", &[], &[]).await.error().starts_with("NOAUTH"));
     assert!(client.eval("not Lua at all", &["k"], &[]).await.error().starts_with("NOAUTH"), "it is not even parsed");
     for command in ["SCRIPT LOAD return", "SCRIPT FLUSH", "MULTI", "INFO", "ECHO x"] {
         assert!(client.call(command).await.error().starts_with("NOAUTH"), "{command}");
     }
-    client.send(&[line("EVAL return 0"), line("EVAL return 0")].concat()).await;
+    client.send(&[encode_line("EVAL return 0"), encode_line("EVAL return 0")].concat()).await;
     for _ in 0..2 {
         assert!(client.reply().await.error().starts_with("NOAUTH"), "in a pipeline");
     }
@@ -103,23 +103,23 @@ async fn an_unauthenticated_client_runs_no_script() {
 }
 
 #[tokio::test]
-async fn expensive_scripts_queue_and_lock_scripts_do_not() {
+async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
     const EXPENSIVE: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
     // Twice what a node runs within the deadline of a call. All arrive before the node reads the first.
     const CLIENTS: usize = 200;
     let (server, mut holder) = start_and_connect().await;
     assert_eq!(holder.call("SET k me NX PX 600000").await, ok());
-    assert_eq!(holder.call_words(&[b"EVAL", EXPENSIVE, b"0"]).await, Value::Integer(1_000));
+    assert_eq!(holder.call_args(&[b"EVAL", EXPENSIVE, b"0"]).await, Value::Integer(1_000));
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
-        let mut client = Resp::to(&server).await;
+        let mut client = RespClient::connect_to(&server).await;
         client.call("PING").await;
         clients.push(client);
     }
     for client in &clients {
         client.stream.try_write(&request(&[b"EVAL", EXPENSIVE, b"0"])).unwrap();
     }
-    let mut replies: FuturesUnordered<_> = clients.iter_mut().map(Resp::reply).collect();
+    let mut replies: FuturesUnordered<_> = clients.iter_mut().map(RespClient::reply).collect();
     loop {
         match replies.next().await.expect("one of them is rejected") {
             Value::Integer(1_000) => {}
@@ -130,27 +130,27 @@ async fn expensive_scripts_queue_and_lock_scripts_do_not() {
 }
 
 #[tokio::test]
-async fn unauthenticated_connections_make_room_for_new_ones() {
+async fn unauthenticated_connections_are_evicted_at_limit() {
     let server = start(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
-    let (mut first, mut anonymous) = (Resp::to(&server).await, Resp::to(&server).await);
+    let (mut first, mut anonymous) = (RespClient::connect_to(&server).await, RespClient::connect_to(&server).await);
     assert_eq!(first.call("AUTH lht_worker").await, ok());
     anonymous.call("PING").await;
-    assert_eq!(Resp::to(&server).await.call("AUTH lht_worker").await, ok());
+    assert_eq!(RespClient::connect_to(&server).await.call("AUTH lht_worker").await, ok());
     assert!(anonymous.is_closed().await);
     assert_eq!(first.call("GET k").await, Value::Nil);
 }
 
 #[tokio::test]
-async fn an_unauthenticated_client_gets_a_small_buffer() {
+async fn unauthenticated_client_has_low_request_size_limit() {
     let server = start(RedisOptions::default()).await;
-    server.grant("worker", "lht_worker", Role::Use, &["*"]).await;
+    server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
     let word = [b'x'; 12_000];
     for large in [request(&[b"PING", &word, &word, &word]), request(&[b"PING", &[b'x'; 20_000]])] {
-        let mut client = Resp::to(&server).await;
-        assert!(client.call_words(&[b"PING", &word]).await == Value::Bulk(word.into()));
+        let mut client = RespClient::connect_to(&server).await;
+        assert!(client.call_args(&[b"PING", &word]).await == Value::Bulk(word.into()));
         client.send(&large).await;
         assert!(matches!(client.reply().await, Value::Error(error) if error.contains("unauthenticated")));
     }

@@ -1,30 +1,33 @@
 //! There is only database 0. Applications that ask for another one are separate on Redis, and must not share locks
 //! here.
 
-use crate::resp::{Resp, Value, line, ok, start_and_connect};
+use crate::resp::{RespClient, Value, encode_line, ok, start_and_connect};
 
-const REFUSED: &str = "ERR this connection selected database 3, but only database 0 exists";
+const WRONG_DATABASE_ERROR: &str = "ERR this connection selected database 3, but only database 0 exists";
 
 #[tokio::test]
-async fn a_client_that_ignores_the_refusal_of_its_database_gets_no_locks_of_another() {
+async fn lock_commands_are_rejected_after_failed_select() {
     let (server, mut client) = start_and_connect().await;
     // ioredis sends both at once, and goes on after the error.
-    let mut bytes = line("SELECT 3");
-    bytes.extend(line("SET k other NX PX 60000"));
+    let mut bytes = encode_line("SELECT 3");
+    bytes.extend(encode_line("SET k other NX PX 60000"));
     client.send(&bytes).await;
     assert_eq!(client.reply().await.error(), "ERR DB index is out of range");
-    assert!(client.reply().await.error().starts_with(REFUSED));
+    assert!(client.reply().await.error().starts_with(WRONG_DATABASE_ERROR));
     let release = "return redis.call('DEL', KEYS[1])";
     for line in ["GET k", "SETNX k me", "EXISTS k", "DELEX k IFEQ me", "WATCH k", "PTTL k"] {
-        let refused = client.call(line).await;
-        assert!(refused.error().starts_with(REFUSED) && refused.error().contains("database 0"), "{line}: {refused:?}");
+        let rejected = client.call(line).await;
+        assert!(
+            rejected.error().starts_with(WRONG_DATABASE_ERROR) && rejected.error().contains("database 0"),
+            "{line}: {rejected:?}"
+        );
     }
-    assert!(client.eval(release, &["k"], &[]).await.error().starts_with(REFUSED));
+    assert!(client.eval(release, &["k"], &[]).await.error().starts_with(WRONG_DATABASE_ERROR));
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "pools ask for it");
     assert!(client.call("INFO server").await.text().contains("redis_version"), "and libraries for this");
     assert!(matches!(client.call("HELLO 3").await, Value::Map(_)));
-    assert!(client.call("GET k").await.error().starts_with(REFUSED), "the protocol changes nothing");
-    assert_eq!(Resp::to(&server).await.call("SET k me NX PX 60000").await, ok(), "nothing was taken");
+    assert!(client.call("GET k").await.error().starts_with(WRONG_DATABASE_ERROR), "the protocol changes nothing");
+    assert_eq!(RespClient::connect_to(&server).await.call("SET k me NX PX 60000").await, ok(), "nothing was taken");
 
     assert_eq!(client.call("SELECT 0").await, ok());
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
@@ -37,7 +40,7 @@ async fn a_client_that_ignores_the_refusal_of_its_database_gets_no_locks_of_anot
 }
 
 #[tokio::test]
-async fn a_transaction_that_selects_another_database_is_not_carried_out() {
+async fn transaction_on_another_database_is_aborted() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("MULTI").await, ok());
     assert_eq!(client.call("SELECT 3").await.error(), "ERR DB index is out of range");
@@ -47,7 +50,7 @@ async fn a_transaction_that_selects_another_database_is_not_carried_out() {
 
     client.call("SELECT 3").await;
     assert_eq!(client.call("MULTI").await, ok());
-    assert!(client.call("SET k me NX PX 60000").await.error().starts_with(REFUSED));
+    assert!(client.call("SET k me NX PX 60000").await.error().starts_with(WRONG_DATABASE_ERROR));
     assert!(client.call("EXEC").await.error().starts_with("EXECABORT "));
-    assert_eq!(Resp::to(&server).await.call("EXISTS k").await, Value::Integer(0));
+    assert_eq!(RespClient::connect_to(&server).await.call("EXISTS k").await, Value::Integer(0));
 }

@@ -1,36 +1,38 @@
 //! Commands through a follower.
 
 use leasehold_frontend::FrontendOptions;
-use leasehold_state_machine::Occupant;
+use leasehold_state_machine::HolderSummary;
 
-use crate::resp::{Resp, Value, ok, request};
+use crate::resp::{RespClient, Value, ok, request};
 use crate::server::eventually;
-use crate::three_nodes::{Link, ThreeNodes};
+use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 const EXTEND: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
     return redis.call('pexpire', KEYS[1], ARGV[2])";
 const ADD_TIME: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
     return redis.call('pexpire', KEYS[1], redis.call('pttl', KEYS[1]) + ARGV[2])";
 
-fn renewals(nodes: &ThreeNodes, key: &str) -> u32 {
-    let Occupant::One(holding) = nodes.leader.server.node.state().occupant("default", key) else { panic!("not held") };
-    holding.renewals
+fn renewals(nodes: &ThreeNodeCluster, key: &str) -> u32 {
+    let HolderSummary::Exclusive(holding) = nodes.leader.server.node.state().holder_summary("default", key) else {
+        panic!("not held")
+    };
+    holding.renewal_count
 }
 
 /// Runs a script whose command the leader applies, and whose outcome does not reach the follower.
-async fn eval_with_lost_outcome(nodes: &ThreeNodes, key: &str, script: &str) -> Value {
-    let mut client = Resp::to(&nodes.follower.server).await;
+async fn eval_with_lost_outcome(nodes: &ThreeNodeCluster, key: &str, script: &str) -> Value {
+    let mut client = RespClient::connect_to(&nodes.follower.server).await;
     assert_eq!(client.call(&format!("SET {key} me NX PX 60000")).await, ok());
-    nodes.leader.link.send_replace(Link::LosesOutcomes);
+    nodes.leader.link.send_replace(LinkState::DropsOutcomes);
     client.send(&request(&["EVAL", script, "1", key, "me", "60000"].map(str::as_bytes))).await;
     eventually("applied", || renewals(nodes, key) > 0).await;
-    nodes.leader.link.send_replace(Link::Healthy);
+    nodes.leader.link.send_replace(LinkState::Healthy);
     client.reply().await
 }
 
 #[tokio::test]
 async fn resent_extension_does_not_run_its_script_twice() {
-    let nodes = ThreeNodes::start(FrontendOptions::default()).await;
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
     let reply = eval_with_lost_outcome(&nodes, "added", ADD_TIME).await;
     assert_eq!(renewals(&nodes, "added"), 1, "{reply:?}");
     assert!(reply.error().contains("may have been applied"), "{reply:?}");
@@ -40,8 +42,8 @@ async fn resent_extension_does_not_run_its_script_twice() {
 
 #[tokio::test]
 async fn command_after_own_write_needs_no_read_barrier() {
-    let nodes = ThreeNodes::start(FrontendOptions::default()).await;
-    let mut client = Resp::to(&nodes.follower.server).await;
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+    let mut client = RespClient::connect_to(&nodes.follower.server).await;
     let commands = async {
         for extensions in [0, 2, 0] {
             assert_eq!(client.call("SET k me NX PX 60000").await, ok());

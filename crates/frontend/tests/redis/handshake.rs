@@ -1,16 +1,16 @@
 //! What clients send first: protocol, password, name.
 
 use leasehold_frontend::{RedisOptions, RedisPassword};
-use leasehold_state_machine::Occupant;
+use leasehold_state_machine::HolderSummary;
 
-use crate::resp::{Resp, Value, bulk, ok, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, ok, start, start_and_connect};
 
 fn password(password: &str, user: Option<&str>, namespace: Option<&str>) -> RedisPassword {
     RedisPassword { password: password.into(), user: user.map(Into::into), namespace: namespace.map(Into::into) }
 }
 
 #[tokio::test]
-async fn a_client_of_the_old_protocol_finds_what_it_looks_for() {
+async fn resp2_connection_commands_are_supported() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()));
     assert_eq!(client.call("PING hello").await, bulk("hello"));
@@ -23,17 +23,17 @@ async fn a_client_of_the_old_protocol_finds_what_it_looks_for() {
     assert_eq!(client.call("CLIENT SETNAME worker-7").await, ok());
     assert_eq!(client.call("CLIENT GETNAME").await, bulk("worker-7"));
     let id = client.call("CLIENT ID").await.integer();
-    let told = client.call("CLIENT INFO").await.text();
-    assert!(told.contains(&format!("id={id} ")) && told.contains("name=worker-7"), "{told}");
-    assert!(told.contains("lib-name=redis-py") && told.contains("lib-ver=5.0.0"), "{told}");
-    assert!(Resp::to(&server).await.call("CLIENT ID").await.integer() > id);
+    let info = client.call("CLIENT INFO").await.text();
+    assert!(info.contains(&format!("id={id} ")) && info.contains("name=worker-7"), "{info}");
+    assert!(info.contains("lib-name=redis-py") && info.contains("lib-ver=5.0.0"), "{info}");
+    assert!(RespClient::connect_to(&server).await.call("CLIENT ID").await.integer() > id);
     assert!(client.call("CLIENT MAINT_NOTIFICATIONS ON").await.error().starts_with("ERR"), "and it goes on");
     assert!(matches!(client.call("COMMAND").await, Value::Array(commands) if commands.len() > 20));
     assert!(client.call("FLUSHALL").await.error().starts_with("ERR unknown command"));
 }
 
 #[tokio::test]
-async fn info_tells_what_clients_and_sidecars_check() {
+async fn info_has_fields_that_clients_and_sidecars_check() {
     let (server, mut client) = start_and_connect().await;
     let all = client.call("INFO").await.text();
     for line in [
@@ -54,13 +54,13 @@ async fn info_tells_what_clients_and_sidecars_check() {
 }
 
 #[tokio::test]
-async fn hello_switches_to_the_new_protocol_and_back() {
+async fn hello_switches_between_resp2_and_resp3() {
     let (_server, mut client) = start_and_connect().await;
     assert_eq!(client.call("GET free").await, Value::Nil);
     let Value::Map(hello) = client.call("HELLO 3 SETNAME me").await else { panic!("a map") };
-    let of = |name: &str| hello.iter().find(|(key, _)| *key == bulk(name)).unwrap().1.clone();
-    assert_eq!((of("server"), of("proto"), of("role")), (bulk("redis"), Value::Integer(3), bulk("master")));
-    assert_eq!((of("mode"), of("modules")), (bulk("standalone"), Value::Array(vec![])));
+    let field = |name: &str| hello.iter().find(|(key, _)| *key == bulk(name)).unwrap().1.clone();
+    assert_eq!((field("server"), field("proto"), field("role")), (bulk("redis"), Value::Integer(3), bulk("master")));
+    assert_eq!((field("mode"), field("modules")), (bulk("standalone"), Value::Array(vec![])));
     assert_eq!(client.call("CLIENT GETNAME").await, bulk("me"));
     client.send(b"*2\r\n$3\r\nGET\r\n$4\r\nfree\r\n").await;
     let mut null = [0; 3];
@@ -76,31 +76,34 @@ async fn hello_switches_to_the_new_protocol_and_back() {
 }
 
 #[tokio::test]
-async fn a_password_leads_to_its_namespace_and_nobody_gets_in_without() {
+async fn password_is_required_and_selects_namespace() {
     let passwords = vec![password("one", None, None), password("two", Some("ann"), Some("team-b"))];
     let server = start(RedisOptions { namespace: "team-a".into(), passwords, ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
-    for refused in ["PING", "SET k v NX PX 60000", "INFO", "EVALSHA 0000000000000000000000000000000000000000 0"] {
-        assert_eq!(client.call(refused).await.error(), "NOAUTH Authentication required.");
+    let mut client = RespClient::connect_to(&server).await;
+    for rejected in ["PING", "SET k v NX PX 60000", "INFO", "EVALSHA 0000000000000000000000000000000000000000 0"] {
+        assert_eq!(client.call(rejected).await.error(), "NOAUTH Authentication required.");
     }
     assert!(matches!(client.call("HELLO 3").await, Value::Map(_)));
     assert_eq!(client.call("GET k").await.error(), "NOAUTH Authentication required.");
-    let mut greedy = Resp::to(&server).await;
-    greedy.send(b"*2\r\n$4\r\nPING\r\n$500000\r\n").await;
-    assert_eq!(greedy.reply().await.error(), "ERR Protocol error: unauthenticated bulk length");
+    let mut oversized = RespClient::connect_to(&server).await;
+    oversized.send(b"*2\r\n$4\r\nPING\r\n$500000\r\n").await;
+    assert_eq!(oversized.reply().await.error(), "ERR Protocol error: unauthenticated bulk length");
     for wrong in ["AUTH two", "AUTH ann one", "AUTH bob two", "AUTH onE", "HELLO 3 AUTH ann one"] {
-        let refused = client.call(wrong).await;
-        assert_eq!(refused.error(), "WRONGPASS invalid username-password pair or user is disabled.", "{wrong}");
+        let rejected = client.call(wrong).await;
+        assert_eq!(rejected.error(), "WRONGPASS invalid username-password pair or user is disabled.", "{wrong}");
     }
     assert_eq!(client.call("AUTH one").await, ok());
     assert_eq!(client.call("SET k first NX PX 60000").await, ok());
-    let mut other = Resp::to(&server).await;
+    let mut other = RespClient::connect_to(&server).await;
     assert!(matches!(other.call("HELLO 3 AUTH ann two").await, Value::Map(_)));
     assert_eq!(other.call("SET k second NX PX 60000").await, ok(), "another namespace");
     assert!(other.call("CLIENT INFO").await.text().contains("user=ann"));
     for (namespace, owner) in [("team-a", "first"), ("team-b", "second")] {
-        let occupant = server.node.state().occupant(namespace, "k");
-        assert!(matches!(&occupant, Occupant::One(holding) if holding.owner == owner), "{namespace}: {occupant:?}");
+        let occupant = server.node.state().holder_summary(namespace, "k");
+        assert!(
+            matches!(&occupant, HolderSummary::Exclusive(holding) if holding.owner == owner),
+            "{namespace}: {occupant:?}"
+        );
     }
     assert_eq!(other.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(other.call("PING").await.error(), "NOAUTH Authentication required.");
@@ -109,10 +112,10 @@ async fn a_password_leads_to_its_namespace_and_nobody_gets_in_without() {
 }
 
 #[tokio::test]
-async fn a_password_where_none_is_set_is_answered_as_redis_does() {
+async fn auth_without_configured_password_matches_redis() {
     let (_server, mut client) = start_and_connect().await;
-    let refused = client.call("AUTH secret").await;
-    assert!(refused.error().starts_with("ERR AUTH <password> called without any password configured"), "{refused:?}");
+    let rejected = client.call("AUTH secret").await;
+    assert!(rejected.error().starts_with("ERR AUTH <password> called without any password configured"), "{rejected:?}");
     assert_eq!(client.call("AUTH default anything").await, ok());
     assert!(client.call("AUTH ann anything").await.error().starts_with("WRONGPASS"));
 }

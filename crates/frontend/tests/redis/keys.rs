@@ -2,11 +2,11 @@
 
 use leasehold_proto::v1;
 
-use crate::resp::{Resp, Value, bulk, ok, start_and_connect};
-use crate::server::{Server, acquire, eventually, session_id, under, wait_for};
+use crate::resp::{RespClient, Value, bulk, ok, start_and_connect};
+use crate::server::{Server, acquire, eventually, session_acquire, session_id, spawn_waiter};
 
 #[tokio::test]
-async fn a_key_is_a_lock_and_its_value_the_owner() {
+async fn key_maps_to_lock_and_value_to_owner() {
     let (server, mut client) = start_and_connect().await;
     client.call("CLIENT SETNAME worker-7").await;
     assert_eq!(client.call("SET jobs/1 me NX PX 60000").await, ok());
@@ -16,7 +16,7 @@ async fn a_key_is_a_lock_and_its_value_the_owner() {
     let address = client.stream.local_addr().unwrap();
     assert_eq!(holder.metadata, format!("redis {address} worker-7"));
 
-    let mut other = Resp::to(&server).await;
+    let mut other = RespClient::connect_to(&server).await;
     assert_eq!(other.call("SET jobs/1 you NX PX 60000").await, Value::Nil);
     assert_eq!(other.call("SETNX jobs/1 you").await, Value::Integer(0));
     assert_eq!(other.call("GET jobs/1").await, bulk("me"));
@@ -32,7 +32,7 @@ async fn a_key_is_a_lock_and_its_value_the_owner() {
 }
 
 #[tokio::test]
-async fn a_time_to_live_is_set_exactly_and_ends_the_lock() {
+async fn ttl_is_set_exactly_and_expires_lock() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
     assert_eq!(client.call("PEXPIRE k 3600000").await, Value::Integer(1), "longer needs no comparison");
@@ -45,7 +45,7 @@ async fn a_time_to_live_is_set_exactly_and_ends_the_lock() {
 }
 
 #[tokio::test]
-async fn the_time_left_is_as_of_now_and_not_of_the_last_log_entry() {
+async fn pttl_decreases_between_log_entries() {
     let (_server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX PX 600000").await, ok());
     // Between two entries of an idle cluster lie 750 ms.
@@ -61,33 +61,33 @@ async fn the_time_left_is_as_of_now_and_not_of_the_last_log_entry() {
 }
 
 #[tokio::test]
-async fn the_owner_does_not_change_under_a_lock() {
+async fn set_cannot_change_owner_of_held_lock() {
     let (_server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
-    for refused in ["SET k you XX PX 60000", "SET k you PX 60000"] {
-        assert!(client.call(refused).await.error().starts_with("ERR"), "{refused}");
+    for rejected in ["SET k you XX PX 60000", "SET k you PX 60000"] {
+        assert!(client.call(rejected).await.error().starts_with("ERR"), "{rejected}");
     }
     assert_eq!(client.call("GET k").await, bulk("me"));
 }
 
 #[tokio::test]
-async fn binary_values_are_owners_in_hexadecimal_digits() {
+async fn binary_value_is_stored_as_hex_owner() {
     let (server, mut client) = start_and_connect().await;
     let value = [0x00, 0xff, b'\r', b'\n', 0x80, b'a'];
-    assert_eq!(client.call_words(&[b"SET", b"k", &value, b"NX", b"PX", b"60000"]).await, ok());
+    assert_eq!(client.call_args(&[b"SET", b"k", &value, b"NX", b"PX", b"60000"]).await, ok());
     assert_eq!(server.get("k").await.holders[0].owner, "hex:00ff0d0a8061");
     assert_eq!(client.call("GET k").await, Value::Bulk(value.to_vec()));
     let extend =
         "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], 90000) end return -7";
-    assert_eq!(client.call_words(&[b"EVAL", extend.as_bytes(), b"1", b"k", &value]).await, Value::Integer(1));
+    assert_eq!(client.call_args(&[b"EVAL", extend.as_bytes(), b"1", b"k", &value]).await, Value::Integer(1));
     assert_eq!(client.eval(extend, &["k"], &["hex:00ff0d0a8061"]).await, Value::Integer(-7));
 }
 
 #[tokio::test]
-async fn what_no_lock_can_be_named_or_last_is_refused_with_the_limit() {
+async fn invalid_key_owner_or_ttl_is_rejected_with_limit() {
     let (_server, mut client) = start_and_connect().await;
     let long = "k".repeat(600);
-    for (words, told) in [
+    for (words, expected) in [
         (vec![b"GET".as_slice(), b"a\xff"], "'a\\xff' is not a valid lock name: it must be UTF-8"),
         (vec![b"SET", b"a\nb", b"v", b"NX", b"PX", b"1000"], "'a\\nb'"),
         (vec![b"GET", b""], "key: must not be empty"),
@@ -96,8 +96,11 @@ async fn what_no_lock_can_be_named_or_last_is_refused_with_the_limit() {
         (vec![b"SET", b"k", b"v", b"NX", b"EX", b"900000"], "ttl_ms: 900000000"),
         (vec![b"SET", b"k", long.as_bytes(), b"NX", b"PX", b"1000"], "owner: must be at most 256 bytes long, not 600"),
     ] {
-        let refused = client.call_words(&words).await;
-        assert!(refused.error().starts_with("ERR ") && refused.error().contains(told), "{told}: {refused:?}");
+        let rejected = client.call_args(&words).await;
+        assert!(
+            rejected.error().starts_with("ERR ") && rejected.error().contains(expected),
+            "{expected}: {rejected:?}"
+        );
     }
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     client.call("SET k v NX PX 60000").await;
@@ -109,23 +112,23 @@ async fn what_no_lock_can_be_named_or_last_is_refused_with_the_limit() {
 }
 
 #[tokio::test]
-async fn a_lock_of_another_mode_exists_and_is_no_string() {
+async fn shared_lock_exists_but_get_returns_wrongtype() {
     let (server, mut client) = start_and_connect().await;
     let mut shared = acquire("k", None);
     shared.locks[0].mode = v1::Mode::Shared.into();
-    server.take(shared).await;
+    server.acquire_now(shared).await;
     assert_eq!(client.call("SET k me NX PX 60000").await, Value::Nil);
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
     assert!(client.call("GET k").await.error().starts_with("WRONGTYPE"));
 }
 
 #[tokio::test]
-async fn a_lock_kept_for_one_that_waits_for_several_is_not_free() {
+async fn lock_reserved_for_multi_lock_waiter_is_not_free() {
     let (server, mut client) = start_and_connect().await;
     server.hold("a").await;
     let mut both = acquire("a", Some(30_000));
     both.locks.push(v1::LockRequest { name: "b".into(), ..Default::default() });
-    let waiter = wait_for(&server, both).await;
+    let waiter = spawn_waiter(&server, both).await;
     assert_eq!(client.call("SET b me NX PX 60000").await, Value::Nil);
     waiter.abort();
     eventually("left the queue", || server.queue_length("a") == 0).await;
@@ -136,7 +139,7 @@ async fn a_lock_kept_for_one_that_waits_for_several_is_not_free() {
 async fn polling_a_held_lock_writes_no_log_entry() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX EX 3600").await, ok());
-    let mut other = Resp::to(&server).await;
+    let mut other = RespClient::connect_to(&server).await;
     let applied = |server: &Server| server.node.state().applied().unwrap().index;
     let (before, since) = (applied(&server), server.node.now());
     for _ in 0..200 {
@@ -150,14 +153,14 @@ async fn polling_a_held_lock_writes_no_log_entry() {
 }
 
 #[tokio::test]
-async fn what_a_session_holds_is_not_extended_by_key() {
+async fn pexpire_on_session_lock_is_rejected() {
     let (server, mut client) = start_and_connect().await;
     server.open_session(1).await;
-    server.take(under(1, "k", v1::Mode::Exclusive, None)).await;
+    server.acquire_now(session_acquire(1, "k", v1::Mode::Exclusive, None)).await;
     let owner = "session 1";
     assert_eq!(client.call("GET k").await, bulk(owner));
-    let refused = client.call("PEXPIRE k 3600000").await;
-    assert!(refused.error().contains("held under a session"), "{refused:?}");
+    let rejected = client.call("PEXPIRE k 3600000").await;
+    assert!(rejected.error().contains("held under a session"), "{rejected:?}");
     let session = server.node.state().session(session_id(1).parse().unwrap());
     assert!(session.is_some());
 }

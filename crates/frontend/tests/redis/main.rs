@@ -2,13 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test that fails may panic")]
 
 mod access;
-mod bounds;
-mod broken;
-mod comparisons;
+mod connection_limits;
 mod databases;
+mod disconnects;
 mod forwarding;
 mod handshake;
+mod ifeq;
 mod keys;
+mod lock_scripts;
 mod no_leader;
 mod pipelines;
 mod policies;
@@ -18,7 +19,6 @@ mod sentinel;
 #[path = "../api/server.rs"]
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod server;
-mod shapes;
 #[path = "../../../consensus/tests/nodes/slow_disk.rs"]
 mod slow_disk;
 mod subscriptions;

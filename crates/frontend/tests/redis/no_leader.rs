@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use leasehold_frontend::FrontendOptions;
 
-use crate::resp::{Resp, Value};
+use crate::resp::{RespClient, Value};
 use crate::server::Server;
 
 #[tokio::test]
-async fn without_a_quorum_every_command_ends_with_an_error_that_no_client_takes_for_more() {
+async fn lock_commands_return_generic_error_without_quorum() {
     let options = FrontendOptions { call_default: Duration::from_millis(200), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()));
-    for refused in [
+    for rejected in [
         client.call("SET k me NX PX 60000").await,
         client.call("GET k").await,
         client.call("PTTL k").await,
         client.eval(release, &["k"], &["me"]).await,
     ] {
-        assert!(refused.error().starts_with("ERR no leader"), "{refused:?}");
-        assert!(refused.error().contains("unreachable: node 2 at 127.0.0.1:1"), "{refused:?}");
+        assert!(rejected.error().starts_with("ERR no leader"), "{rejected:?}");
+        assert!(rejected.error().contains("unreachable: node 2 at 127.0.0.1:1"), "{rejected:?}");
     }
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection lives on");
 }
@@ -29,10 +29,10 @@ async fn without_a_quorum_every_command_ends_with_an_error_that_no_client_takes_
 /// Applications share a connection. Commands that come while the first one waits for a leader must not wait as long,
 /// one after the other.
 #[tokio::test]
-async fn commands_that_came_while_one_waited_in_vain_do_not_wait_as_long() {
+async fn pipelined_commands_time_out_together_without_leader() {
     let options = FrontendOptions { call_default: Duration::from_secs(2), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     client.send(&b"SET k me NX PX 60000\r\n".repeat(100)).await;
     // If each waited as long as the first, this would take more than three minutes.
     let all = async {

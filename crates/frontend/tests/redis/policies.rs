@@ -8,13 +8,13 @@ use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetW
 use parking_lot::Mutex;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::resp::{Resp, Value, ok, start, start_and_connect};
+use crate::resp::{RespClient, Value, ok, start, start_and_connect};
 
 /// The log of this process.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Log {
+impl Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().extend(bytes);
         Ok(bytes.len())
@@ -25,10 +25,10 @@ impl Write for Log {
     }
 }
 
-impl Log {
+impl LogCapture {
     /// Starts to collect the log, once.
-    fn open() -> Self {
-        static LOG: OnceLock<Log> = OnceLock::new();
+    fn install() -> Self {
+        static LOG: OnceLock<LogCapture> = OnceLock::new();
         LOG.get_or_init(|| {
             let log = Self::default();
             let writer = log.clone();
@@ -43,24 +43,24 @@ impl Log {
     }
 
     /// The audit lines about a lock.
-    fn audited(&self, lock: &str) -> Vec<String> {
+    fn audit_lines(&self, lock: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.0.lock()).into_owned();
-        let about = format!("lock=\"{lock}\"");
-        text.lines().filter(|line| line.contains(" audit: ") && line.contains(&about)).map(Into::into).collect()
+        let lock_field = format!("lock=\"{lock}\"");
+        text.lines().filter(|line| line.contains(" audit: ") && line.contains(&lock_field)).map(Into::into).collect()
     }
 }
 
 #[tokio::test]
-async fn by_default_what_compares_no_owner_or_has_no_end_is_refused() {
+async fn missing_ttl_or_owner_check_is_rejected_by_default() {
     let (server, mut client) = start_and_connect().await;
     for words in ["SET k me NX", "SETNX k me"] {
-        let refused = client.call(words).await;
-        assert!(refused.error().contains("set-without-ttl"), "{words}: {refused:?}");
+        let rejected = client.call(words).await;
+        assert!(rejected.error().contains("set-without-ttl"), "{words}: {rejected:?}");
     }
     assert_eq!(client.call("SET k me NX PX 600000").await, ok());
     for words in ["DEL k", "UNLINK k", "PEXPIRE k 1000", "EXPIRE k 1"] {
-        let refused = client.call(words).await;
-        assert!(refused.error().contains("del-without-owner-check"), "{words}: {refused:?}");
+        let rejected = client.call(words).await;
+        assert!(rejected.error().contains("del-without-owner-check"), "{words}: {rejected:?}");
     }
     assert!(client.call("PTTL k").await.integer() > 300_000);
     assert_eq!(client.call("SET k you NX").await, Value::Nil, "held is held, whatever was asked for");
@@ -71,8 +71,8 @@ async fn by_default_what_compares_no_owner_or_has_no_end_is_refused() {
 }
 
 #[tokio::test]
-async fn what_a_policy_allows_is_done_counted_and_audited() {
-    let log = Log::open();
+async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
+    let log = LogCapture::install();
     let passwords =
         vec![RedisPassword { password: "p".into(), user: Some("ann".into()), namespace: Some("ns".into()) }];
     let server = start(RedisOptions {
@@ -82,7 +82,7 @@ async fn what_a_policy_allows_is_done_counted_and_audited() {
         ..RedisOptions::default()
     })
     .await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     client.call("AUTH ann p").await;
     assert_eq!(client.call("SET allowed me NX").await, ok());
     let left = client.call("PTTL allowed").await.integer();
@@ -90,10 +90,11 @@ async fn what_a_policy_allows_is_done_counted_and_audited() {
     assert_eq!(client.call("PEXPIRE allowed 60000").await, Value::Integer(1));
     assert_eq!(client.call("DEL allowed").await, Value::Integer(1));
     assert_eq!(client.call("DEL allowed").await, Value::Integer(0));
-    let audited = log.audited("allowed");
-    assert_eq!(audited.len(), 3, "{audited:?}");
+    let audit_lines = log.audit_lines("allowed");
+    assert_eq!(audit_lines.len(), 3, "{audit_lines:?}");
     let peer = client.stream.local_addr().unwrap();
-    for (line, what) in audited.iter().zip(["set_without_ttl", "expire_without_owner_check", "del_without_owner_check"])
+    for (line, what) in
+        audit_lines.iter().zip(["set_without_ttl", "expire_without_owner_check", "del_without_owner_check"])
     {
         assert!(line.contains("WARN") && line.contains(&format!("what=\"{what}\"")), "{line}");
         for field in [
@@ -113,16 +114,16 @@ async fn what_a_policy_allows_is_done_counted_and_audited() {
 }
 
 #[tokio::test]
-async fn a_cap_is_the_time_to_live_of_locks_that_ask_for_none() {
-    let log = Log::open();
+async fn cap_policy_sets_ttl_of_locks_without_one() {
+    let log = LogCapture::install();
     let cap = Duration::from_secs(90);
     let server = start(RedisOptions { set_without_ttl: SetWithoutTtl::Cap(cap), ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     assert_eq!(client.call("SETNX capped me").await, Value::Integer(1));
     assert!((1..=90_000).contains(&client.call("PTTL capped").await.integer()));
-    assert_eq!(log.audited("capped").len(), 1);
+    assert_eq!(log.audit_lines("capped").len(), 1);
     assert_eq!(client.call("SET ended me NX PX 60000").await, ok());
-    assert!(log.audited("ended").is_empty(), "an ordinary lock is not news");
+    assert!(log.audit_lines("ended").is_empty(), "an ordinary lock is not news");
 }
 
 /// As Laravel refreshes a lock.
@@ -132,14 +133,14 @@ const REFRESH: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 en
     return 1";
 
 #[tokio::test]
-async fn a_time_is_not_taken_away_without_a_policy() {
+async fn persist_is_rejected_by_default() {
     let (_server, mut client) = start_and_connect().await;
     assert_eq!(client.call("PERSIST k").await, Value::Integer(0));
     assert_eq!(client.call("SETEX k 60 me").await, ok());
     let plain = client.call("PERSIST k").await;
     let in_script = client.eval(REFRESH, &["k"], &["me", "0"]).await;
-    for refused in [plain, in_script] {
-        assert!(refused.error().contains("set-without-ttl"), "{refused:?}");
+    for rejected in [plain, in_script] {
+        assert!(rejected.error().contains("set-without-ttl"), "{rejected:?}");
     }
     assert!((1..=60_000).contains(&client.call("PTTL k").await.integer()));
     assert_eq!(client.eval(REFRESH, &["k"], &["me", "600"]).await, Value::Integer(1), "it is not reached");
@@ -147,19 +148,19 @@ async fn a_time_is_not_taken_away_without_a_policy() {
 }
 
 #[tokio::test]
-async fn a_lock_whose_time_is_taken_away_has_that_of_the_policy() {
-    let log = Log::open();
+async fn persist_sets_ttl_from_policy() {
+    let log = LogCapture::install();
     let start = |set_without_ttl| start(RedisOptions { set_without_ttl, ..RedisOptions::default() });
     let server = start(SetWithoutTtl::Allow).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     assert_eq!(client.call("PSETEX persisted 60000 me").await, ok());
     assert_eq!(client.call("PERSIST persisted").await, Value::Integer(1));
     assert!((80_000_000..=86_400_000).contains(&client.call("PTTL persisted").await.integer()));
-    let audited = log.audited("persisted");
-    assert!(audited.len() == 1 && audited[0].contains("what=\"set_without_ttl\""), "{audited:?}");
+    let audit_lines = log.audit_lines("persisted");
+    assert!(audit_lines.len() == 1 && audit_lines[0].contains("what=\"set_without_ttl\""), "{audit_lines:?}");
 
     let server = start(SetWithoutTtl::Cap(Duration::from_secs(900))).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     assert_eq!(client.call("SETEX short 60 me").await, ok());
     assert_eq!(client.call("PERSIST short").await, Value::Integer(1));
     assert!((600_000..=900_000).contains(&client.call("PTTL short").await.integer()));

@@ -7,7 +7,7 @@ use leasehold_frontend::{FrontendOptions, RedisOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::server::{Server, soon};
+use crate::server::{Server, with_timeout};
 
 /// A reply, in either protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Value {
 }
 
 /// A connection.
-pub(crate) struct Resp {
+pub(crate) struct RespClient {
     pub(crate) stream: TcpStream,
     buffer: BytesMut,
 }
@@ -70,31 +70,31 @@ pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Encodes a line of words, which have no spaces in them, as a request.
-pub(crate) fn line(line: &str) -> Vec<u8> {
+pub(crate) fn encode_line(line: &str) -> Vec<u8> {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     request(&words)
 }
 
-impl Resp {
+impl RespClient {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        Self { stream: soon(TcpStream::connect(address)).await.unwrap(), buffer: BytesMut::new() }
+        Self { stream: with_timeout(TcpStream::connect(address)).await.unwrap(), buffer: BytesMut::new() }
     }
 
-    pub(crate) async fn to(server: &Server) -> Self {
+    pub(crate) async fn connect_to(server: &Server) -> Self {
         Self::connect(server.redis).await
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
-        soon(self.stream.write_all(bytes)).await.unwrap();
+        with_timeout(self.stream.write_all(bytes)).await.unwrap();
     }
 
     /// Sends a line of words, and reads the reply.
     pub(crate) async fn call(&mut self, words: &str) -> Value {
-        self.send(&line(words)).await;
+        self.send(&encode_line(words)).await;
         self.reply().await
     }
 
-    pub(crate) async fn call_words(&mut self, words: &[&[u8]]) -> Value {
+    pub(crate) async fn call_args(&mut self, words: &[&[u8]]) -> Value {
         self.send(&request(words)).await;
         self.reply().await
     }
@@ -104,40 +104,40 @@ impl Resp {
         let count = keys.len().to_string();
         let mut words = vec![b"EVAL".as_slice(), script.as_bytes(), count.as_bytes()];
         words.extend(keys.iter().chain(args).map(|word| word.as_bytes()));
-        self.call_words(&words).await
+        self.call_args(&words).await
     }
 
     pub(crate) async fn reply(&mut self) -> Value {
-        soon(self.next()).await.expect("a reply")
+        with_timeout(self.read_value()).await.expect("a reply")
     }
 
     /// Whether the server has ended the connection without a reply.
     pub(crate) async fn is_closed(&mut self) -> bool {
         assert!(self.buffer.is_empty(), "unread: {:?}", self.buffer);
         let mut byte = [0];
-        matches!(soon(self.stream.read(&mut byte)).await, Ok(0) | Err(_))
+        matches!(with_timeout(self.stream.read(&mut byte)).await, Ok(0) | Err(_))
     }
 
-    async fn line(&mut self) -> Option<String> {
+    async fn read_line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.buffer.windows(2).position(|pair| pair == b"\r\n") {
                 let line = self.buffer.split_to(end);
                 self.buffer.advance(2);
                 return Some(String::from_utf8(line.to_vec()).unwrap());
             }
-            self.more().await?;
+            self.fill_buffer().await?;
         }
     }
 
-    async fn more(&mut self) -> Option<()> {
+    async fn fill_buffer(&mut self) -> Option<()> {
         match self.stream.read_buf(&mut self.buffer).await {
             Ok(0) | Err(_) => None,
             Ok(_) => Some(()),
         }
     }
 
-    async fn next(&mut self) -> Option<Value> {
-        let line = self.line().await?;
+    async fn read_value(&mut self) -> Option<Value> {
+        let line = self.read_line().await?;
         let (kind, rest) = line.split_at(1);
         let number = || rest.parse::<i64>().unwrap();
         Some(match kind {
@@ -149,7 +149,7 @@ impl Resp {
             "$" => {
                 let length = usize::try_from(number()).unwrap();
                 while self.buffer.len() < length + 2 {
-                    self.more().await?;
+                    self.fill_buffer().await?;
                 }
                 let bytes = self.buffer.split_to(length).to_vec();
                 self.buffer.advance(2);
@@ -158,14 +158,14 @@ impl Resp {
             "*" | ">" => {
                 let mut items = Vec::new();
                 for _ in 0..number() {
-                    items.push(Box::pin(self.next()).await?);
+                    items.push(Box::pin(self.read_value()).await?);
                 }
                 Value::Array(items)
             }
             "%" => {
                 let mut pairs = Vec::new();
                 for _ in 0..number() {
-                    pairs.push((Box::pin(self.next()).await?, Box::pin(self.next()).await?));
+                    pairs.push((Box::pin(self.read_value()).await?, Box::pin(self.read_value()).await?));
                 }
                 Value::Map(pairs)
             }
@@ -180,8 +180,8 @@ pub(crate) async fn start(redis: RedisOptions) -> Server {
 }
 
 /// A server with the usual options, and a connection.
-pub(crate) async fn start_and_connect() -> (Server, Resp) {
+pub(crate) async fn start_and_connect() -> (Server, RespClient) {
     let server = Server::start().await;
-    let client = Resp::to(&server).await;
+    let client = RespClient::connect_to(&server).await;
     (server, client)
 }

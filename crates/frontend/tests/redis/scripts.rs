@@ -2,37 +2,37 @@
 
 use leasehold_frontend::RedisOptions;
 
-use crate::resp::{Resp, Value, bulk, ok, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, ok, start, start_and_connect};
 
 const RELEASE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
 #[tokio::test]
-async fn a_client_sends_the_body_when_its_name_is_not_known() {
+async fn evalsha_returns_noscript_until_script_is_cached() {
     let (server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
     let name = leasehold_redis::sha1(RELEASE.as_bytes()).to_string();
-    let by_name = format!("EVALSHA {name} 1 k me");
-    assert_eq!(client.call(&by_name).await.error(), "NOSCRIPT No matching script. Please use EVAL.");
+    let evalsha = format!("EVALSHA {name} 1 k me");
+    assert_eq!(client.call(&evalsha).await.error(), "NOSCRIPT No matching script. Please use EVAL.");
     assert_eq!(client.call(&format!("SCRIPT EXISTS {name}")).await, Value::Array(vec![Value::Integer(0)]));
     assert_eq!(client.eval(RELEASE, &["k"], &["you"]).await, Value::Integer(0));
     // From then on it is known on every connection, in upper and lower case.
-    let mut other = Resp::to(&server).await;
-    assert_eq!(other.call(&by_name.replace(&name, &name.to_uppercase())).await, Value::Integer(1));
+    let mut other = RespClient::connect_to(&server).await;
+    assert_eq!(other.call(&evalsha.replace(&name, &name.to_uppercase())).await, Value::Integer(1));
     assert_eq!(client.call("GET k").await, Value::Nil);
     assert_eq!(client.call("SCRIPT FLUSH").await, ok());
-    assert!(client.call(&by_name).await.error().starts_with("NOSCRIPT"));
-    assert_eq!(client.call_words(&[b"SCRIPT", b"LOAD", RELEASE.as_bytes()]).await, bulk(&name));
+    assert!(client.call(&evalsha).await.error().starts_with("NOSCRIPT"));
+    assert_eq!(client.call_args(&[b"SCRIPT", b"LOAD", RELEASE.as_bytes()]).await, bulk(&name));
     assert_eq!(
         client.call(&format!("SCRIPT EXISTS {name} nonsense")).await,
         Value::Array(vec![Value::Integer(1), Value::Integer(0)])
     );
-    assert_eq!(client.call(&by_name).await, Value::Integer(0));
+    assert_eq!(client.call(&evalsha).await, Value::Integer(0));
 }
 
 /// redis-py loads a script over one connection and calls it over another, which may lead to another node.
 #[tokio::test]
-async fn the_scripts_of_redis_py_need_not_be_loaded() {
+async fn redis_py_scripts_are_preloaded() {
     let (_server, mut client) = start_and_connect().await;
     let [release, extend, reacquire] = [
         "c3f8721cbb97f72bc19e972846bd7aaf91901658",
@@ -50,13 +50,13 @@ async fn the_scripts_of_redis_py_need_not_be_loaded() {
     ] {
         assert_eq!(client.call(&format!("EVALSHA {script} 1 k {args}")).await, Value::Integer(expected), "{args}");
         let Value::Integer(left_ms) = client.call("PTTL k").await else { panic!("a number") };
-        let around = match args {
+        let expected_ms = match args {
             "me 60000 0" => 120_000,
             "me 50000 1" => 50_000,
             "me 70000" => 70_000,
             _ => 60_000,
         };
-        assert!((around - 9_000..=around).contains(&left_ms), "{args}: {left_ms}");
+        assert!((expected_ms - 9_000..=expected_ms).contains(&left_ms), "{args}: {left_ms}");
     }
     // The scripts of redis-py 8.
     let (extend, reacquire) = ("f335028e570b0f7f958d558097d9857b8dd9b09b", "86adac77e1e4eac7090cbbe12386ad98a2b4124c");
@@ -65,22 +65,22 @@ async fn the_scripts_of_redis_py_need_not_be_loaded() {
     assert_eq!(client.call(&format!("EVALSHA {reacquire} 1 k me 90000")).await, Value::Integer(1));
     assert!((81_000..=90_000).contains(&client.call("PTTL k").await.integer()));
     assert_eq!(client.call("SCRIPT FLUSH").await, ok());
-    let there = client.call(&format!("SCRIPT EXISTS {release} {extend} {reacquire}")).await;
-    assert_eq!(there, Value::Array(vec![Value::Integer(1); 3]));
+    let exists = client.call(&format!("SCRIPT EXISTS {release} {extend} {reacquire}")).await;
+    assert_eq!(exists, Value::Array(vec![Value::Integer(1); 3]));
     assert_eq!(client.call(&format!("EVALSHA {release} 1 k me")).await, Value::Integer(1));
     assert_eq!(client.call(&format!("SCRIPT EXISTS {release}")).await, Value::Array(vec![Value::Integer(1)]));
     assert_eq!(client.call("GET k").await, Value::Nil);
 }
 
 #[tokio::test]
-async fn what_is_not_understood_is_named_and_executes_nothing() {
+async fn unsupported_script_is_rejected_without_side_effects() {
     let (server, mut client) = start_and_connect().await;
     let body =
         "redis.call('set', KEYS[1], ARGV[1], 'PX', 60000) redis.call('hset', KEYS[1], 'field', 'hello') return 1";
     let name = leasehold_redis::sha1(body.as_bytes()).to_string();
-    let refused = client.eval(body, &["k"], &["me"]).await;
-    assert!(refused.error().starts_with("ERR") && refused.error().contains(&name), "{refused:?}");
-    let loaded = client.call_words(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
+    let rejected = client.eval(body, &["k"], &["me"]).await;
+    assert!(rejected.error().starts_with("ERR") && rejected.error().contains(&name), "{rejected:?}");
+    let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
     assert!(loaded.error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     let metrics = crate::wire::http_get(server.http, "/metrics").await;
@@ -90,29 +90,29 @@ async fn what_is_not_understood_is_named_and_executes_nothing() {
 }
 
 #[tokio::test]
-async fn the_scripts_least_used_are_forgotten_first() {
+async fn script_cache_evicts_least_recently_used() {
     let server = start(RedisOptions { scripts_max: 2, ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     let mut names = Vec::new();
     for number in 0..2 {
         let body = format!("return {number}");
-        names.push(client.call_words(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.text());
+        names.push(client.call_args(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.text());
     }
     assert_eq!(client.call(&format!("EVALSHA {} 0", names[0])).await, Value::Integer(0));
-    names.push(client.call_words(&[b"SCRIPT", b"LOAD", b"return 2"]).await.text());
-    let there = client.call(&format!("SCRIPT EXISTS {}", names.join(" "))).await;
-    assert_eq!(there, Value::Array(vec![Value::Integer(1), Value::Integer(0), Value::Integer(1)]));
+    names.push(client.call_args(&[b"SCRIPT", b"LOAD", b"return 2"]).await.text());
+    let exists = client.call(&format!("SCRIPT EXISTS {}", names.join(" "))).await;
+    assert_eq!(exists, Value::Array(vec![Value::Integer(1), Value::Integer(0), Value::Integer(1)]));
     assert!(client.call("INFO").await.text().contains("number_of_cached_scripts:2\r\n"));
 }
 
 #[tokio::test]
-async fn scripts_are_bounded_in_bytes_too() {
+async fn script_cache_is_limited_in_bytes() {
     let server = start(RedisOptions { scripts_bytes_max: 20, ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
-    let first = client.call_words(&[b"SCRIPT", b"LOAD", b"return 111"]).await.text();
-    let second = client.call_words(&[b"SCRIPT", b"LOAD", b"return 22222"]).await.text();
-    let there = client.call(&format!("SCRIPT EXISTS {first} {second}")).await;
-    assert_eq!(there, Value::Array(vec![Value::Integer(0), Value::Integer(1)]));
+    let mut client = RespClient::connect_to(&server).await;
+    let first = client.call_args(&[b"SCRIPT", b"LOAD", b"return 111"]).await.text();
+    let second = client.call_args(&[b"SCRIPT", b"LOAD", b"return 22222"]).await.text();
+    let exists = client.call(&format!("SCRIPT EXISTS {first} {second}")).await;
+    assert_eq!(exists, Value::Array(vec![Value::Integer(0), Value::Integer(1)]));
     let body = format!("return {}1", " ".repeat(30));
     assert_eq!(client.eval(&body, &[], &[]).await, Value::Integer(1), "understood, and not remembered");
 }

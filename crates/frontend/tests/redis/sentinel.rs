@@ -4,33 +4,37 @@ use std::time::Duration;
 
 use leasehold_frontend::{FrontendOptions, RedisOptions, RedisPassword};
 
-use crate::resp::{Resp, Value, bulk, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, start, start_and_connect};
 use crate::server::Server;
 
-const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+const GET_MASTER_ADDR: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
-fn texts(words: &[&str]) -> Value {
+fn bulk_array(words: &[&str]) -> Value {
     Value::Array(words.iter().map(|word| bulk(word)).collect())
 }
 
-fn master() -> Value {
+fn master_role_reply() -> Value {
     Value::Array(vec![bulk("master"), Value::Integer(0), Value::Array(Vec::new())])
 }
 
 #[tokio::test]
-async fn a_node_alone_names_itself() {
+async fn single_node_reports_itself_as_master() {
     let (server, mut client) = start_and_connect().await;
     let port = server.redis.port().to_string();
-    assert_eq!(client.call(ADDRESS).await, texts(&["127.0.0.1", &port]));
+    assert_eq!(client.call(GET_MASTER_ADDR).await, bulk_array(&["127.0.0.1", &port]));
     let fields = ["name", "mymaster", "ip", "127.0.0.1", "port", &port, "flags", "master"];
     let counts = ["num-slaves", "0", "num-other-sentinels", "0", "quorum", "1"];
-    let described = texts(&[&fields[..], &counts[..]].concat());
+    let described = bulk_array(&[&fields[..], &counts[..]].concat());
     assert_eq!(client.call("SENTINEL MASTER mymaster").await, described);
     assert_eq!(client.call("SENTINEL masters").await, Value::Array(vec![described]));
-    for nobody in ["SENTINELS", "REPLICAS", "SLAVES"] {
-        assert_eq!(client.call(&format!("SENTINEL {nobody} mymaster")).await, Value::Array(Vec::new()), "{nobody}");
+    for subcommand in ["SENTINELS", "REPLICAS", "SLAVES"] {
+        assert_eq!(
+            client.call(&format!("SENTINEL {subcommand} mymaster")).await,
+            Value::Array(Vec::new()),
+            "{subcommand}"
+        );
     }
-    assert_eq!(client.call("ROLE").await, master());
+    assert_eq!(client.call("ROLE").await, master_role_reply());
     let Value::Status(usable) = client.call("SENTINEL CKQUORUM mymaster").await else { panic!("no quorum") };
     assert!(usable.starts_with("OK 1 usable Sentinels"), "{usable}");
     let unknown = client.call("SENTINEL GET-MASTER-ADDR-BY-NAME orders").await;
@@ -42,44 +46,44 @@ async fn a_node_alone_names_itself() {
 }
 
 #[tokio::test]
-async fn the_address_for_clients_can_be_set() {
+async fn advertised_address_is_configurable() {
     let advertise = Some("[2001:db8::1]:17403".into());
     let server = start(RedisOptions { advertise, ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
-    assert_eq!(client.call(ADDRESS).await, texts(&["2001:db8::1", "17403"]));
+    let mut client = RespClient::connect_to(&server).await;
+    assert_eq!(client.call(GET_MASTER_ADDR).await, bulk_array(&["2001:db8::1", "17403"]));
 }
 
 #[tokio::test]
-async fn without_a_password_clients_learn_addresses_and_nothing_else() {
+async fn unauthenticated_client_can_only_discover_addresses() {
     let passwords = vec![RedisPassword { password: "sesame".into(), user: None, namespace: None }];
     let server = start(RedisOptions { passwords, ..RedisOptions::default() }).await;
-    let mut client = Resp::to(&server).await;
-    assert!(matches!(client.call(ADDRESS).await, Value::Array(_)));
-    for refused in ["ROLE", "INFO", "SUBSCRIBE orders-channel:orders:7", "SUBSCRIBE +switch-master a", "PSUBSCRIBE o*"]
+    let mut client = RespClient::connect_to(&server).await;
+    assert!(matches!(client.call(GET_MASTER_ADDR).await, Value::Array(_)));
+    for rejected in ["ROLE", "INFO", "SUBSCRIBE orders-channel:orders:7", "SUBSCRIBE +switch-master a", "PSUBSCRIBE o*"]
     {
-        assert!(client.call(refused).await.error().starts_with("NOAUTH"), "{refused}");
+        assert!(client.call(rejected).await.error().starts_with("NOAUTH"), "{rejected}");
     }
     let subscribed = Value::Array(vec![bulk("subscribe"), bulk("+switch-master"), Value::Integer(1)]);
     assert_eq!(client.call("SUBSCRIBE +switch-master").await, subscribed);
 }
 
 #[tokio::test]
-async fn a_node_that_has_lost_touch_sends_its_clients_away() {
+async fn leaderless_node_disconnects_clients() {
     let options = FrontendOptions { leaderless_max: Duration::from_secs(2), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    let mut client = Resp::to(&server).await;
-    assert_eq!(client.call("ROLE").await, master());
+    let mut client = RespClient::connect_to(&server).await;
+    assert_eq!(client.call("ROLE").await, master_role_reply());
     assert!(client.is_closed().await);
-    let refused = Resp::to(&server).await.reply().await;
-    assert_eq!(refused.error(), "ERR this node has no leader: connect to another node");
+    let rejected = RespClient::connect_to(&server).await.reply().await;
+    assert_eq!(rejected.error(), "ERR this node has no leader: connect to another node");
 }
 
 /// Otherwise each connection of a pool would wait in vain once more.
 #[tokio::test]
-async fn a_connection_ends_with_the_command_that_waited_in_vain_for_a_leader() {
+async fn connection_closes_after_no_leader_timeout() {
     let options = FrontendOptions { call_default: Duration::from_millis(1_500), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     assert!(client.call("GET a").await.error().contains("leader"));
     assert!(client.is_closed().await);
 }

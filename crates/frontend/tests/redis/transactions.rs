@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_frontend::FrontendOptions;
 
-use crate::resp::{Resp, Value, bulk, line, ok, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect};
 use crate::server::Server;
 
 fn queued() -> Value {
@@ -15,9 +15,9 @@ const ABORTED: &str = "EXECABORT Transaction discarded because of previous error
 
 /// Sends `MULTI`, these commands and `EXEC` in one write, as libraries do. Returns the replies to the commands and to
 /// `EXEC`.
-async fn transaction(client: &mut Resp, lines: &[&str]) -> (Vec<Value>, Value) {
+async fn transaction(client: &mut RespClient, lines: &[&str]) -> (Vec<Value>, Value) {
     let all = ["MULTI"].iter().chain(lines).chain(&["EXEC"]);
-    let bytes: Vec<u8> = all.flat_map(|words| line(words)).collect();
+    let bytes: Vec<u8> = all.flat_map(|words| encode_line(words)).collect();
     client.send(&bytes).await;
     assert_eq!(client.reply().await, ok());
     let mut replies = Vec::new();
@@ -28,18 +28,18 @@ async fn transaction(client: &mut Resp, lines: &[&str]) -> (Vec<Value>, Value) {
 }
 
 /// The reply to `EXEC` where all commands were queued.
-async fn exec(client: &mut Resp, lines: &[&str]) -> Value {
+async fn exec(client: &mut RespClient, lines: &[&str]) -> Value {
     let (replies, executed) = transaction(client, lines).await;
     assert!(replies.iter().all(|reply| *reply == queued()), "{replies:?}");
     executed
 }
 
 #[tokio::test]
-async fn what_is_discarded_takes_no_lock() {
+async fn discarded_transaction_acquires_nothing() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("MULTI").await, ok());
     assert_eq!(client.call("SET stock worker-1 NX PX 60000").await, queued());
-    assert_eq!(Resp::to(&server).await.call("EXISTS stock").await, Value::Integer(0), "not before EXEC");
+    assert_eq!(RespClient::connect_to(&server).await.call("EXISTS stock").await, Value::Integer(0), "not before EXEC");
     assert_eq!(client.call("DISCARD").await, ok());
     assert_eq!(client.call("GET stock").await, Value::Nil);
     assert_eq!(client.call("DISCARD").await.error(), "ERR DISCARD without MULTI");
@@ -47,11 +47,15 @@ async fn what_is_discarded_takes_no_lock() {
     assert_eq!(client.call("multi").await, ok());
     client.call("SET stock worker-1 NX PX 60000").await;
     drop(client);
-    assert_eq!(Resp::to(&server).await.call("EXISTS stock").await, Value::Integer(0), "nor by a client that is gone");
+    assert_eq!(
+        RespClient::connect_to(&server).await.call("EXISTS stock").await,
+        Value::Integer(0),
+        "nor by a client that is gone"
+    );
 }
 
 #[tokio::test]
-async fn locks_are_taken_extended_and_released_by_transactions() {
+async fn transactions_acquire_extend_and_release_locks() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(exec(&mut client, &[]).await, Value::Array(vec![]));
     let taken = exec(&mut client, &["SET k me NX PX 60000", "GET k", "PING", "SELECT 0"]).await;
@@ -73,11 +77,11 @@ async fn locks_are_taken_extended_and_released_by_transactions() {
 async fn scripts_run_in_transactions() {
     let (_server, mut client) = start_and_connect().await;
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
-    let name = client.call_words(&[b"SCRIPT", b"LOAD", release.as_bytes()]).await.text();
+    let name = client.call_args(&[b"SCRIPT", b"LOAD", release.as_bytes()]).await.text();
     client.call("SET k me NX PX 60000").await;
-    let by_name = |owner: &str| format!("EVALSHA {name} 1 k {owner}");
-    assert_eq!(exec(&mut client, &[&by_name("you")]).await, Value::Array(vec![Value::Integer(0)]));
-    assert_eq!(exec(&mut client, &[&by_name("me")]).await, Value::Array(vec![Value::Integer(1)]));
+    let evalsha = |owner: &str| format!("EVALSHA {name} 1 k {owner}");
+    assert_eq!(exec(&mut client, &[&evalsha("you")]).await, Value::Array(vec![Value::Integer(0)]));
+    assert_eq!(exec(&mut client, &[&evalsha("me")]).await, Value::Array(vec![Value::Integer(1)]));
     assert_eq!(client.call("MULTI").await, ok());
     assert_eq!(client.eval("return redis.call('SET', KEYS[1], ARGV[1], 'PX', 60000)", &["k"], &["me"]).await, queued());
     assert_eq!(client.call("EXEC").await, Value::Array(vec![ok()]));
@@ -89,17 +93,17 @@ async fn scripts_run_in_transactions() {
 }
 
 #[tokio::test]
-async fn one_command_that_is_refused_takes_the_others_with_it() {
+async fn rejected_command_aborts_transaction() {
     let (server, mut client) = start_and_connect().await;
     client.call("SET held me NX PX 60000").await;
-    for refused in
+    for rejected in
         ["GET", "FLUSHALL", "SET k me PX soon", "HSET k f v", "INFO", "AUTH default x", "HELLO 3", "SUBSCRIBE c"]
     {
-        let (replies, executed) = transaction(&mut client, &["SET k me NX PX 60000", refused, "PING"]).await;
+        let (replies, executed) = transaction(&mut client, &["SET k me NX PX 60000", rejected, "PING"]).await;
         assert_eq!((&replies[0], &replies[2]), (&queued(), &queued()));
-        assert!(replies[1].error().starts_with("ERR "), "{refused}: {replies:?}");
-        assert_eq!(executed.error(), ABORTED, "{refused}");
-        assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "{refused}");
+        assert!(replies[1].error().starts_with("ERR "), "{rejected}: {replies:?}");
+        assert_eq!(executed.error(), ABORTED, "{rejected}");
+        assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "{rejected}");
     }
     // These commands are queued, and `EXEC` tells why they are refused.
     for (commands, reason) in [
@@ -128,9 +132,9 @@ async fn one_command_that_is_refused_takes_the_others_with_it() {
 }
 
 #[tokio::test]
-async fn a_transaction_is_bounded() {
+async fn transaction_size_is_limited() {
     let (_server, mut client) = start_and_connect().await;
-    let ping = line("PING");
+    let ping = encode_line("PING");
     client.call("MULTI").await;
     client.send(&ping.repeat(512)).await;
     for _ in 0..512 {
@@ -147,9 +151,9 @@ async fn a_transaction_is_bounded() {
 
 /// Libraries without scripts release like this: `WATCH`, `GET`, a comparison by the client, `MULTI`, `DEL`, `EXEC`.
 #[tokio::test]
-async fn a_watched_lock_is_released_by_whoever_has_read_its_owner() {
+async fn watch_and_get_count_as_owner_check() {
     let (server, mut client) = start_and_connect().await;
-    let mut other = Resp::to(&server).await;
+    let mut other = RespClient::connect_to(&server).await;
     client.call("SET k me NX PX 60000").await;
     assert_eq!(client.call("WATCH k").await, ok());
     let unread = exec(&mut client, &["DEL k"]).await;
@@ -174,23 +178,23 @@ async fn a_watched_lock_is_released_by_whoever_has_read_its_owner() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_a_transaction_over_other_locks_too() {
+async fn change_to_watched_key_aborts_transaction_on_other_keys() {
     let (server, mut client) = start_and_connect().await;
-    let mut other = Resp::to(&server).await;
+    let mut other = RespClient::connect_to(&server).await;
     assert_eq!(client.call("WATCH leader k leader").await, ok());
     assert_eq!(exec(&mut client, &["SET k me NX PX 60000"]).await, Value::Array(vec![ok()]));
-    for (ends, expected) in
+    for (command, expected) in
         [("UNWATCH", Value::Array(vec![ok()])), ("PING", Value::Nil), ("DISCARD", Value::Array(vec![ok()]))]
     {
         client.call("DELEX k IFEQ me").await;
         other.call("DELEX leader IFEQ you").await;
         assert_eq!(client.call("WATCH leader").await, ok());
         assert_eq!(other.call("SET leader you NX PX 60000").await, ok());
-        if ends == "DISCARD" {
+        if command == "DISCARD" {
             client.call("MULTI").await;
         }
-        client.call(ends).await;
-        assert_eq!(exec(&mut client, &["SET k me NX PX 60000"]).await, expected, "{ends}");
+        client.call(command).await;
+        assert_eq!(exec(&mut client, &["SET k me NX PX 60000"]).await, expected, "{command}");
     }
     // In RESP2, the null of `EXEC` is a null array.
     client.call("WATCH leader").await;
@@ -202,7 +206,7 @@ async fn a_watch_ends_a_transaction_over_other_locks_too() {
 }
 
 #[tokio::test]
-async fn a_watch_that_failed_lets_no_transaction_through() {
+async fn failed_watch_aborts_next_transaction() {
     let (_server, mut client) = start_and_connect().await;
     assert!(client.call(&format!("WATCH {}", "k".repeat(600))).await.error().contains("at most 512"));
     assert!(exec(&mut client, &["SET k me NX PX 60000"]).await.error().starts_with("EXECABORT "));
@@ -214,10 +218,10 @@ async fn a_watch_that_failed_lets_no_transaction_through() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_a_transaction_ends_with_an_error_that_promises_nothing() {
+async fn exec_returns_generic_error_without_quorum() {
     let options = FrontendOptions { call_default: Duration::from_millis(200), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    let mut client = Resp::to(&server).await;
+    let mut client = RespClient::connect_to(&server).await;
     let executed = exec(&mut client, &["SET k me NX PX 60000"]).await;
     assert!(executed.error().starts_with("ERR ") && executed.error().contains("leader"), "{executed:?}");
     assert!(client.call("WATCH k").await.error().contains("leader"));

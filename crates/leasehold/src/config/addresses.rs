@@ -10,7 +10,7 @@ use super::file::File;
 use super::{ConfigError, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, ServeArgs};
 
 /// The addresses that a node listens on.
-pub(super) struct Listen {
+pub(super) struct ListenAddresses {
     pub(super) client: String,
     pub(super) peer: String,
     pub(super) http: String,
@@ -18,18 +18,24 @@ pub(super) struct Listen {
     pub(super) redis: Option<String>,
 }
 
-impl Listen {
+impl ListenAddresses {
     /// `own` is the address of this node that other ones connect to, if there are others.
-    pub(super) fn resolve(args: &mut ServeArgs, file: &mut File, own: Option<&String>) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(
+        args: &mut ServeArgs,
+        file: &mut File,
+        own_peer_address: Option<&String>,
+    ) -> Result<Self, ConfigError> {
         let address = |field: &str, flag: Option<String>, file: Option<String>, default: &str| {
             check_address(field, &flag.or(file).unwrap_or_else(|| default.to_owned()))
         };
         let client = address("listen", args.listen.take(), file.listen.take(), LISTEN_DEFAULT)?;
-        let says_peer = args.peer_listen.is_some() || file.peer_listen.is_some();
+        let has_peer_listen = args.peer_listen.is_some() || file.peer_listen.is_some();
         let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
-        if let Some(own) = own.filter(|own| !says_peer && !is_loopback(own)) {
+        if let Some(own_peer_address) =
+            own_peer_address.filter(|own_peer_address| !has_peer_listen && !is_loopback(own_peer_address))
+        {
             let problem = format!(
-                "required: this node's address in `peers` is {own}, but it listens on {PEER_LISTEN_DEFAULT} by \
+                "required: this node's address in `peers` is {own_peer_address}, but it listens on {PEER_LISTEN_DEFAULT} by \
                  default, which other machines cannot reach"
             );
             return Err(ConfigError::new("peer-listen", problem));
@@ -37,7 +43,7 @@ impl Listen {
         let http = address("http-listen", args.http_listen.take(), file.http_listen.take(), HTTP_LISTEN_DEFAULT)?;
         let redis = args.redis_listen.take().or(file.redis.listen.take());
         let redis = redis.map(|address| check_address("redis-listen", &address)).transpose()?;
-        check_distinct(&[
+        check_port_conflicts(&[
             ("listen", Some(&client)),
             ("peer-listen", Some(&peer)),
             ("http-listen", Some(&http)),
@@ -48,7 +54,7 @@ impl Listen {
 }
 
 /// An address of this machine for a listener that may listen on every address.
-pub(super) fn reachable(listen: &str) -> String {
+pub(super) fn connectable_address(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0" | "[::]" | "", port)) => format!("127.0.0.1:{port}"),
         _ => listen.to_owned(),
@@ -65,32 +71,33 @@ pub(crate) fn client_address(bound: SocketAddr, peer_address: &str) -> String {
 }
 
 pub(super) fn parse_peers(text: &str) -> Result<BTreeMap<u64, String>, ConfigError> {
-    let bad = |problem: String| ConfigError::new("peers", problem);
-    let text = settings::clean_list(text).map_err(|flaw| bad(flaw.to_string()))?;
+    let invalid = |problem: String| ConfigError::new("peers", problem);
+    let text = settings::clean_list(text).map_err(|error| invalid(error.to_string()))?;
     // No address contains these characters.
     let text = text.replace(|c: char| c == ';' || c.is_whitespace(), ",");
     let mut peers = BTreeMap::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {
         let (id, address) =
-            item.split_once('=').ok_or_else(|| bad(format!("{item:?} is not of the form ID=HOST:PORT")))?;
-        let number: u64 = id.parse().map_err(|_| bad(format!("{id:?} is not a valid node id")))?;
+            item.split_once('=').ok_or_else(|| invalid(format!("{item:?} is not of the form ID=HOST:PORT")))?;
+        let number: u64 = id.parse().map_err(|_| invalid(format!("{id:?} is not a valid node id")))?;
         if number == 0 {
-            return Err(bad("node ids start at 1".into()));
+            return Err(invalid("node ids start at 1".into()));
         }
         let address = check_address("peers", address)?;
         if peers.values().any(|other| *other == address) {
-            return Err(bad(format!("{address} is listed twice")));
+            return Err(invalid(format!("{address} is listed twice")));
         }
         if peers.insert(number, address).is_some() {
-            return Err(bad(format!("node {number} is listed twice")));
+            return Err(invalid(format!("node {number} is listed twice")));
         }
     }
-    if peers.is_empty() { Err(bad("lists no nodes".into())) } else { Ok(peers) }
+    if peers.is_empty() { Err(invalid("lists no nodes".into())) } else { Ok(peers) }
 }
 
 /// Origins as browsers send them: without a slash at the end.
 pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
-    let items = text.split([',', ';', ' ']).map(|item| settings::clean_address(item).trim_end_matches('/'));
+    let items =
+        text.split([',', ';', ' ']).map(|item| settings::trim_quotes_and_whitespace(item).trim_end_matches('/'));
     let origins = items.filter(|item| !item.is_empty()).map(|origin| match origin.split_once("://") {
         Some(("http" | "https", host)) if !host.is_empty() && !host.contains(['/', '*', '@']) => Ok(origin.to_owned()),
         _ => {
@@ -102,38 +109,38 @@ pub(super) fn parse_origins(text: &str) -> Result<Vec<String>, ConfigError> {
 }
 
 /// A remark on an address that other machines cannot reach.
-pub(super) fn remark_on_peer(id: u64, address: &str, count: usize) -> Option<String> {
+pub(super) fn unreachable_peer_warning(id: u64, address: &str, count: usize) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
-    let is_anywhere = matches!(host, "0.0.0.0" | "[::]");
-    (count > 1 && (is_anywhere || port == "0")).then(|| {
+    let is_wildcard = matches!(host, "0.0.0.0" | "[::]");
+    (count > 1 && (is_wildcard || port == "0")).then(|| {
         format!("peers: other nodes cannot reach node {id} at {address}: use an address that they can connect to")
     })
 }
 
 /// Two listeners cannot share a port of one address.
-fn check_distinct(listeners: &[(&str, Option<&String>)]) -> Result<(), ConfigError> {
+fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), ConfigError> {
     let split = |address: &'_ String| address.rsplit_once(':').map(|(host, port)| (host.to_owned(), port.to_owned()));
-    let mut before: Vec<(&str, String, String)> = Vec::new();
+    let mut seen: Vec<(&str, String, String)> = Vec::new();
     for (field, address) in listeners {
         let Some((host, port)) = address.and_then(split).filter(|(_, port)| port != "0") else { continue };
-        let is_every = |host: &str| matches!(host, "0.0.0.0" | "[::]");
-        let same = |(_, other, taken): &&(&str, String, String)| {
-            *taken == port && (*other == host || is_every(other) || is_every(&host))
+        let is_wildcard = |host: &str| matches!(host, "0.0.0.0" | "[::]");
+        let conflicts = |(_, other, other_port): &&(&str, String, String)| {
+            *other_port == port && (*other == host || is_wildcard(other) || is_wildcard(&host))
         };
-        if let Some((other, ..)) = before.iter().find(same) {
+        if let Some((other, ..)) = seen.iter().find(conflicts) {
             return Err(ConfigError::new(
                 *field,
                 format!("port {port} is already used by {other}: choose another port"),
             ));
         }
-        before.push((field, host, port));
+        seen.push((field, host, port));
     }
     Ok(())
 }
 
 /// The address without blanks or a scheme around it, if it is one.
 pub(super) fn check_address(field: &str, address: &str) -> Result<String, ConfigError> {
-    let address = settings::clean_address(address);
+    let address = settings::trim_quotes_and_whitespace(address);
     if let Some(port) = address
         .strip_prefix("*:")
         .or_else(|| address.strip_prefix(':'))
@@ -148,10 +155,10 @@ pub(super) fn check_address(field: &str, address: &str) -> Result<String, Config
         ConfigError::new(field, format!("{address:?} is not of the form {form}"))
     };
     let (host, port) = address.rsplit_once(':').ok_or_else(problem)?;
-    let is_sound = match host.strip_prefix('[') {
+    let is_valid_host = match host.strip_prefix('[') {
         // An IPv6 address may have a scope, such as %2.
         Some(_) => address.parse::<SocketAddrV6>().is_ok(),
         None => !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/:@[]".contains(c)),
     };
-    if is_sound && port.parse::<u16>().is_ok() { Ok(address.to_owned()) } else { Err(problem()) }
+    if is_valid_host && port.parse::<u16>().is_ok() { Ok(address.to_owned()) } else { Err(problem()) }
 }

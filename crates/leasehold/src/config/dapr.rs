@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use leasehold_frontend::{DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
-use leasehold_platform::settings::{Secret, shown_path};
+use leasehold_platform::settings::{Secret, display_path};
 use serde::Deserialize;
 
-use super::file::name;
+use super::file::clean_name;
 use super::{ConfigError, check_address};
 
 /// The name of the store that `dev` and `demo` offer.
-pub(crate) const STORE_READY: &str = "lockstore";
+pub(crate) const DEMO_STORE_NAME: &str = "lockstore";
 /// The namespace of a store that names none.
 const NAMESPACE_DEFAULT: &str = "default";
 
@@ -78,23 +78,23 @@ impl From<DaprOptionsError> for ConfigError {
 
 impl FileDapr {
     /// Reads the files that the table names, adds the store of `--dapr-store`, and checks the result.
-    pub(super) fn resolve(self, store: Option<String>, remarks: &mut Vec<String>) -> Result<DaprOptions, ConfigError> {
+    pub(super) fn resolve(self, store: Option<String>, warnings: &mut Vec<String>) -> Result<DaprOptions, ConfigError> {
         let mut stores = Vec::with_capacity(self.stores.len() + 1);
         for (i, file) in self.stores.into_iter().enumerate() {
-            stores.push(file.resolve(i, remarks)?);
+            stores.push(file.resolve(i, warnings)?);
         }
-        stores.extend(store.map(|store| DaprStore::open_to_all(name("dapr-store", store, remarks))));
+        stores.extend(store.map(|store| DaprStore::with_dev_defaults(clean_name("dapr-store", store, warnings))));
         let mut tokens = Vec::with_capacity(self.tokens.len());
-        let mut also = Vec::new();
+        let mut cleaned_tokens = Vec::new();
         for (i, token) in self.tokens.into_iter().enumerate() {
-            let (token, meant) = token.resolve(i, remarks)?;
+            let (token, cleaned) = token.resolve(i, warnings)?;
             tokens.push(token);
-            also.extend(meant);
+            cleaned_tokens.extend(cleaned);
         }
-        for token in &also {
+        for token in &cleaned_tokens {
             // Another entry may give this token to another application.
-            if also.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
-                remarks.push(
+            if cleaned_tokens.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
+                warnings.push(
                     "dapr.tokens: two tokens for different applications differ only in surrounding \
                  quotes or spaces, so clients must send them exactly as written"
                         .into(),
@@ -119,12 +119,13 @@ impl FileDapr {
 }
 
 impl FileStore {
-    fn resolve(self, i: usize, remarks: &mut Vec<String>) -> Result<DaprStore, ConfigError> {
+    fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<DaprStore, ConfigError> {
         let from = self.app_id_from.map(|text| text.trim().to_lowercase().parse()).transpose();
         if let Some(prefix) = &self.key_prefix {
-            remarks.extend(remark_on_prefix(prefix).map(|remark| format!("dapr.stores[{i}].key-prefix: {remark}")));
+            warnings
+                .extend(key_prefix_warning(prefix).map(|warning| format!("dapr.stores[{i}].key-prefix: {warning}")));
         }
-        let mut clean = |field: &str, text| name(&format!("dapr.stores[{i}].{field}"), text, remarks);
+        let mut clean = |field: &str, text| clean_name(&format!("dapr.stores[{i}].{field}"), text, warnings);
         Ok(DaprStore {
             name: clean("name", self.name),
             namespace: self.namespace.map_or_else(|| NAMESPACE_DEFAULT.into(), |text| clean("namespace", text)),
@@ -139,7 +140,7 @@ impl FileStore {
 }
 
 /// A remark on a prefix that nearly is one of Dapr's keywords. As it stands it is the same text for all applications.
-fn remark_on_prefix(prefix: &str) -> Option<String> {
+fn key_prefix_warning(prefix: &str) -> Option<String> {
     let letters = |text: &str| text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_lowercase();
     let word = ["appid", "name", "none"].into_iter().find(|word| letters(prefix) == *word)?;
     (!prefix.eq_ignore_ascii_case(word)).then(|| {
@@ -149,34 +150,34 @@ fn remark_on_prefix(prefix: &str) -> Option<String> {
 
 impl FileToken {
     /// The token as it is written, and the token without quotes or blanks if that differs.
-    fn resolve(self, i: usize, remarks: &mut Vec<String>) -> Result<(DaprToken, Option<DaprToken>), ConfigError> {
-        let refuse = |name: &str, problem: String| ConfigError::new(format!("dapr.tokens[{i}].{name}"), problem);
+    fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<(DaprToken, Option<DaprToken>), ConfigError> {
+        let invalid = |name: &str, problem: String| ConfigError::new(format!("dapr.tokens[{i}].{name}"), problem);
         let secret = match (self.token, self.token_file) {
             (Some(token), None) => Secret::from(token.as_str()),
             (None, Some(path)) => {
-                let refuse = |problem: String| refuse("token-file", format!("{} {problem}", shown_path(&path)));
-                let secret = Secret::read(&path).map_err(refuse)?;
-                if let Some(remark) = secret.remark() {
-                    let token = secret.meant.as_ref().unwrap_or(&secret.as_written);
+                let invalid = |problem: String| invalid("token-file", format!("{} {problem}", display_path(&path)));
+                let secret = Secret::read(&path).map_err(invalid)?;
+                if let Some(warning) = secret.likely_mistake() {
+                    let token = secret.cleaned.as_ref().unwrap_or(&secret.raw);
                     if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-                        return Err(refuse(remark));
+                        return Err(invalid(warning));
                     }
-                    remarks.push(format!("dapr.tokens[{i}].token-file: {} {remark}", shown_path(&path)));
+                    warnings.push(format!("dapr.tokens[{i}].token-file: {} {warning}", display_path(&path)));
                 }
                 secret
             }
-            (None, None) => return Err(refuse("token", "required unless token-file is set".into())),
+            (None, None) => return Err(invalid("token", "required unless token-file is set".into())),
             (Some(_), Some(_)) => {
-                return Err(refuse("token", "conflicts with token-file: set only one of them".into()));
+                return Err(invalid("token", "conflicts with token-file: set only one of them".into()));
             }
         };
-        let Secret { as_written, meant } = secret;
-        let app_id = self.app_id.map(|text| name(&format!("dapr.tokens[{i}].app-id"), text, remarks));
+        let Secret { raw, cleaned } = secret;
+        let app_id = self.app_id.map(|text| clean_name(&format!("dapr.tokens[{i}].app-id"), text, warnings));
         let token = |token| DaprToken { token, app_id: app_id.clone() };
-        Ok(match meant {
+        Ok(match cleaned {
             // A header cannot carry a token with blanks in it.
-            Some(meant) if !as_written.bytes().all(|byte| byte.is_ascii_graphic()) => (token(meant), None),
-            meant => (token(as_written), meant.map(token)),
+            Some(cleaned) if !raw.bytes().all(|byte| byte.is_ascii_graphic()) => (token(cleaned), None),
+            cleaned => (token(raw), cleaned.map(token)),
         })
     }
 }
@@ -185,17 +186,17 @@ impl FileToken {
 mod tests {
     use std::io::Write as _;
 
-    use leasehold_frontend::AppIdFrom;
+    use leasehold_frontend::AppIdSource;
 
     use super::*;
 
-    fn options(text: &str) -> Result<DaprOptions, String> {
+    fn parse_options(text: &str) -> Result<DaprOptions, String> {
         let file: FileDapr = toml::from_str(text).map_err(|error| error.to_string())?;
         file.resolve(None, &mut Vec::new()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn the_table_says_what_callers_find() {
+    fn dapr_table_resolves_stores_tokens_and_listeners() {
         let mut secret = tempfile::NamedTempFile::new().unwrap();
         writeln!(secret, "hush").unwrap();
         let text = format!(
@@ -204,11 +205,11 @@ mod tests {
              [[listeners]]\ngrpc = '127.0.0.1:0'\napp-id = 'billing'\n",
             secret.path().display()
         );
-        let options = options(&text).unwrap();
+        let options = parse_options(&text).unwrap();
         assert_eq!(options.stores[0].namespace, "default");
         assert_eq!(
             (&options.stores[0].key_prefix, options.stores[0].app_id_from),
-            (&KeyPrefix::AppId, AppIdFrom::Header)
+            (&KeyPrefix::AppId, AppIdSource::Header)
         );
         assert_eq!(options.stores[1].key_prefix, KeyPrefix::Text("shared".into()));
         assert_eq!((options.tokens[0].app_id.as_deref(), options.tokens[1].token.as_str()), (Some("orders"), "hush"));
@@ -216,19 +217,19 @@ mod tests {
     }
 
     #[test]
-    fn a_key_prefix_keeps_its_blanks_as_in_a_sidecar() {
-        let options = options("[[stores]]\nname = 'locks'\nkey-prefix = 'Shared '").unwrap();
+    fn key_prefix_keeps_whitespace_like_dapr_sidecar() {
+        let options = parse_options("[[stores]]\nname = 'locks'\nkey-prefix = 'Shared '").unwrap();
         assert_eq!(options.stores[0].key_prefix, KeyPrefix::from("shared ".to_owned()));
     }
 
     #[test]
-    fn a_token_is_what_its_file_means() {
+    fn token_file_is_trimmed_and_quoted_token_yields_both_forms() {
         let mut secret = tempfile::NamedTempFile::new().unwrap();
         let path = secret.path().display().to_string();
         let mut tokens = |text: &str| {
             secret.as_file_mut().set_len(0).unwrap();
             std::fs::write(secret.path(), text).unwrap();
-            let options = options(&format!("[[tokens]]\ntoken-file = '{path}'")).unwrap();
+            let options = parse_options(&format!("[[tokens]]\ntoken-file = '{path}'")).unwrap();
             options.tokens.into_iter().map(|token| token.token).collect::<Vec<_>>()
         };
         for text in ["hush\n\n", "hush \r\n", "\u{feff}hush", "\u{a0}hush"] {
@@ -238,19 +239,19 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_of_the_page_is_valid() {
+    fn documented_example_config_is_valid() {
         #[derive(Deserialize)]
-        struct Whole {
+        struct ExampleConfig {
             dapr: FileDapr,
         }
         let page = include_str!("../../../../docs/dapr.md");
         let block = page.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
-        let options = toml::from_str::<Whole>(block).unwrap().dapr.resolve(None, &mut Vec::new()).unwrap();
+        let options = toml::from_str::<ExampleConfig>(block).unwrap().dapr.resolve(None, &mut Vec::new()).unwrap();
         assert_eq!((options.stores.len(), options.tokens.len(), options.listeners.len()), (1, 1, 1));
     }
 
     #[test]
-    fn what_cannot_be_names_its_field() {
+    fn invalid_value_error_names_field() {
         for (text, field) in [
             ("[[stores]]\nname = ''", "dapr.stores[0].name: "),
             ("[[stores]]\nname = 'a'\napp-id-from = 'moon'", "dapr.stores[0].app-id-from: "),
@@ -259,9 +260,9 @@ mod tests {
             ("[[tokens]]\ntoken-file = '/nonexistent'", "dapr.tokens[0].token-file: /nonexistent "),
             ("[[listeners]]\ngrpc = '1.1.1.1:1'\n[[listeners]]\nhttp = '3500'", "dapr.listeners[1].http: "),
         ] {
-            let refused = options(text).unwrap_err();
-            assert!(refused.starts_with(field), "{text}: {refused}");
+            let error = parse_options(text).unwrap_err();
+            assert!(error.starts_with(field), "{text}: {error}");
         }
-        assert!(options("[[stores]]\nname = 'a'\nkey-prefx = 'b'").unwrap_err().contains("key-prefx"));
+        assert!(parse_options("[[stores]]\nname = 'a'\nkey-prefx = 'b'").unwrap_err().contains("key-prefx"));
     }
 }

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
-use leasehold_consensus::is_data_folder;
+use leasehold_consensus::is_data_dir;
 use leasehold_platform::net::{Plaintext, Security, is_loopback};
-use leasehold_platform::settings::{self, shown_path};
+use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{CertificateFiles, NodeTls, read_secrets};
 use serde::Deserialize;
 
 use super::ConfigError;
 
 /// This file in a data folder says that its node has taken only TLS from the start.
-const ONLY_TLS: &str = "only-tls";
+const TLS_ONLY_MARKER_FILE: &str = "only-tls";
 
 /// Flags of `serve`. The config file has the same settings.
 #[derive(Debug, Default, clap::Args)]
@@ -24,7 +24,7 @@ pub(crate) struct EncryptionArgs {
     /// Whether to accept connections without TLS (default: deny for a new node or one that was first started with deny,
     /// otherwise allow)
     #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
-    pub(super) plaintext: Option<Unencrypted>,
+    pub(super) plaintext: Option<PlaintextPolicy>,
     /// Extra names and addresses for this node's certificate, such as those of load balancers
     #[arg(long, env = "LEASEHOLD_TLS_NAMES", value_name = "NAME,…")]
     pub(super) tls_names: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct EncryptionArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
-pub(super) enum Unencrypted {
+pub(super) enum PlaintextPolicy {
     /// Accept both plaintext and TLS connections
     #[serde(rename = "allow", alias = "taken")]
     #[value(name = "allow", alias = "taken")]
@@ -64,42 +64,43 @@ impl EncryptionArgs {
         data_dir: &Path,
         listen: &[&String],
         advertised: Option<&str>,
-        remarks: &mut Vec<String>,
+        warnings: &mut Vec<String>,
     ) -> Result<Option<Security>, ConfigError> {
         let names = self.tls_names.or(file.tls_names).unwrap_or_default();
-        let names = names.split([',', ';', ' ']).map(settings::clean_address).filter(|name| !name.is_empty());
+        let names =
+            names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
         let advertised = advertised.and_then(|address| address.rsplit_once(':'));
         let names = names.chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
         let secret_file = self.secret_file.or(file.secret_file);
-        let own = [
+        let certificate_files = [
             ("tls-cert", self.tls_cert.or(file.tls_cert)),
             ("tls-key", self.tls_key.or(file.tls_key)),
             ("tls-ca", self.tls_ca.or(file.tls_ca)),
         ];
-        let tls = match (secret_file, own) {
+        let tls = match (secret_file, certificate_files) {
             // A client on the same machine may have the authority of the secret in a variable.
             (Some(path), [(_, None), (_, None), _]) => {
-                let refuse = |why| ConfigError::new("secret-file", format!("{} {why}", shown_path(&path)));
-                read_secrets(&path).map_err(refuse)?;
+                let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(&path)));
+                read_secrets(&path).map_err(invalid)?;
                 let names = names.map(str::to_owned).collect();
-                NodeTls::of_secret_file(&path, names).map_err(|why| ConfigError::new("tls-names", why))?
+                NodeTls::of_secret_file(&path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
             }
             (None, [(_, Some(certificate)), (_, Some(key)), (_, Some(authority))]) => {
                 NodeTls::of_files(CertificateFiles { certificate, key, authority })
-                    .map_err(|why| ConfigError::new("tls-cert", why))?
+                    .map_err(|reason| ConfigError::new("tls-cert", reason))?
             }
             (None, [(_, None), (_, None), _]) => {
-                let is_open = |address: &&&String| !is_loopback(address);
+                let is_exposed = |address: &&&String| !is_loopback(address);
                 if let Some(address) =
-                    listen.iter().find(is_open).filter(|_| !self.insecure.or(file.insecure).unwrap_or_default())
+                    listen.iter().find(is_exposed).filter(|_| !self.insecure.or(file.insecure).unwrap_or_default())
                 {
-                    remarks.push(format!(
+                    warnings.push(format!(
                         "connections are not encrypted, and other machines can reach {address}: \
                      give all nodes a --secret-file (generate one with `leasehold secret`), or pass --insecure if \
                      the network is trusted"
                     ));
                 }
-                if self.plaintext.or(file.plaintext) == Some(Unencrypted::Refused) {
+                if self.plaintext.or(file.plaintext) == Some(PlaintextPolicy::Refused) {
                     let problem = "\"deny\" requires TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
                 }
@@ -109,25 +110,26 @@ impl EncryptionArgs {
                 let problem = "conflicts with secret-file: both provide the node's certificate, so set only one";
                 return Err(ConfigError::new("tls-cert", problem));
             }
-            (None, own) => {
-                let lacking: Vec<&str> = own.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
-                let field = lacking.first().copied().unwrap_or("tls-cert");
+            (None, certificate_files) => {
+                let missing: Vec<&str> =
+                    certificate_files.iter().filter(|(_, path)| path.is_none()).map(|(name, _)| *name).collect();
+                let field = missing.first().copied().unwrap_or("tls-cert");
                 let problem = format!(
                     "required: tls-cert, tls-key and tls-ca must be set together (missing: {})",
-                    lacking.join(" and ")
+                    missing.join(" and ")
                 );
                 return Err(ConfigError::new(field, problem));
             }
         };
-        let is_new = !is_data_folder(data_dir) || data_dir.join(ONLY_TLS).exists();
+        let is_new = !is_data_dir(data_dir) || data_dir.join(TLS_ONLY_MARKER_FILE).exists();
         let plaintext = match self.plaintext.or(file.plaintext) {
-            Some(Unencrypted::Taken) => Plaintext::Taken,
-            Some(Unencrypted::Refused) => Plaintext::Refused,
+            Some(PlaintextPolicy::Taken) => Plaintext::Taken,
+            Some(PlaintextPolicy::Refused) => Plaintext::Refused,
             None if is_new => Plaintext::Refused,
             None => Plaintext::Taken,
         };
         if plaintext == Plaintext::Taken {
-            remarks.push(
+            warnings.push(
                 "plaintext connections are still allowed: once all nodes and clients use TLS, set --plaintext deny"
                     .to_owned(),
             );
@@ -137,13 +139,17 @@ impl EncryptionArgs {
 }
 
 /// Whether other machines reach one of these ports, and can use it without TLS.
-pub(super) fn is_open_in_plaintext(security: Option<&Security>, ports: &[&String]) -> bool {
-    let takes_it = security.is_none_or(|security| security.plaintext == Plaintext::Taken);
-    takes_it && ports.iter().any(|address| !is_loopback(address))
+pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, ports: &[&String]) -> bool {
+    let allows_plaintext = security.is_none_or(|security| security.plaintext == Plaintext::Taken);
+    allows_plaintext && ports.iter().any(|address| !is_loopback(address))
 }
 
 /// Notes in a new data folder that its node has refused plaintext from the start, so that it goes on to do so.
-pub(crate) fn note_protection(data_dir: &Path, security: Option<&Security>) -> std::io::Result<()> {
-    let is_refused = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
-    if is_refused && !is_data_folder(data_dir) { std::fs::write(data_dir.join(ONLY_TLS), "") } else { Ok(()) }
+pub(crate) fn write_tls_only_marker(data_dir: &Path, security: Option<&Security>) -> std::io::Result<()> {
+    let denies_plaintext = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
+    if denies_plaintext && !is_data_dir(data_dir) {
+        std::fs::write(data_dir.join(TLS_ONLY_MARKER_FILE), "")
+    } else {
+        Ok(())
+    }
 }

@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_platform::settings::{self, Secret, shown_path};
+use leasehold_platform::settings::{self, Secret, display_path};
 use serde::Deserialize;
 
 use super::dapr::FileDapr;
-use super::encryption::{EncryptionArgs, Unencrypted};
-use super::node_id::NodeId;
+use super::encryption::{EncryptionArgs, PlaintextPolicy};
+use super::node_id::NodeIdSetting;
 use super::redis::FileRedis;
 use super::tuning::FileTuning;
-use super::{ConfigError, lenient, origin};
-use crate::command_line::remark_on_name;
+use super::{ConfigError, diagnostics, lenient};
+use crate::command_line::name_warning;
 use crate::logging::LogFormat;
 
 /// What it sets.
@@ -19,7 +19,7 @@ use crate::logging::LogFormat;
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct File {
     #[serde(default, deserialize_with = "lenient::node_id")]
-    pub(super) node_id: Option<NodeId>,
+    pub(super) node_id: Option<NodeIdSetting>,
     pub(super) data_dir: Option<PathBuf>,
     pub(super) listen: Option<String>,
     pub(super) peer_listen: Option<String>,
@@ -39,12 +39,12 @@ pub(super) struct File {
     pub(super) level_max: Option<u32>,
     #[serde(default, deserialize_with = "lenient::number")]
     pub(super) leader_priority: Option<u32>,
-    #[serde(default, deserialize_with = "lenient::word")]
+    #[serde(default, deserialize_with = "lenient::keyword")]
     pub(super) log_format: Option<LogFormat>,
     pub(super) dapr_store: Option<String>,
     pub(super) secret_file: Option<PathBuf>,
-    #[serde(default, deserialize_with = "lenient::word")]
-    pub(super) plaintext: Option<Unencrypted>,
+    #[serde(default, deserialize_with = "lenient::keyword")]
+    pub(super) plaintext: Option<PlaintextPolicy>,
     pub(super) tls_names: Option<String>,
     pub(super) tls_cert: Option<PathBuf>,
     pub(super) tls_key: Option<PathBuf>,
@@ -61,7 +61,7 @@ pub(super) struct File {
 
 impl File {
     /// Takes out what encrypts the ports.
-    pub(super) fn encryption(&mut self) -> EncryptionArgs {
+    pub(super) fn take_encryption_args(&mut self) -> EncryptionArgs {
         EncryptionArgs {
             secret_file: self.secret_file.take(),
             plaintext: self.plaintext,
@@ -75,12 +75,13 @@ impl File {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
-    settings::read_text(path).map_err(|problem| ConfigError::new(format!("config file {}", shown_path(path)), problem))
+    settings::read_text(path)
+        .map_err(|problem| ConfigError::new(format!("config file {}", display_path(path)), problem))
 }
 
 pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
     toml::from_str(text).map_err(|error: toml::de::Error| {
-        if let Some(number) = origin::secret_line(text, error.span()) {
+        if let Some(number) = diagnostics::line_with_secret(text, error.span()) {
             let message = Some(error.message()).filter(|message| message.starts_with("unknown field "));
             let problem = message.unwrap_or("cannot parse the value: put it in single quotes");
             return ConfigError::new(
@@ -88,14 +89,15 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
                 format!("line {number} (not shown, as it may contain a secret): {problem}"),
             );
         }
-        let hint = origin::hint(text, error.span()).or_else(|| origin::right_key(error.message()));
+        let hint =
+            diagnostics::syntax_hint(text, error.span()).or_else(|| diagnostics::key_spelling_hint(error.message()));
         let hint = hint.map_or(String::new(), |hint| format!("\n{hint}"));
         ConfigError::new(field, format!("{}{hint}", error.to_string().trim_end()))
     })
 }
 
 /// A name without blanks around it.
-pub(super) fn name(setting: &str, text: String, remarks: &mut Vec<String>) -> String {
-    remarks.extend(remark_on_name(setting, &text));
-    settings::trimmed(&text).to_owned()
+pub(super) fn clean_name(setting: &str, text: String, warnings: &mut Vec<String>) -> String {
+    warnings.extend(name_warning(setting, &text));
+    settings::trim_whitespace(&text).to_owned()
 }

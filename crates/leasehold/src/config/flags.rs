@@ -7,8 +7,8 @@ use clap::builder::BoolishValueParser;
 use leasehold_platform::settings::Secret;
 
 use super::encryption::EncryptionArgs;
-use super::node_id::NodeId;
-use crate::command_line::Given;
+use super::node_id::NodeIdSetting;
+use crate::command_line::SettingSources;
 use crate::logging::LogFormat;
 
 /// Flags of `serve`. Each flag has a variable, too.
@@ -19,7 +19,7 @@ pub(crate) struct ServeArgs {
     pub(crate) config: Option<PathBuf>,
     /// Unique id of this node, starting at 1. Use "hostname" to derive it from the hostname (leasehold-0 is node 1)
     #[arg(long, env = "LEASEHOLD_NODE_ID", value_name = "ID")]
-    pub(super) node_id: Option<NodeId>,
+    pub(super) node_id: Option<NodeIdSetting>,
     /// Data directory of this node; must not be shared with another node
     #[arg(long, env = "LEASEHOLD_DATA_DIR", value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
@@ -76,7 +76,7 @@ pub(crate) struct ServeArgs {
     /// Restore the cluster and grant no locks for this long, because clients may still act on locks from the lost
     /// cluster. Set it on one node only (default with --restore: the lost cluster's maximum TTL)
     #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
-          value_parser = leasehold_cli::args::duration)]
+          value_parser = leasehold_cli::args::parse_duration)]
     pub(super) grace_period: Option<Duration>,
     /// Confirm that all clients that held locks in the lost cluster are stopped; same as --grace-period 0s
     #[arg(long, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true, default_missing_value = "true",
@@ -104,5 +104,5 @@ pub(crate) struct ServeArgs {
     pub(super) encryption: EncryptionArgs,
     /// Which of these settings came from a flag, and which from a variable
     #[arg(skip)]
-    pub(crate) given: Given,
+    pub(crate) given: SettingSources,
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, IntoDeserializer as _, Visitor};
 use toml::Value;
 
-use super::node_id::NodeId;
+use super::node_id::NodeIdSetting;
 
 /// The text of a value, and whether it has quotes in the file.
 struct Scalar {
@@ -17,9 +17,9 @@ struct Scalar {
 }
 
 /// Accepts any single value. The text says what is expected.
-struct Wanted(&'static str);
+struct ScalarVisitor(&'static str);
 
-impl Visitor<'_> for Wanted {
+impl Visitor<'_> for ScalarVisitor {
     type Value = Scalar;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,7 +27,7 @@ impl Visitor<'_> for Wanted {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Scalar, E> {
-        Ok(Scalar { text: settings::trimmed(text).to_owned(), is_quoted: true })
+        Ok(Scalar { text: settings::trim_whitespace(text).to_owned(), is_quoted: true })
     }
 
     fn visit_bool<E>(self, value: bool) -> Result<Scalar, E> {
@@ -47,24 +47,27 @@ impl Visitor<'_> for Wanted {
     }
 }
 
-fn parsed<'de, T: FromStr, D: Deserializer<'de>>(deserializer: D, wanted: &'static str) -> Result<Option<T>, D::Error> {
-    let Scalar { text, .. } = deserializer.deserialize_any(Wanted(wanted))?;
-    text.parse().map(Some).map_err(|_| Error::custom(format!("{text:?} is not {wanted}")))
+fn parse_scalar<'de, T: FromStr, D: Deserializer<'de>>(
+    deserializer: D,
+    expected: &'static str,
+) -> Result<Option<T>, D::Error> {
+    let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor(expected))?;
+    text.parse().map(Some).map_err(|_| Error::custom(format!("{text:?} is not {expected}")))
 }
 
 /// A number, with or without quotes.
 pub(super) fn number<'de, N: FromStr, D: Deserializer<'de>>(deserializer: D) -> Result<Option<N>, D::Error> {
-    parsed(deserializer, "a non-negative whole number in the supported range")
+    parse_scalar(deserializer, "a non-negative whole number in the supported range")
 }
 
 /// The number of a node, or the word for one that follows from the name of the machine.
-pub(super) fn node_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<NodeId>, D::Error> {
-    parsed(deserializer, "a positive whole number or \"hostname\"")
+pub(super) fn node_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<NodeIdSetting>, D::Error> {
+    parse_scalar(deserializer, "a positive whole number or \"hostname\"")
 }
 
 /// A boolean, also in the words that the flags accept.
 pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
-    let Scalar { text, .. } = deserializer.deserialize_any(Wanted("true or false"))?;
+    let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("true or false"))?;
     match text.to_lowercase().as_str() {
         "true" | "yes" | "on" | "1" | "t" | "y" => Ok(Some(true)),
         "false" | "no" | "off" | "0" | "f" | "n" => Ok(Some(false)),
@@ -78,35 +81,36 @@ pub(super) fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
 }
 
 /// One of a few words, in lower or upper case.
-pub(super) fn word<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+pub(super) fn keyword<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     let text = String::deserialize(deserializer)?;
-    T::deserialize(settings::trimmed(&text).to_lowercase().into_deserializer()).map(Some)
+    T::deserialize(settings::trim_whitespace(&text).to_lowercase().into_deserializer()).map(Some)
 }
 
 /// A number of MiB, with or without a unit.
 pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    let Scalar { text, .. } = deserializer.deserialize_any(Wanted("a number of MiB"))?;
+    let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("a number of MiB"))?;
     let digits = text.trim_end_matches(|c: char| c.is_alphabetic());
-    let times = match text[digits.len()..].to_lowercase().as_str() {
+    let multiplier = match text[digits.len()..].to_lowercase().as_str() {
         "" | "m" | "mb" | "mib" => Some(1),
         "g" | "gb" | "gib" => Some(1 << 10),
         "t" | "tb" | "tib" => Some(1 << 20),
         _ => None,
     };
     let number = digits.trim_end().replace('_', "");
-    let whole = number.parse::<u64>().ok().and_then(|number| number.checked_mul(times?));
+    let whole = number.parse::<u64>().ok().and_then(|number| number.checked_mul(multiplier?));
     // 0.5 GiB is a whole number of MiB.
-    let part = || number.parse::<f64>().ok().zip(times).map(|(number, times)| number * times as f64);
-    let whole =
-        whole.or_else(|| part().filter(|mib| mib.fract() == 0.0 && (0.0..1e12).contains(mib)).map(|mib| mib as u64));
+    let fractional =
+        || number.parse::<f64>().ok().zip(multiplier).map(|(number, multiplier)| number * multiplier as f64);
+    let whole = whole
+        .or_else(|| fractional().filter(|mib| mib.fract() == 0.0 && (0.0..1e12).contains(mib)).map(|mib| mib as u64));
     whole.map(Some).ok_or_else(|| {
         Error::custom(format!("{text:?} is not a valid size: use a whole number of MiB, such as 512 or \"2GiB\""))
     })
 }
 
 /// A span of time. It must be text, because a number has no unit.
-pub(super) fn span<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let Scalar { text, is_quoted } = deserializer.deserialize_any(Wanted("a duration such as \"100ms\""))?;
+pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let Scalar { text, is_quoted } = deserializer.deserialize_any(ScalarVisitor("a duration such as \"100ms\""))?;
     if is_quoted {
         Ok(Some(text))
     } else if text.parse::<f64>().is_err() {

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_cli::args::duration;
+use leasehold_cli::args::parse_duration;
 use leasehold_consensus::Limits;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
-use leasehold_platform::settings::{self, Secret, shown_path};
+use leasehold_platform::settings::{self, Secret, display_path};
 use serde::Deserialize;
 
-use super::file::name;
+use super::file::clean_name;
 use super::{ConfigError, lenient};
 
 /// The table. Durations are text: "1h".
@@ -23,13 +23,13 @@ pub(super) struct FileRedis {
     #[serde(default)]
     passwords: Vec<FilePassword>,
     /// Policy for locks without a TTL: `refuse`, `cap` or `allow` (default: `refuse`)
-    #[serde(default, deserialize_with = "lenient::word")]
+    #[serde(default, deserialize_with = "lenient::keyword")]
     set_without_ttl: Option<Policy>,
     /// The TTL that the policy `cap` assigns
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     set_without_ttl_cap: Option<String>,
     /// Policy for deletions that do not check the owner: `refuse` or `allow` (default: `refuse`)
-    #[serde(default, deserialize_with = "lenient::word")]
+    #[serde(default, deserialize_with = "lenient::keyword")]
     del_without_owner_check: Option<Policy>,
     /// Maximum number of Redis client connections (default: 10000)
     #[serde(default, deserialize_with = "lenient::number")]
@@ -64,35 +64,37 @@ enum Policy {
     Allow,
 }
 
-fn refuse<T>(field: &str, problem: impl Into<String>) -> Result<T, ConfigError> {
+fn config_error<T>(field: &str, problem: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError::new(field, problem))
 }
 
 impl FileRedis {
-    pub(super) fn resolve(self, remarks: &mut Vec<String>) -> Result<RedisOptions, ConfigError> {
+    pub(super) fn resolve(self, warnings: &mut Vec<String>) -> Result<RedisOptions, ConfigError> {
         let default = RedisOptions::default();
         let set_without_ttl = self.set_without_ttl()?;
         if let SetWithoutTtl::Cap(cap) = set_without_ttl {
             let limits = Limits::default();
-            let (least, most) = (Duration::from_millis(limits.ttl_ms_min), Duration::from_millis(limits.ttl_ms_max));
-            if !(least..=most).contains(&cap) {
-                let given = humantime::format_duration(cap.clamp(least, most));
-                remarks.push(format!("redis.set-without-ttl-cap: outside the allowed TTL range; clamped to {given}"));
+            let (ttl_min, ttl_max) =
+                (Duration::from_millis(limits.ttl_ms_min), Duration::from_millis(limits.ttl_ms_max));
+            if !(ttl_min..=ttl_max).contains(&cap) {
+                let clamped = humantime::format_duration(cap.clamp(ttl_min, ttl_max));
+                warnings
+                    .push(format!("redis.set-without-ttl-cap: outside the allowed TTL range; clamped to {clamped}"));
             }
         }
         let del_without_owner_check = match self.del_without_owner_check {
             None => default.del_without_owner_check,
-            Some(Policy::Refuse) => DelWithoutOwnerCheck::Refuse,
+            Some(Policy::Refuse) => DelWithoutOwnerCheck::Reject,
             Some(Policy::Allow) => DelWithoutOwnerCheck::Allow,
             Some(Policy::Cap) => {
                 let problem = "\"cap\" does not apply to deletions: use \"refuse\" or \"allow\"";
-                return refuse("redis.del-without-owner-check", problem);
+                return config_error("redis.del-without-owner-check", problem);
             }
         };
         let options = RedisOptions {
             advertise: self.advertise,
-            namespace: self.namespace.map_or(default.namespace, |text| name("redis.namespace", text, remarks)),
-            passwords: passwords(self.passwords, remarks)?,
+            namespace: self.namespace.map_or(default.namespace, |text| clean_name("redis.namespace", text, warnings)),
+            passwords: resolve_passwords(self.passwords, warnings)?,
             set_without_ttl,
             del_without_owner_check,
             connections_max: self.connections_max.unwrap_or(default.connections_max),
@@ -106,37 +108,42 @@ impl FileRedis {
         let field = "redis.set-without-ttl-cap";
         let cap = match &self.set_without_ttl_cap {
             None => None,
-            Some(text) => match duration(text) {
+            Some(text) => match parse_duration(text) {
                 Ok(cap) => Some(cap),
-                Err(error) => return refuse(field, format!("{text:?}: {error}")),
+                Err(error) => return config_error(field, format!("{text:?}: {error}")),
             },
         };
         match (self.set_without_ttl, cap) {
             (Some(Policy::Cap), None) => {
-                refuse(field, "required with set-without-ttl = \"cap\": specify the TTL to apply, such as \"1h\"")
+                config_error(field, "required with set-without-ttl = \"cap\": specify the TTL to apply, such as \"1h\"")
             }
-            (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => refuse(field, "must be at least 1ms"),
+            (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => {
+                config_error(field, "must be at least 1ms")
+            }
             (Some(Policy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
-            (_, Some(_)) => refuse(field, "only applies with set-without-ttl = \"cap\""),
-            (None | Some(Policy::Refuse), None) => Ok(SetWithoutTtl::Refuse),
+            (_, Some(_)) => config_error(field, "only applies with set-without-ttl = \"cap\""),
+            (None | Some(Policy::Refuse), None) => Ok(SetWithoutTtl::Reject),
             (Some(Policy::Allow), None) => Ok(SetWithoutTtl::Allow),
         }
     }
 }
 
 /// All passwords as they are written, then those that mean another text.
-fn passwords(files: Vec<FilePassword>, remarks: &mut Vec<String>) -> Result<Vec<RedisPassword>, ConfigError> {
-    let (mut passwords, mut also) = (Vec::with_capacity(files.len()), Vec::new());
-    for (i, file) in files.into_iter().enumerate() {
-        let (password, meant) = file.resolve(i, remarks)?;
-        also.extend(meant.map(|meant| RedisPassword { password: meant, ..password.clone() }));
+fn resolve_passwords(
+    entries: Vec<FilePassword>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<RedisPassword>, ConfigError> {
+    let (mut passwords, mut cleaned_passwords) = (Vec::with_capacity(entries.len()), Vec::new());
+    for (i, entry) in entries.into_iter().enumerate() {
+        let (password, cleaned) = entry.resolve(i, warnings)?;
+        cleaned_passwords.extend(cleaned.map(|cleaned| RedisPassword { password: cleaned, ..password.clone() }));
         passwords.push(password);
     }
-    for password in &also {
+    for password in &cleaned_passwords {
         let same = |other: &&RedisPassword| (&other.user, &other.password) == (&password.user, &password.password);
         // Another entry may give this password another namespace.
-        if also.iter().filter(same).any(|other| other.namespace != password.namespace) {
-            remarks.push(
+        if cleaned_passwords.iter().filter(same).any(|other| other.namespace != password.namespace) {
+            warnings.push(
                 "redis.passwords: two passwords for different namespaces differ only in surrounding \
              quotes or spaces, so clients must send them exactly as written"
                     .into(),
@@ -150,43 +157,48 @@ fn passwords(files: Vec<FilePassword>, remarks: &mut Vec<String>) -> Result<Vec<
 
 impl FilePassword {
     /// The password as it is written, and the password without quotes or blanks if that differs.
-    fn resolve(self, i: usize, remarks: &mut Vec<String>) -> Result<(RedisPassword, Option<String>), ConfigError> {
+    fn resolve(self, i: usize, warnings: &mut Vec<String>) -> Result<(RedisPassword, Option<String>), ConfigError> {
         let entry = format!("redis.passwords[{i}]");
         let secret = match (self.password, self.password_file) {
             (Some(password), None) => {
                 let secret = Secret::from(password.as_str());
                 if password.contains(char::is_control) {
-                    remarks.push(format!("{entry}.password: contains a control character. A backslash inside double quotes starts an escape sequence: use single quotes"));
+                    warnings.push(format!("{entry}.password: contains a control character. A backslash inside double quotes starts an escape sequence: use single quotes"));
                 } else {
-                    remarks.extend(secret.remark().map(|remark| format!("{entry}.password: {remark}")));
+                    warnings.extend(secret.likely_mistake().map(|warning| format!("{entry}.password: {warning}")));
                 }
                 secret
             }
             (None, Some(path)) => match Secret::read(&path) {
                 Ok(secret) => {
-                    let remark = secret.remark();
-                    remarks
-                        .extend(remark.map(|remark| format!("{entry}.password-file: {} {remark}", shown_path(&path))));
+                    let warning = secret.likely_mistake();
+                    warnings.extend(
+                        warning.map(|warning| format!("{entry}.password-file: {} {warning}", display_path(&path))),
+                    );
                     secret
                 }
                 Err(problem) => {
-                    return refuse(&format!("{entry}.password-file"), format!("{} {problem}", shown_path(&path)));
+                    return config_error(
+                        &format!("{entry}.password-file"),
+                        format!("{} {problem}", display_path(&path)),
+                    );
                 }
             },
-            (None, None) => return refuse(&entry, "neither password nor password-file is set"),
-            (Some(_), Some(_)) => return refuse(&entry, "both password and password-file are set"),
+            (None, None) => return config_error(&entry, "neither password nor password-file is set"),
+            (Some(_), Some(_)) => return config_error(&entry, "both password and password-file are set"),
         };
         if let Some(user) = &self.user {
-            let meant = settings::trimmed(user);
-            if meant != user || settings::is_quoted(meant) || settings::deceptive_in(user).is_some() {
-                remarks.push(format!(
+            let cleaned = settings::trim_whitespace(user);
+            if cleaned != user || settings::is_quoted(cleaned) || settings::find_confusable_char(user).is_some() {
+                warnings.push(format!(
                     "{entry}.user: clients must send the name exactly as written ({}), including any surrounding \
                      quotes or spaces",
-                    settings::written_out(user)
+                    settings::escape_confusables(user)
                 ));
             }
         }
-        let namespace = self.namespace.map(|text| name(&format!("redis.passwords[{i}].namespace"), text, remarks));
-        Ok((RedisPassword { password: secret.as_written, user: self.user, namespace }, secret.meant))
+        let namespace =
+            self.namespace.map(|text| clean_name(&format!("redis.passwords[{i}].namespace"), text, warnings));
+        Ok((RedisPassword { password: secret.raw, user: self.user, namespace }, secret.cleaned))
     }
 }

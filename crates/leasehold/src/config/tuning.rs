@@ -17,13 +17,13 @@ const MEMORY_MIB_MIN: u64 = 128;
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileTuning {
     /// Interval of leader heartbeats. It grows with the election timeouts (default: `100ms`)
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     heartbeat: Option<String>,
     /// Minimum election timeout, at least two heartbeats. It grows to two round trips between nodes (default: `200ms`)
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     election_min: Option<String>,
     /// Maximum election timeout. It grows to four round trips between nodes, for round trips up to 500 ms (default: `400ms`)
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     election_max: Option<String>,
     /// Maximum number of log entries between two snapshots (default: 50000)
     #[serde(default, deserialize_with = "lenient::number")]
@@ -41,13 +41,13 @@ pub(super) struct FileTuning {
     #[serde(default, deserialize_with = "lenient::mib")]
     memory_mib: Option<u64>,
     /// Interval between checkpoints. Under load it grows to as much as 5 s (default: `300ms`)
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     checkpoint_interval: Option<String>,
     /// Maximum difference between the rates of two clocks, in parts per million (default: 1000)
     #[serde(default, deserialize_with = "lenient::number")]
     drift_max_ppm: Option<u32>,
     /// How long a call waits for a leader to be elected, at least 100 ms (default: `5s`)
-    #[serde(default, deserialize_with = "lenient::span")]
+    #[serde(default, deserialize_with = "lenient::duration")]
     leader_wait_max: Option<String>,
 }
 
@@ -67,7 +67,7 @@ impl FileTuning {
         let default = Tuning::default();
         let duration = |field: &str, value: Option<String>, default: Duration| match value {
             None => Ok(default),
-            Some(text) => leasehold_cli::args::duration(&text)
+            Some(text) => leasehold_cli::args::parse_duration(&text)
                 .map_err(|error| ConfigError::new(format!("tuning.{field}"), format!("{text:?}: {error}"))),
         };
         let log_bytes_max = match self.log_mib {

@@ -22,17 +22,17 @@ use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe;
 
-use super::{OWN_BINARY, hand_over};
+use super::{PROC_SELF_EXE, pipe_transfer};
 
 /// An order to the reaper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Instruction {
     /// The lease lasts until then. No process of the command may be left at that moment.
-    Until(Moment),
+    Deadline(Moment),
     /// Pass this signal on to the command's process group.
     Signal(Signal),
     /// End all processes: TERM now, KILL after this time.
-    End(Duration),
+    Terminate(Duration),
 }
 
 /// A report of the reaper.
@@ -50,27 +50,27 @@ pub(crate) enum Report {
     Killed(Signal),
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Until(moment) => write!(f, "until {}", nanos(*moment)),
+            Self::Deadline(moment) => write!(f, "until {}", moment_to_nanos(*moment)),
             Self::Signal(signal) => write!(f, "signal {}", signal.as_raw()),
-            Self::End(grace) => write!(f, "end {}", grace.as_millis()),
+            Self::Terminate(grace) => write!(f, "end {}", grace.as_millis()),
         }
     }
 }
 
-impl FromStr for Order {
-    type Err = Garbled;
+impl FromStr for Instruction {
+    type Err = MalformedMessage;
 
-    fn from_str(line: &str) -> Result<Self, Garbled> {
-        let order = match parts(line) {
-            ("until", Some(number)) => Some(Self::Until(moment(number))),
-            ("signal", Some(number)) => signal(number).map(Self::Signal),
-            ("end", Some(number)) => Some(Self::End(Duration::from_millis(number))),
+    fn from_str(line: &str) -> Result<Self, MalformedMessage> {
+        let instruction = match split_message(line) {
+            ("until", Some(number)) => Some(Self::Deadline(moment_from_nanos(number))),
+            ("signal", Some(number)) => signal_from_number(number).map(Self::Signal),
+            ("end", Some(number)) => Some(Self::Terminate(Duration::from_millis(number))),
             _ => None,
         };
-        order.ok_or_else(|| Garbled(line.to_owned()))
+        instruction.ok_or_else(|| MalformedMessage(line.to_owned()))
     }
 }
 
@@ -87,70 +87,70 @@ impl fmt::Display for Report {
 }
 
 impl FromStr for Report {
-    type Err = Garbled;
+    type Err = MalformedMessage;
 
-    fn from_str(line: &str) -> Result<Self, Garbled> {
-        let report = match parts(line) {
+    fn from_str(line: &str) -> Result<Self, MalformedMessage> {
+        let report = match split_message(line) {
             ("started", Some(number)) => i32::try_from(number).ok().and_then(Pid::from_raw).map(Self::Started),
-            ("stopped", Some(number)) => signal(number).map(Self::Stopped),
+            ("stopped", Some(number)) => signal_from_number(number).map(Self::Stopped),
             ("expiring", None) => Some(Self::Expiring),
             ("exited", Some(number)) => u8::try_from(number).ok().map(Self::Exited),
-            ("killed", Some(number)) => signal(number).map(Self::Killed),
+            ("killed", Some(number)) => signal_from_number(number).map(Self::Killed),
             _ => None,
         };
-        report.ok_or_else(|| Garbled(line.to_owned()))
+        report.ok_or_else(|| MalformedMessage(line.to_owned()))
     }
 }
 
 /// A line that is not a message.
 #[derive(Debug)]
-pub(crate) struct Garbled(String);
+pub(crate) struct MalformedMessage(String);
 
-impl fmt::Display for Garbled {
+impl fmt::Display for MalformedMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "malformed message: {:?}", self.0)
     }
 }
 
-fn parts(line: &str) -> (&str, Option<u64>) {
+fn split_message(line: &str) -> (&str, Option<u64>) {
     match line.split_once(' ') {
         Some((word, number)) => (word, number.parse().ok()),
         None => (line, None),
     }
 }
 
-fn signal(number: u64) -> Option<Signal> {
+fn signal_from_number(number: u64) -> Option<Signal> {
     i32::try_from(number).ok().and_then(Signal::from_named_raw)
 }
 
 /// A moment in a form that other processes understand: nanoseconds of `CLOCK_BOOTTIME`, which is the same for all
 /// processes of a machine.
-pub(crate) fn nanos(moment: Moment) -> u64 {
-    u64::try_from(moment.since(origin()).as_nanos()).unwrap_or(u64::MAX)
+pub(crate) fn moment_to_nanos(moment: Moment) -> u64 {
+    u64::try_from(moment.since(boot_moment()).as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// The moment that another process sent.
-pub(crate) fn moment(nanos: u64) -> Moment {
-    origin().after(Duration::from_nanos(nanos))
+pub(crate) fn moment_from_nanos(nanos: u64) -> Moment {
+    boot_moment().after(Duration::from_nanos(nanos))
 }
 
-fn origin() -> Moment {
-    struct Origin;
-    impl TimeSource for Origin {
+fn boot_moment() -> Moment {
+    struct ZeroTimeSource;
+    impl TimeSource for ZeroTimeSource {
         fn boottime(&self) -> Duration {
             Duration::ZERO
         }
     }
-    Clock::new(Arc::new(Origin)).now()
+    Clock::new(Arc::new(ZeroTimeSource)).now()
 }
 
 /// The receiving end.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct MessageReceiver {
     lines: Lines<BufReader<pipe::Receiver>>,
 }
 
-impl Incoming {
+impl MessageReceiver {
     fn new(pipe: pipe::Receiver) -> Self {
         Self { lines: BufReader::new(pipe).lines() }
     }
@@ -165,9 +165,9 @@ impl Incoming {
 
 /// The sending end.
 #[derive(Debug)]
-pub(crate) struct Outgoing(File);
+pub(crate) struct MessageSender(File);
 
-impl Outgoing {
+impl MessageSender {
     /// Writes to `pipe` never wait.
     fn new(pipe: OwnedFd) -> io::Result<Self> {
         let flags = fcntl_getfl(&pipe)?;
@@ -184,64 +184,68 @@ impl Outgoing {
 
 /// The ends of `leasehold lock`, and those that the reaper must open.
 #[derive(Debug)]
-pub(crate) struct Channel {
-    pub(crate) orders: Outgoing,
-    pub(crate) reports: Incoming,
+pub(crate) struct ControlChannel {
+    pub(crate) instructions: MessageSender,
+    pub(crate) reports: MessageReceiver,
     /// The ends that the reaper opens for itself.
-    pub(crate) theirs: Theirs,
+    pub(crate) reaper_ends: ReaperEnds,
 }
 
 /// They stay open until the reaper has opened them.
 #[derive(Debug)]
-pub(crate) struct Theirs {
-    orders: io::PipeReader,
+pub(crate) struct ReaperEnds {
+    instructions: io::PipeReader,
     reports: io::PipeWriter,
     connection: io::PipeReader,
 }
 
-impl Theirs {
+impl ReaperEnds {
     /// What the reaper finds them by: files, or a name to ask for all of them.
-    pub(crate) fn places(&self) -> io::Result<Vec<String>> {
+    pub(crate) fn locations(&self) -> io::Result<Vec<String>> {
         // The kernel hides these files if it runs a program that its user may not read.
-        if File::open(OWN_BINARY).is_ok() {
-            let numbers = [self.orders.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
-            return Ok(numbers.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());
+        if File::open(PROC_SELF_EXE).is_ok() {
+            let fds = [self.instructions.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
+            return Ok(fds.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());
         }
-        Ok(vec![hand_over::offer([
-            self.orders.try_clone()?.into(),
+        Ok(vec![pipe_transfer::offer_pipes([
+            self.instructions.try_clone()?.into(),
             self.reports.try_clone()?.into(),
             self.connection.try_clone()?.into(),
         ])?])
     }
 }
 
-/// Opens what [`Theirs::places`] named. Also returns the serialized connection settings.
-pub(crate) fn open(places: &[String]) -> io::Result<(Incoming, Outgoing, Vec<u8>)> {
-    let [orders, reports, connection] = match places {
-        [orders, reports, connection] => {
-            [File::open(orders)?, File::options().write(true).open(reports)?, File::open(connection)?]
+/// Opens what [`ReaperEnds::places`] named. Also returns the serialized connection settings.
+pub(crate) fn open(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
+    let [instructions, reports, connection] = match locations {
+        [instructions, reports, connection] => {
+            [File::open(instructions)?, File::options().write(true).open(reports)?, File::open(connection)?]
                 .map(OwnedFd::from)
         }
-        [name] => hand_over::take(name)?,
+        [name] => pipe_transfer::receive_pipes(name)?,
         _ => return Err(io::Error::other("--pipe takes three paths or one socket name")),
     };
     let mut settings = Vec::new();
     File::from(connection).read_to_end(&mut settings)?;
-    Ok((Incoming::new(pipe::Receiver::from_owned_fd(orders)?), Outgoing::new(reports)?, settings))
+    Ok((MessageReceiver::new(pipe::Receiver::from_owned_fd(instructions)?), MessageSender::new(reports)?, settings))
 }
 
-impl Channel {
+impl ControlChannel {
     pub(crate) fn new(connection: &ConnectionSettings) -> io::Result<Self> {
         let settings = serde_json::to_vec(connection)?;
-        let (their_connection, mut writer) = io::pipe()?;
+        let (reaper_connection, mut writer) = io::pipe()?;
         // A CA bundle can exceed the pipe's capacity, so the write may block until the reaper reads.
         std::thread::Builder::new().name("settings".to_owned()).spawn(move || writer.write_all(&settings))?;
-        let (their_orders, orders) = io::pipe()?;
-        let (reports, their_reports) = io::pipe()?;
+        let (reaper_instructions, instructions) = io::pipe()?;
+        let (reports, reaper_reports) = io::pipe()?;
         Ok(Self {
-            orders: Outgoing::new(orders.into())?,
-            reports: Incoming::new(pipe::Receiver::from_owned_fd(reports.into())?),
-            theirs: Theirs { orders: their_orders, reports: their_reports, connection: their_connection },
+            instructions: MessageSender::new(instructions.into())?,
+            reports: MessageReceiver::new(pipe::Receiver::from_owned_fd(reports.into())?),
+            reaper_ends: ReaperEnds {
+                instructions: reaper_instructions,
+                reports: reaper_reports,
+                connection: reaper_connection,
+            },
         })
     }
 }
@@ -251,10 +255,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_read_as_they_were_written() {
+    fn messages_round_trip() {
         let now = Clock::system().now();
-        for order in [Order::Until(now), Order::Signal(Signal::HUP), Order::End(Duration::from_millis(500))] {
-            assert_eq!(order.to_string().parse::<Order>().unwrap(), order);
+        for instruction in [
+            Instruction::Deadline(now),
+            Instruction::Signal(Signal::HUP),
+            Instruction::Terminate(Duration::from_millis(500)),
+        ] {
+            assert_eq!(instruction.to_string().parse::<Instruction>().unwrap(), instruction);
         }
         let pid = Pid::from_raw(77).unwrap();
         for report in [
@@ -269,9 +277,9 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_nothing() {
+    fn malformed_messages_fail_to_parse() {
         for line in ["", "until", "until soon", "signal 9999", "end -1"] {
-            assert!(line.parse::<Order>().is_err(), "{line}");
+            assert!(line.parse::<Instruction>().is_err(), "{line}");
         }
         for line in ["", "started 0", "exited 256", "stopped", "expiring 1"] {
             assert!(line.parse::<Report>().is_err(), "{line}");

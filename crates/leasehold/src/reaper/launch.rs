@@ -17,12 +17,12 @@ use rustix::process::{Pid, Signal, getpgrp, getppid, set_parent_process_death_si
 use rustix::termios::tcgetpgrp;
 
 use super::foreground::{controlling_terminal, make_foreground};
-use super::{ReaperArgs, own_binary, unrunnable};
+use super::{ReaperArgs, current_exe, report_exec_failure};
 
 /// Variables of systemd that name the process which they are for.
-const FOR_ONE_PROCESS: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
+const SYSTEMD_PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
 /// Another name of the process in `LISTEN_PID`, which is not needed.
-const LISTENER_INODE: &str = "LISTEN_PIDFDID";
+const LISTEN_PIDFDID_VARIABLE: &str = "LISTEN_PIDFDID";
 
 /// Arguments of the hidden verb `launch`. Only the reaper uses it.
 #[derive(Debug, clap::Args)]
@@ -47,11 +47,11 @@ pub(crate) struct LaunchArgs {
 impl LaunchArgs {
     /// The command line of `launch`.
     pub(super) fn command(args: &ReaperArgs) -> Command {
-        let mut launch = Command::new(own_binary());
+        let mut launch = Command::new(current_exe());
         launch.arg0("leasehold").args(["launch", "--parent", &std::process::id().to_string()]);
         launch.args(["--instead-of", &args.parent.to_string()]);
-        if let Some(home) = args.home {
-            launch.args(["--home", &home.to_string()]);
+        if let Some(wrapper_group) = args.home {
+            launch.args(["--home", &wrapper_group.to_string()]);
         }
         if args.without_sigpipe {
             launch.arg("--without-sigpipe");
@@ -65,31 +65,31 @@ impl LaunchArgs {
 pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
     let Some(program) = args.command.first() else { return Exit::Usage.into() };
     // This setting lasts beyond `exec`, except for a program that runs as another user. Some containers refuse it.
-    let _refused = set_parent_process_death_signal(Some(Signal::KILL));
+    let _best_effort = set_parent_process_death_signal(Some(Signal::KILL));
     if getppid() != Pid::from_raw(args.parent) {
         return Exit::Internal.into();
     }
-    if let Some(home) = args.home
+    if let Some(wrapper_group) = args.home
         && let Some(terminal) = controlling_terminal()
-        && tcgetpgrp(&terminal).ok() == Pid::from_raw(home)
+        && tcgetpgrp(&terminal).ok() == Pid::from_raw(wrapper_group)
     {
         make_foreground(&terminal, getpgrp(), None);
     }
-    let environment = env::vars_os().filter_map(|variable| in_place_of(args.instead_of, variable));
-    let Err(error) = become_command(&args.command, environment, args.without_sigpipe);
-    Exit::Of(unrunnable(program, &error)).into()
+    let environment = env::vars_os().filter_map(|variable| rewrite_pid_variable(args.instead_of, variable));
+    let Err(error) = exec_command(&args.command, environment, args.without_sigpipe);
+    Exit::Code(report_exec_failure(program, &error)).into()
 }
 
 /// A variable for the command. What was for the process `main` is for this one, which is the command soon.
-fn in_place_of(main: i32, (name, value): (OsString, OsString)) -> Option<(OsString, OsString)> {
-    if name == LISTENER_INODE {
+fn rewrite_pid_variable(wrapper_pid: i32, (name, value): (OsString, OsString)) -> Option<(OsString, OsString)> {
+    if name == LISTEN_PIDFDID_VARIABLE {
         return None;
     }
-    let is_for_main = FOR_ONE_PROCESS.iter().any(|known| name == *known) && value == *main.to_string();
-    Some((name, if is_for_main { std::process::id().to_string().into() } else { value }))
+    let names_wrapper = SYSTEMD_PID_VARIABLES.iter().any(|known| name == *known) && value == *wrapper_pid.to_string();
+    Some((name, if names_wrapper { std::process::id().to_string().into() } else { value }))
 }
 
-fn become_command(
+fn exec_command(
     command: &[OsString],
     environment: impl Iterator<Item = (OsString, OsString)>,
     without_sigpipe: bool,

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 /// How much of a lease is left when the command gets TERM, and when it gets KILL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Margins {
+pub(crate) struct SignalMargins {
     pub(crate) term: Duration,
     pub(crate) kill: Duration,
 }
 
-impl Margins {
+impl SignalMargins {
     /// TERM comes with a sixth of the ttl left, at least a second and at most a third of the ttl. So much is left only
     /// when renewals have failed for a while, not when one is merely due.
-    pub(crate) fn of(ttl: Duration) -> Self {
+    pub(crate) fn from_ttl(ttl: Duration) -> Self {
         let term = (ttl / 6).max(Duration::from_secs(1)).min(ttl / 3);
         Self { term, kill: (term / 4).min(Duration::from_millis(500)) }
     }
@@ -23,9 +23,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn margins_leave_room_for_renewals_and_for_ending() {
+    fn margins_scale_with_ttl_within_bounds() {
         let margins = |ms| {
-            let Margins { term, kill } = Margins::of(Duration::from_millis(ms));
+            let SignalMargins { term, kill } = SignalMargins::from_ttl(Duration::from_millis(ms));
             (term.as_millis(), kill.as_millis())
         };
         assert_eq!(margins(30_000), (5_000, 500));

@@ -15,7 +15,7 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure, report};
-use leasehold_cli::output::note;
+use leasehold_cli::output::print_notice;
 use leasehold_cli::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
 use rustix::param::linux_execfn;
@@ -28,34 +28,34 @@ use tokio::time::sleep;
 
 pub(crate) mod control;
 pub(crate) mod descendants;
+pub(crate) mod fd_passing;
 pub(crate) mod foreground;
-mod hand_over;
 mod launch;
 mod margins;
-pub(crate) mod passing;
+mod pipe_transfer;
 mod release;
 
-use control::{Order, Outgoing, Report};
-use descendants::{Reaped, Rounds};
+use control::{Instruction, MessageSender, Report};
+use descendants::{KillBackoff, ReapOutcome};
 pub(crate) use launch::{LaunchArgs, run as launch};
-pub(crate) use margins::Margins;
+pub(crate) use margins::SignalMargins;
 use release::release_locks;
 
 /// The binary of this process, even if its file has been replaced.
-const OWN_BINARY: &str = "/proc/self/exe";
+const PROC_SELF_EXE: &str = "/proc/self/exe";
 /// Set by `startup.c`, in this process alone.
 const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
 /// How long processes that the command left behind may run on. The last process of a pipeline may still write its
 /// output.
-const LEFTOVER_PATIENCE: Duration = Duration::from_millis(200);
+const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
 /// How long such processes may take to end after TERM.
-const LEFTOVER_GRACE: Duration = Duration::from_secs(1);
+const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
 /// So many processes that a command left behind are named.
-const LEFTOVERS_TOLD: usize = 5;
+const LEFTOVERS_REPORTED_MAX: usize = 5;
 /// The longest time for one timer. Timers stand still while the machine is suspended, leases do not.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After so many rounds of killing, the processes that are left are named.
-const ROUNDS_IN_SILENCE: u32 = 20;
+const KILL_ROUNDS_BEFORE_WARNING: u32 = 20;
 
 /// Arguments of the hidden verb `reaper`. Only `leasehold lock` uses it.
 #[derive(Debug, clap::Args)]
@@ -89,21 +89,21 @@ pub(crate) struct ReaperArgs {
 impl ReaperArgs {
     /// The command line of `reaper`.
     pub(crate) fn command(
-        theirs: &control::Theirs,
-        until: Moment,
-        margins: Margins,
-        home: Option<Pid>,
+        reaper_ends: &control::ReaperEnds,
+        deadline: Moment,
+        margins: SignalMargins,
+        wrapper_group: Option<Pid>,
         command: &[OsString],
     ) -> std::io::Result<tokio::process::Command> {
-        let mut reaper = tokio::process::Command::new(own_binary());
+        let mut reaper = tokio::process::Command::new(current_exe());
         reaper.arg0("leasehold").args(["reaper", "--parent", &std::process::id().to_string()]);
-        let pipes = theirs.places()?;
-        reaper.args(pipes.iter().flat_map(|place| ["--pipe", place.as_str()]));
-        reaper.args(["--until", &control::nanos(until).to_string()]);
+        let pipes = reaper_ends.locations()?;
+        reaper.args(pipes.iter().flat_map(|location| ["--pipe", location.as_str()]));
+        reaper.args(["--until", &control::moment_to_nanos(deadline).to_string()]);
         reaper.args(["--term-ms", &margins.term.as_millis().to_string()]);
         reaper.args(["--kill-ms", &margins.kill.as_millis().to_string()]);
-        if let Some(home) = home {
-            reaper.args(["--home", &home.as_raw_nonzero().to_string()]);
+        if let Some(wrapper_group) = wrapper_group {
+            reaper.args(["--home", &wrapper_group.as_raw_nonzero().to_string()]);
         }
         if std::env::var_os(SIGPIPE_VARIABLE).is_some() {
             reaper.arg("--without-sigpipe");
@@ -115,8 +115,8 @@ impl ReaperArgs {
     }
 }
 
-fn own_binary() -> PathBuf {
-    let link = PathBuf::from(OWN_BINARY);
+fn current_exe() -> PathBuf {
+    let link = PathBuf::from(PROC_SELF_EXE);
     // Without `/proc` the kernel still tells what it was asked to run.
     if link.exists() { link } else { OsStr::from_bytes(linux_execfn().to_bytes()).into() }
 }
@@ -125,28 +125,29 @@ fn own_binary() -> PathBuf {
 pub(crate) fn run(args: ReaperArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     report(match runtime {
-        Ok(runtime) => runtime.block_on(reap(args)),
+        Ok(runtime) => runtime.block_on(run_reaper(args)),
         Err(error) => Err(Failure::internal(format!("cannot start the runtime: {error}"))),
     })
 }
 
-async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
-    let failed =
-        |what: &str, error: std::io::Error| Failure::internal(format!("the reaper cannot set up its {what}: {error}"));
+async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
+    let failed = |resource: &str, error: std::io::Error| {
+        Failure::internal(format!("the reaper cannot set up its {resource}: {error}"))
+    };
     // `systemctl stop` and similar tools signal the reaper, too. It ignores that, so that the command gets its time to
     // end.
-    let _passed_over = (Signals::listen()?, Signals::for_a_command()?);
+    let _ignored_signals = (Signals::listen_for_termination()?, Signals::listen_for_forwarded()?);
     // This signal tells of changes of children and of the death of the parent.
-    let mut changes = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
+    let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
     // Some containers refuse these. Then the pipe of orders tells of that death, and processes that leave the group of
     // the command may outlive it.
-    let _refused = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
-    let (mut orders, reports, connection) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
+    let _best_effort = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
+    let (mut instructions, reports, connection) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
     }
-    let started = start(&args);
+    let started = spawn_command(&args);
     // The pipes at both ends of the command are its own: when it closes them, they end.
     release_standard_streams();
     let command = match started {
@@ -157,26 +158,27 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
         }
     };
     reports.send(&Report::Started(command));
-    let margins = Margins { term: Duration::from_millis(args.term_ms), kill: Duration::from_millis(args.kill_ms) };
-    let until = control::moment(args.until);
-    let mut reaper = Reaper { command, exited: false, until, margins, phase: Phase::Running, clock, reports };
+    let margins =
+        SignalMargins { term: Duration::from_millis(args.term_ms), kill: Duration::from_millis(args.kill_ms) };
+    let deadline = control::moment_from_nanos(args.until);
+    let mut reaper = Reaper { command, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
     // A dying parent closes its pipes first. Under load, `getppid` can still name it after all descendants are killed.
-    let mut orders_ended = false;
-    while reaper.take_in_children() {
-        reaper.look_at_the_clock();
+    let mut is_control_pipe_closed = false;
+    while reaper.reap_children() {
+        reaper.check_deadlines();
         tokio::select! {
-            order = orders.next(), if !reaper.is_killing() => match order {
-                Some(order) => reaper.obey(order),
+            order = instructions.next(), if !reaper.is_killing() => match order {
+                Some(order) => reaper.handle_instruction(order),
                 None => {
-                    orders_ended = true;
+                    is_control_pipe_closed = true;
                     reaper.kill();
                 }
             },
-            _ = changes.recv() => if getppid() != parent { reaper.kill() },
-            () = sleep(reaper.nap()) => {}
+            _ = child_signals.recv() => if getppid() != parent { reaper.kill() },
+            () = sleep(reaper.next_poll_delay()) => {}
         }
     }
-    if orders_ended || getppid() != parent {
+    if is_control_pipe_closed || getppid() != parent {
         release_locks(&connection).await;
     }
     Ok(Exit::Ok)
@@ -184,11 +186,11 @@ async fn reap(args: ReaperArgs) -> Result<Exit, Failure> {
 
 /// Starts the command in a process group of its own. If that fails, it prints why and returns the exit code that shells
 /// use.
-fn start(args: &ReaperArgs) -> Result<Pid, u8> {
+fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
     let Some(program) = args.command.first() else { return Err(127) };
     // The reaper waits for it together with all other children.
     let started = LaunchArgs::command(args).process_group(0).spawn();
-    started.map(|child| Pid::from_child(&child)).map_err(|error| unrunnable(program, &error))
+    started.map(|child| Pid::from_child(&child)).map_err(|error| report_exec_failure(program, &error))
 }
 
 /// Lets go of standard input and output, which this process does not use. Otherwise the other processes of a pipeline
@@ -200,88 +202,88 @@ pub(crate) fn release_standard_streams() {
 }
 
 /// Prints why a program cannot be run, and returns the exit code that shells use.
-fn unrunnable(program: &OsStr, error: &std::io::Error) -> u8 {
-    let is_line = program.to_str().is_some_and(|text| text.contains(' ') && !text.contains('/'));
-    let advice = if is_line { ". To run a shell command line, use: sh -c 'LINE'" } else { "" };
-    note(&format!("leasehold: cannot run {}: {error}{advice}", program.display()));
+fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
+    let is_shell_line = program.to_str().is_some_and(|text| text.contains(' ') && !text.contains('/'));
+    let advice = if is_shell_line { ". To run a shell command line, use: sh -c 'LINE'" } else { "" };
+    print_notice(&format!("leasehold: cannot run {}: {error}{advice}", program.display()));
     if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }
 }
 
 struct Reaper {
     /// The command, which is also its process group.
     command: Pid,
-    exited: bool,
-    until: Moment,
-    margins: Margins,
+    has_exited: bool,
+    deadline: Moment,
+    margins: SignalMargins,
     phase: Phase,
     clock: Clock,
-    reports: Outgoing,
+    reports: MessageSender,
 }
 
 enum Phase {
     Running,
     /// The command has ended. At this moment the processes that it left behind get TERM.
-    Leaving(Moment),
+    Draining(Moment),
     /// All processes got TERM, and get KILL at this moment.
-    Ending(Moment),
+    Terminating(Moment),
     Killing {
-        rounds: Rounds,
-        count: u32,
+        backoff: KillBackoff,
+        rounds_done: u32,
     },
 }
 
 impl Reaper {
     /// Takes the changes of all children. Returns whether any child is left.
-    fn take_in_children(&mut self) -> bool {
+    fn reap_children(&mut self) -> bool {
         loop {
             match descendants::reap() {
-                Reaped::Child(pid, status) if pid == self.command => self.command_changed(status),
-                Reaped::Child(..) => {}
-                Reaped::Unchanged => return true,
-                Reaped::None => return false,
+                ReapOutcome::Child(pid, status) if pid == self.command => self.handle_command_status(status),
+                ReapOutcome::Child(..) => {}
+                ReapOutcome::Unchanged => return true,
+                ReapOutcome::NoChildren => return false,
             }
         }
     }
 
-    fn command_changed(&mut self, status: WaitStatus) {
+    fn handle_command_status(&mut self, status: WaitStatus) {
         if let Some(signal) = status.stopping_signal() {
             if let Some(signal) = Signal::from_named_raw(signal) {
                 self.reports.send(&Report::Stopped(signal));
             }
             return;
         }
-        self.exited = true;
+        self.has_exited = true;
         let signal = status.terminating_signal().and_then(Signal::from_named_raw);
         self.reports.send(&signal.map_or_else(|| Report::Exited(exit_code(status)), Report::Killed));
         if matches!(self.phase, Phase::Running) {
-            self.phase = Phase::Leaving(self.clock.now().after(LEFTOVER_PATIENCE));
+            self.phase = Phase::Draining(self.clock.now().after(LEFTOVER_TERM_DELAY));
         }
     }
 
-    fn obey(&mut self, order: Order) {
-        match order {
-            Order::Until(until) => self.until = until,
+    fn handle_instruction(&mut self, instruction: Instruction) {
+        match instruction {
+            Instruction::Deadline(deadline) => self.deadline = deadline,
             // Until its end has been taken, no other process can have its number.
-            Order::Signal(signal) if !self.exited => {
+            Instruction::Signal(signal) if !self.has_exited => {
                 // This fails if the group has ended, and then has no effect.
                 let _ = kill_process_group(self.command, signal);
             }
-            Order::Signal(_) => {}
-            Order::End(grace) => self.end(grace),
+            Instruction::Signal(_) => {}
+            Instruction::Terminate(grace) => self.terminate(grace),
         }
     }
 
     /// Sends TERM now, and KILL after `grace`, unless that has begun.
-    fn end(&mut self, grace: Duration) {
-        if matches!(self.phase, Phase::Running | Phase::Leaving(_)) {
-            self.phase = Phase::Ending(self.clock.now().after(grace));
-            descendants::ask_to_end();
+    fn terminate(&mut self, grace: Duration) {
+        if matches!(self.phase, Phase::Running | Phase::Draining(_)) {
+            self.phase = Phase::Terminating(self.clock.now().after(grace));
+            descendants::send_sigterm_to_all();
         }
     }
 
     fn kill(&mut self) {
         if !self.is_killing() {
-            self.phase = Phase::Killing { rounds: Rounds::new(), count: 0 };
+            self.phase = Phase::Killing { backoff: KillBackoff::new(), rounds_done: 0 };
         }
     }
 
@@ -289,34 +291,34 @@ impl Reaper {
         matches!(self.phase, Phase::Killing { .. })
     }
 
-    fn look_at_the_clock(&mut self) {
+    fn check_deadlines(&mut self) {
         let now = self.clock.now();
-        let left = self.until.since(now);
+        let left = self.deadline.since(now);
         match &self.phase {
-            Phase::Running | Phase::Leaving(_) if left <= self.margins.term => {
+            Phase::Running | Phase::Draining(_) if left <= self.margins.term => {
                 self.reports.send(&Report::Expiring);
-                self.end(self.margins.term);
+                self.terminate(self.margins.term);
             }
-            Phase::Leaving(at) if now >= *at => {
-                tell_of_leftovers();
-                self.end(LEFTOVER_GRACE);
+            Phase::Draining(at) if now >= *at => {
+                report_leftovers();
+                self.terminate(LEFTOVER_KILL_DELAY);
             }
-            Phase::Ending(at) if now >= *at => self.kill(),
+            Phase::Terminating(at) if now >= *at => self.kill(),
             _ => {}
         }
         if left <= self.margins.kill {
             self.kill();
         }
-        if let Phase::Killing { count, .. } = &mut self.phase {
-            if !self.exited {
+        if let Phase::Killing { rounds_done, .. } = &mut self.phase {
+            if !self.has_exited {
                 // If `/proc` cannot be read, at least the group of the command is killed.
                 let _ = kill_process_group(self.command, Signal::KILL);
             }
-            let refused = descendants::kill();
-            *count += 1;
-            if *count == ROUNDS_IN_SILENCE && !refused.is_empty() {
-                let pids: Vec<String> = refused.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
-                note(&format!(
+            let unkillable = descendants::send_sigkill_to_all();
+            *rounds_done += 1;
+            if *rounds_done == KILL_ROUNDS_BEFORE_WARNING && !unkillable.is_empty() {
+                let pids: Vec<String> = unkillable.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
+                print_notice(&format!(
                     "leasehold: processes {} are still running: no permission to kill them",
                     pids.join(", ")
                 ));
@@ -324,30 +326,31 @@ impl Reaper {
         }
     }
 
-    fn nap(&mut self) -> Duration {
+    fn next_poll_delay(&mut self) -> Duration {
         let now = self.clock.now();
-        let left = self.until.since(now);
-        let nap = match &mut self.phase {
+        let left = self.deadline.since(now);
+        let delay = match &mut self.phase {
             Phase::Running => left.saturating_sub(self.margins.term),
-            Phase::Leaving(at) => at.since(now).min(left.saturating_sub(self.margins.term)),
-            Phase::Ending(at) => at.since(now).min(left.saturating_sub(self.margins.kill)),
-            Phase::Killing { rounds, .. } => rounds.pause(),
+            Phase::Draining(at) => at.since(now).min(left.saturating_sub(self.margins.term)),
+            Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.kill)),
+            Phase::Killing { backoff, .. } => backoff.next_delay(),
         };
         // tokio rounds timers up to whole milliseconds, and a timer of 0 ms would not wait at all.
-        nap.clamp(Duration::from_millis(1), LOOK_EVERY)
+        delay.clamp(Duration::from_millis(1), POLL_INTERVAL)
     }
 }
 
 /// Names the processes that the command left behind. A service that a script started in the background ends with the
 /// lock, and the user should know why.
-fn tell_of_leftovers() {
-    let left = descendants::all();
-    let mut names: Vec<String> = left.iter().take(LEFTOVERS_TOLD).map(|process| process.title()).collect();
-    if left.len() > names.len() {
-        names.push(format!("{} more", left.len() - names.len()));
+fn report_leftovers() {
+    let leftovers = descendants::list();
+    let mut names: Vec<String> =
+        leftovers.iter().take(LEFTOVERS_REPORTED_MAX).map(|process| process.display_name()).collect();
+    if leftovers.len() > names.len() {
+        names.push(format!("{} more", leftovers.len() - names.len()));
     }
     if !names.is_empty() {
-        note(&format!(
+        print_notice(&format!(
             "leasehold: the command exited and left processes behind: {}. Stopping them before releasing the lock. \
              To keep a process running, start it under its own lock or outside any lock",
             names.join(", ")

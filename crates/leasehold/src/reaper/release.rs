@@ -2,7 +2,7 @@
 //! would stay held until the lease ends, although the command is gone.
 
 use leasehold_cli::connection::ConnectionSettings;
-use leasehold_cli::output::note;
+use leasehold_cli::output::print_notice;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 
 /// Releases the locks that the command's environment names. Call it only after the command and all its descendants have
@@ -12,9 +12,9 @@ pub(super) async fn release_locks(connection: &[u8]) {
         Ok(connection) => release(connection.options()).await.map_err(|error| error.to_string()),
         Err(_) => Err("did not receive the connection settings".to_owned()),
     };
-    if let Err(why) = released {
-        note(&format!(
-            "leasehold: was killed and cannot release its locks, which stay held until the lease ends: {why}"
+    if let Err(reason) = released {
+        print_notice(&format!(
+            "leasehold: was killed and cannot release its locks, which stay held until the lease ends: {reason}"
         ));
     }
 }
@@ -23,16 +23,16 @@ async fn release(options: ClientOptions) -> Result<(), Error> {
     let variable = |name| std::env::var(name).unwrap_or_default();
     let client = Client::connect(ClientOptions { namespace: variable("LEASEHOLD_NAMESPACE"), ..options }).await?;
     // A lock whose grant has already ended is reported in the response, not as an error.
-    client.release_all(&held(&variable("LEASEHOLD_TOKENS")), false).await.map(drop)
+    client.release_all(&parse_held_locks(&variable("LEASEHOLD_TOKENS")), false).await.map(drop)
 }
 
 /// A line "TOKEN NAME" for each lock.
-fn held(told: &str) -> Vec<(String, Token)> {
+fn parse_held_locks(tokens: &str) -> Vec<(String, Token)> {
     let lock = |line: &str| {
         let (token, name) = line.split_once(' ')?;
         Some((name.to_owned(), Token(token.parse().ok()?)))
     };
-    told.lines().filter_map(lock).collect()
+    tokens.lines().filter_map(lock).collect()
 }
 
 #[cfg(test)]
@@ -40,8 +40,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_command_is_told_says_what_to_release() {
-        assert_eq!(held("7 a b\n8 c"), [("a b".to_owned(), Token(7)), ("c".to_owned(), Token(8))]);
-        assert!(held("").is_empty());
+    fn tokens_variable_parses_into_names_and_tokens() {
+        assert_eq!(parse_held_locks("7 a b\n8 c"), [("a b".to_owned(), Token(7)), ("c".to_owned(), Token(8))]);
+        assert!(parse_held_locks("").is_empty());
     }
 }

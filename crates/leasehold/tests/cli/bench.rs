@@ -3,11 +3,11 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Going, Run, Server, eventually, leasehold, report_skipped, run};
+use crate::support::{BackgroundProcess, Cluster, RunOutput, eventually, leasehold, report_skipped, run};
 
 /// Runs a workload for a second.
-fn bench(server: &Server, line: &str) -> Value {
-    let mut command = server.command(["bench"]);
+fn run_bench(cluster: &Cluster, line: &str) -> Value {
+    let mut command = cluster.command(["bench"]);
     command.args(line.split_whitespace()).args(["--seconds", "1", "--warm-up", "100ms", "-o", "json"]);
     let run = run(&mut command);
     assert_eq!(run.code, 0, "{line}: {run:?}");
@@ -15,37 +15,37 @@ fn bench(server: &Server, line: &str) -> Value {
 }
 
 /// What is left in the cluster: locks that anybody holds or awaits, and sessions.
-fn left_over(server: &Server) -> (Value, Value) {
-    (server.run(["ls", "-o", "json"]).json(), server.run(["session", "ls", "-o", "json"]).json())
+fn remaining_locks_and_sessions(cluster: &Cluster) -> (Value, Value) {
+    (cluster.run(["ls", "-o", "json"]).json(), cluster.run(["session", "ls", "-o", "json"]).json())
 }
 
-fn assert_nothing_is_left(server: &Server) {
-    let (locks, sessions) = left_over(server);
+fn assert_no_locks_or_sessions(cluster: &Cluster) {
+    let (locks, sessions) = remaining_locks_and_sessions(cluster);
     assert_eq!((locks.as_array().unwrap().len(), sessions.as_array().unwrap().len()), (0, 0), "{locks} {sessions}");
 }
 
-fn assert_worked(report: &Value, measures: &[&str]) {
+fn assert_valid_report(report: &Value, operations: &[&str]) {
     assert!(report["count"].as_u64().unwrap() > 0 && report["throughput_per_s"].as_f64().unwrap() > 0.0, "{report}");
     assert_eq!((&report["error_count"], &report["sessions_lost"]), (&0.into(), &0.into()), "{report}");
     let slots = report["over_time"]["counts"].as_array().unwrap();
     assert_eq!(slots.len(), 10, "{report}");
     assert_eq!(slots.iter().map(|slot| slot.as_u64().unwrap()).sum::<u64>(), report["count"].as_u64().unwrap());
-    for measure in measures {
-        let latency = &report["latency_ms"][measure];
-        let at = |key: &str| latency[key].as_f64().unwrap_or_else(|| panic!("{measure} {key} in {report}"));
+    for operation in operations {
+        let latency = &report["latency_ms"][operation];
+        let at = |key: &str| latency[key].as_f64().unwrap_or_else(|| panic!("{operation} {key} in {report}"));
         assert!(at("count") > 0.0 && at("p50") > 0.0 && at("p50") <= at("p99") && at("p99") <= at("max"), "{report}");
     }
 }
 
 /// Takes longer than 5 s: a cluster starts, and is measured for seconds.
 #[test]
-fn uncontended_callers_on_a_cluster_of_three_leave_nothing_behind() {
-    let server = Server::start_three();
+fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
+    let cluster = Cluster::start_three_nodes();
     for transport in ["", "--unary"] {
         for target in ["all", "leader", "follower"] {
             let report =
-                bench(&server, &format!("uncontended --callers 6 --connections 2 --target {target} {transport}"));
-            assert_worked(&report, &["acquire", "release"]);
+                run_bench(&cluster, &format!("uncontended --callers 6 --connections 2 --target {target} {transport}"));
+            assert_valid_report(&report, &["acquire", "release"]);
             let nodes = match target {
                 "all" => 3,
                 "leader" => 1,
@@ -54,45 +54,50 @@ fn uncontended_callers_on_a_cluster_of_three_leave_nothing_behind() {
             assert_eq!(report["endpoints"].as_array().unwrap().len(), nodes, "{report}");
         }
     }
-    assert_nothing_is_left(&server);
+    assert_no_locks_or_sessions(&cluster);
 }
 
 /// Takes longer than 5 s: every workload is measured for a second.
 #[test]
-fn every_workload_counts_its_work_and_leaves_nothing_behind() {
-    let server = Server::start();
-    let svg = server.folder.path().join("contended.svg");
-    let draw = format!("--svg {}", svg.display());
-    for (line, measures) in [
-        (&*format!("contended --locks 2 --callers 8 --connections 2 {draw}"), &["acquire", "release", "handover"][..]),
+fn every_workload_reports_results_and_cleans_up() {
+    let cluster = Cluster::start();
+    let svg = cluster.dir.path().join("contended.svg");
+    let svg_flag = format!("--svg {}", svg.display());
+    for (line, operations) in [
+        (
+            &*format!("contended --locks 2 --callers 8 --connections 2 {svg_flag}"),
+            &["acquire", "release", "handover"][..],
+        ),
         ("contended --callers 3 --unary", &["handover"]),
         ("try-busy --locks 70 --callers 8", &["held"]),
         ("mixed --locks 2 --callers 16", &["acquire", "release", "held", "handover", "get"]),
         ("sessions --sessions 50 --ttl 3s --every 100ms --connections 2", &["renew"]),
         ("expiry --ttl 300ms --callers 4 --background 4", &["lag", "background"]),
     ] {
-        assert_worked(&bench(&server, line), measures);
-        assert_nothing_is_left(&server);
+        assert_valid_report(&run_bench(&cluster, line), operations);
+        assert_no_locks_or_sessions(&cluster);
     }
     assert!(std::fs::read_to_string(svg).unwrap().contains("handover"));
 }
 
 #[test]
-fn a_signal_ends_it_early_and_what_it_held_is_given_back() {
-    let server = Server::start();
-    let mut command = server.command(["bench", "contended", "--callers", "4", "--seconds", "600"]);
-    let going = Going::start(&mut command);
-    eventually("the load", || left_over(&server).0.as_array().is_some_and(|locks| !locks.is_empty()));
-    going.signal(Signal::INT);
-    let ended = going.end();
+fn sigint_stops_bench_and_releases_its_locks() {
+    let cluster = Cluster::start();
+    let mut command = cluster.command(["bench", "contended", "--callers", "4", "--seconds", "600"]);
+    let process = BackgroundProcess::start(&mut command);
+    eventually("the load", || {
+        remaining_locks_and_sessions(&cluster).0.as_array().is_some_and(|locks| !locks.is_empty())
+    });
+    process.signal(Signal::INT);
+    let ended = process.wait();
     assert_eq!((ended.code, &*ended.stdout), (130, ""), "{ended:?}");
-    assert_nothing_is_left(&server);
+    assert_no_locks_or_sessions(&cluster);
 }
 
 #[test]
-fn a_node_that_cannot_be_reached_is_told_and_the_others_are_measured() {
-    let server = Server::start();
-    let endpoints = format!("127.0.0.1:1,{}", server.endpoint);
+fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
+    let cluster = Cluster::start();
+    let endpoints = format!("127.0.0.1:1,{}", cluster.endpoints);
     let mut command = leasehold();
     command.args(["bench", "uncontended", "--endpoints", &endpoints, "--callers", "4", "--connections", "2"]);
     command.args(["--seconds", "1", "--warm-up", "0s", "-o", "json"]);
@@ -100,11 +105,11 @@ fn a_node_that_cannot_be_reached_is_told_and_the_others_are_measured() {
     assert_eq!(run.code, 0, "{run:?}");
     assert_eq!(run.json()["errors"], serde_json::json!({ "connect: 127.0.0.1:1": 1 }), "{run:?}");
     assert!(run.stderr.contains("connect: 127.0.0.1:1, 1 times"), "{run:?}");
-    assert_nothing_is_left(&server);
+    assert_no_locks_or_sessions(&cluster);
 }
 
 #[test]
-fn nodes_that_it_starts_are_ended_with_it() {
+fn bench_stops_nodes_that_it_started() {
     let mut command = leasehold();
     command.args([
         "bench",
@@ -129,22 +134,22 @@ fn nodes_that_it_starts_are_ended_with_it() {
 }
 
 /// With nothing on the path.
-fn compare(line: &str) -> Run {
+fn run_compare(line: &str) -> RunOutput {
     run(leasehold().args(["bench", "compare"]).args(line.split_whitespace()).env("PATH", ""))
 }
 
 #[test]
-fn a_peer_that_is_not_installed_is_named_with_its_package() {
+fn compare_names_package_of_missing_system() {
     for (peer, package) in [("etcd", "etcd-server"), ("redis", "redis-server"), ("zookeeper", "default-jre-headless")] {
-        let run = compare(&format!("--peers {peer} --seconds 1 --rounds 1"));
+        let run = run_compare(&format!("--peers {peer} --seconds 1 --rounds 1"));
         assert_eq!((run.code, &*run.stdout), (69, ""), "{run:?}");
         assert!(run.stderr.contains(&format!("apt-get install {package}")), "{run:?}");
     }
 }
 
 #[test]
-fn what_cannot_be_compared_is_refused() {
-    for (line, said) in [
+fn compare_rejects_invalid_options() {
+    for (line, expected) in [
         ("--peers zookeeper --workload contended", "--peers: zookeeper"),
         ("--callers 4 --connections 8,64", "--connections: every value exceeds --callers (4)"),
         ("--peers grpc", "--peers: grpc has no locks"),
@@ -156,17 +161,18 @@ fn what_cannot_be_compared_is_refused() {
         ("--rounds 0", "--rounds"),
         ("--peers redis --dir /nowhere/at/all", "redis-server not found"),
     ] {
-        let run = compare(line);
+        let run = run_compare(line);
         assert!([64, 69].contains(&run.code) && run.stdout.is_empty(), "{line}: {run:?}");
-        assert!(run.stderr.contains(said), "{line}: {run:?}");
+        assert!(run.stderr.contains(expected), "{line}: {run:?}");
     }
 }
 
 /// Needs no other program.
 /// Takes longer than 5 s: two servers are measured in turn.
 #[test]
-fn unary_calls_are_compared_with_a_server_that_answers_at_once() {
-    let run = compare("--peers grpc --unary --callers 2 --connections 1 --seconds 0.5 --warm-up 0s --rounds 1 -o json");
+fn compare_measures_unary_calls_against_no_op_grpc_server() {
+    let run =
+        run_compare("--peers grpc --unary --callers 2 --connections 1 --seconds 0.5 --warm-up 0s --rounds 1 -o json");
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
     let ratio = report["ratios"]["grpc"]["median"].as_f64().unwrap();
@@ -179,10 +185,10 @@ fn unary_calls_are_compared_with_a_server_that_answers_at_once() {
 /// Needs no other program.
 /// Takes longer than 5 s: five systems are measured in turn.
 #[test]
-fn the_doors_and_the_disk_are_compared_with_the_native_stream() {
+fn compare_measures_other_apis_and_disk_against_native_stream() {
     let peers = ["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"];
     let line = "--callers 2 --connections 2 --seconds 2 --warm-up 0s --rounds 1 -o json --peers";
-    let run = compare(&format!("{line} {}", peers.join(",")));
+    let run = run_compare(&format!("{line} {}", peers.join(",")));
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
     for peer in peers {
@@ -194,7 +200,7 @@ fn the_doors_and_the_disk_are_compared_with_the_native_stream() {
 
 /// Takes longer than 5 s: two clusters start, and each is measured for seconds.
 #[test]
-fn systems_are_compared_in_rounds_and_end_with_it() {
+fn compare_runs_systems_in_rounds_and_removes_their_data() {
     let found = |program: &str| {
         std::env::split_paths(&std::env::var_os("PATH").unwrap()).any(|path| path.join(program).is_file())
     };
@@ -207,10 +213,10 @@ fn systems_are_compared_in_rounds_and_end_with_it() {
         report_skipped("neither etcd nor redis-server is installed; nothing is compared");
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut command = leasehold();
     command.args(["bench", "compare", "--peers", &peers.join(","), "--callers", "8", "--connections", "1,64"]);
-    command.args(["--seconds", "1", "--warm-up", "100ms", "--rounds", "2", "-o", "json", "--dir"]).arg(folder.path());
+    command.args(["--seconds", "1", "--warm-up", "100ms", "--rounds", "2", "-o", "json", "--dir"]).arg(dir.path());
     let run = run(&mut command);
     assert_eq!(run.code, 0, "{run:?}");
     let report = run.json();
@@ -220,17 +226,21 @@ fn systems_are_compared_in_rounds_and_end_with_it() {
         assert!(ratio("min") > 0.0 && ratio("min") <= ratio("median") && ratio("median") <= ratio("max"), "{report}");
     }
     for system in peers.iter().chain(&["leasehold"]) {
-        let of = &report["systems"][system];
-        assert_eq!((of["rounds_per_s"].as_array().unwrap().len(), &of["error_count"]), (2, &0.into()), "{report}");
+        let results = &report["systems"][system];
         assert_eq!(
-            (of["trials"].as_array().unwrap().len(), &of["connections"]),
+            (results["rounds_per_s"].as_array().unwrap().len(), &results["error_count"]),
+            (2, &0.into()),
+            "{report}"
+        );
+        assert_eq!(
+            (results["trials"].as_array().unwrap().len(), &results["connections"]),
             (1, &1.into()),
             "64 are above --callers"
         );
-        assert!(of["latency_ms"]["acquire"]["p99"].as_f64().unwrap() > 0.0, "{report}");
-        for told in ["version", "durability", "operations"] {
-            assert!(!of[told].as_str().unwrap().is_empty(), "{told} of {system} in {report}");
+        assert!(results["latency_ms"]["acquire"]["p99"].as_f64().unwrap() > 0.0, "{report}");
+        for field in ["version", "durability", "operations"] {
+            assert!(!results[field].as_str().unwrap().is_empty(), "{field} of {system} in {report}");
         }
     }
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "all data is removed");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "all data is removed");
 }

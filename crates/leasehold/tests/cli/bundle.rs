@@ -7,12 +7,12 @@ use std::path::Path;
 use flate2::read::GzDecoder;
 use rustix::process::Signal;
 
-use crate::support::{Server, leasehold, mock_server, run};
+use crate::support::{Cluster, leasehold, mock_server, run};
 
-const NODE_EVENT: &str = "INFO leasehold::serve:";
+const NODE_LOG_PREFIX: &str = "INFO leasehold::serve:";
 
 /// The names of the files in a bundle, and all of their text.
-fn unpacked(path: &Path) -> (Vec<String>, String) {
+fn unpack_bundle(path: &Path) -> (Vec<String>, String) {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(path).unwrap()));
     let (mut names, mut text) = (Vec::new(), String::new());
     for entry in archive.entries().unwrap() {
@@ -24,41 +24,44 @@ fn unpacked(path: &Path) -> (Vec<String>, String) {
 }
 
 #[test]
-fn a_bundle_has_no_secret_of_any_setting() {
-    let folder = tempfile::tempdir().unwrap();
-    let put = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+fn bundle_contains_no_configured_secrets() {
+    let dir = tempfile::tempdir().unwrap();
+    let write_file = |name: &str, text: &str| {
+        let path = dir.path().join(name);
         fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
     let secret = run(leasehold().arg("secret")).stdout;
-    let secret_file = put("secret", &secret);
+    let secret_file = write_file("secret", &secret);
     let key = "-----BEGIN PRIVATE KEY-----\nkey-in-pem\n-----END PRIVATE KEY-----\n";
-    let config = put(
+    let config = write_file(
         "leasehold.toml",
         &format!(
             "node-id = 7\nconsole-password = 'word-of-console'\nsecret-file = '{secret_file}'\ntls-key = '{}'\n\
              [tuning]\nheartbeat = '123ms'\n[redis]\n[[redis.passwords]]\npassword = 'word-of-redis'\n\
              [[redis.passwords]]\npassword-file = '{}'\n[[dapr.tokens]]\ntoken = 'word-of-dapr'\napp-id = 'orders'\n\
              [[dapr.tokens]]\ntoken-file = '{}'\n",
-            put("key", key),
-            put("redis", "word-of-redis-file\n"),
-            put("dapr", "word-of-dapr-file\n"),
+            write_file("key", key),
+            write_file("redis", "word-of-redis-file\n"),
+            write_file("dapr", "word-of-dapr-file\n"),
         ),
     );
-    let server = Server::start_secured(1, &secret_file);
-    server.acquire("payroll");
-    let token = server.run(["access", "grant", "billing", "--namespace", "*"]).stdout;
+    let cluster = Cluster::start_secured(1, &secret_file);
+    cluster.acquire("payroll");
+    let token = cluster.run(["access", "grant", "billing", "--namespace", "*"]).stdout;
     let words = "word-of-console word-of-redis word-of-redis-file word-of-dapr word-of-dapr-file word-of-variable";
     let audit = r#"{"target":"audit","act":"force_release","lock":"payroll"}"#;
-    let log = put("node.log", &format!("{NODE_EVENT} started\n{NODE_EVENT} {words}\n{secret}{token}{key}{audit}\n"));
-    let out = folder.path().join("bundle.tar.gz");
-    let http = server.ports()[2];
+    let log = write_file(
+        "node.log",
+        &format!("{NODE_LOG_PREFIX} started\n{NODE_LOG_PREFIX} {words}\n{secret}{token}{key}{audit}\n"),
+    );
+    let out = dir.path().join("bundle.tar.gz");
+    let http = cluster.ports()[2];
 
-    let mut command = server.command(["debug", "bundle", "--config", &config, "--log", &log, "--http", http, "--out"]);
+    let mut command = cluster.command(["debug", "bundle", "--config", &config, "--log", &log, "--http", http, "--out"]);
     let written = run(command.arg(&out).env("LEASEHOLD_CONSOLE_PASSWORD", "word-of-variable"));
     assert_eq!(written.code, 0, "{written:?}");
-    let (names, text) = unpacked(&out);
+    let (names, text) = unpack_bundle(&out);
     for name in &names {
         assert!(written.stdout.contains(name.trim_start_matches("leasehold-debug/")), "{name}: {written:?}");
     }
@@ -70,17 +73,17 @@ fn a_bundle_has_no_secret_of_any_setting() {
         assert!(!text.contains(hidden), "{hidden} in {text}");
     }
 
-    let named = run(server.command(["debug", "bundle", "--with-names", "--log", &log, "--out"]).arg(&out));
+    let named = run(cluster.command(["debug", "bundle", "--with-names", "--log", &log, "--out"]).arg(&out));
     assert_eq!(named.code, 0, "{named:?}");
-    assert!(unpacked(&out).1.contains("payroll"));
+    assert!(unpack_bundle(&out).1.contains("payroll"));
 }
 
 #[test]
-fn no_file_of_a_bundle_exposes_names_values_or_passwords() {
-    let folder = tempfile::tempdir().unwrap();
+fn bundle_does_not_expose_names_values_or_passwords() {
+    let dir = tempfile::tempdir().unwrap();
     let prefix = "[pod/leasehold-0/leasehold] ".repeat(4);
     let log = format!(
-        "{prefix}{NODE_EVENT} kept-prefixed\n\
+        "{prefix}{NODE_LOG_PREFIX} kept-prefixed\n\
          \x1b[32m INFO\x1b[0m \x1b[2mleasehold::serve\x1b[0m: kept-colored\n\
          {{\"level\":\"WARN\",\"fields\":{{\"message\":\"kept-json\"}},\"target\":\"leasehold_frontend::calls\"}}\n\
          {prefix}DEBUG leasehold_frontend::calls: value=hidden-value\n  hidden-continuation\n\
@@ -92,9 +95,9 @@ fn no_file_of_a_bundle_exposes_names_values_or_passwords() {
          level=INFO lock=named-audit target=audit\n"
     );
     let utf16: Vec<u8> = log.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    fs::write(folder.path().join("hidden-file.log"), utf16).unwrap();
+    fs::write(dir.path().join("hidden-file.log"), utf16).unwrap();
     let config = "[redis.passwords]\nhidden-key = 'x'\n[tuning]\nconsole-password = '123'\nnamespace = 'hidden-ns'\n";
-    fs::write(folder.path().join("config"), config).unwrap();
+    fs::write(dir.path().join("config"), config).unwrap();
     let other_service = mock_server(|mut stream| {
         let _ = stream.write_all(b"HTTP/1.0 200 OK\r\nset-cookie: hidden-cookie\r\n\r\nhidden-body");
     });
@@ -102,9 +105,9 @@ fn no_file_of_a_bundle_exposes_names_values_or_passwords() {
         let mut command = leasehold();
         command.args(["debug", "bundle", "--log", "hidden-file.log", "--config", "config", "--http", &other_service]);
         command.args(flags).env("LEASEHOLD_ENDPOINTS", format!("redis://user:hidden-url@{other_service}"));
-        let written = run(command.current_dir(folder.path()));
+        let written = run(command.current_dir(dir.path()));
         assert_eq!(written.code, 0, "{written:?}");
-        let (files, text) = unpacked(&folder.path().join("leasehold-debug.tar.gz"));
+        let (files, text) = unpack_bundle(&dir.path().join("leasehold-debug.tar.gz"));
         let text = files.join("\n") + &text;
         assert_eq!(["kept-", "named-", "hidden-"].map(|mark| text.matches(mark).count()), [4, names, 0], "{text}");
         assert!(text.contains("tuning.console-password = (set)"), "{text}");
@@ -112,20 +115,20 @@ fn no_file_of_a_bundle_exposes_names_values_or_passwords() {
 }
 
 #[test]
-fn a_bundle_needs_neither_a_leader_nor_a_node() {
-    let server = Server::start_three();
-    let out = server.folder.path().join("bundle.tar.gz");
-    let http = server.ports()[8];
+fn bundle_works_without_leader_or_running_nodes() {
+    let cluster = Cluster::start_three_nodes();
+    let out = cluster.dir.path().join("bundle.tar.gz");
+    let http = cluster.ports()[8];
     let bundle = || {
-        let written = run(server.command(["debug", "bundle", "--timeout", "2s", "--http", http, "--out"]).arg(&out));
+        let written = run(cluster.command(["debug", "bundle", "--timeout", "2s", "--http", http, "--out"]).arg(&out));
         assert_eq!(written.code, 0, "{written:?}");
-        unpacked(&out).1
+        unpack_bundle(&out).1
     };
-    server.signal_node(1, Signal::KILL);
-    server.signal_node(2, Signal::KILL);
+    cluster.signal_node(1, Signal::KILL);
+    cluster.signal_node(2, Signal::KILL);
     let text = bundle();
     assert!(text.contains("\"version\"") && text.contains("leasehold_has_leader"), "node 3 answers: {text}");
-    server.signal_node(3, Signal::KILL);
+    cluster.signal_node(3, Signal::KILL);
     let text = bundle();
     assert!(text.contains("leasehold ") && !text.contains("leasehold_has_leader"), "{text}");
 }

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 
-use crate::support::certificates::Authority;
-use crate::support::{Going, Server, eventually, leasehold, mock_server, run};
+use crate::support::certificates::CertificateAuthority;
+use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, mock_server, run};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -17,10 +17,12 @@ const END_HEADERS: u8 = 4;
 
 /// Checks the error of each way in which the client calls a node: on a stream, for the status, and for administration.
 fn assert_reported(endpoint: &str, flags: &[&str], cause: &str) {
-    let running = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]].map(|verb| {
-        Going::start(leasehold().args(verb).args(["--endpoints", endpoint, "--timeout", "2s"]).args(flags))
+    let running = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]].map(|subcommand| {
+        BackgroundProcess::start(
+            leasehold().args(subcommand).args(["--endpoints", endpoint, "--timeout", "2s"]).args(flags),
+        )
     });
-    for failed in running.map(Going::end) {
+    for failed in running.map(BackgroundProcess::wait) {
         assert!(failed.code == 69 && failed.stderr.contains(cause), "{cause}: {failed:?}");
     }
 }
@@ -52,20 +54,24 @@ fn http2_server(response: Vec<u8>) -> String {
     mock_server(move |stream| drop(respond(stream)))
 }
 
-fn fixed_server(response: &'static [u8]) -> String {
+fn fixed_response_server(response: &'static [u8]) -> String {
     mock_server(move |mut stream| drop(stream.write_all(response)))
 }
 
 #[test]
-fn proxies_and_closed_connections_are_named() {
-    let ca = Authority::new();
-    let tls = ["--tls-ca", &ca.pem()];
+fn errors_identify_proxies_and_closed_connections() {
+    let ca = CertificateAuthority::new();
+    let tls = ["--tls-ca", &ca.pem_path()];
     let cases = [
-        (fixed_server(b"HTTP/1.1 407 Denied\r\n\r\n"), &[][..], "HTTP/1 server or proxy responded with \"407 Denied\""),
-        (fixed_server(&[0x15, 3, 3, 0, 2, 2, 10]), &[], "or a proxy requires TLS"),
-        (fixed_server(b""), &[], "closed without a response"),
-        (fixed_server(b""), &tls, "closed during the TLS handshake"),
-        (fixed_server(&[0x15, 3, 3, 0, 2, 2, 120]), &tls, "does not offer HTTP/2"),
+        (
+            fixed_response_server(b"HTTP/1.1 407 Denied\r\n\r\n"),
+            &[][..],
+            "HTTP/1 server or proxy responded with \"407 Denied\"",
+        ),
+        (fixed_response_server(&[0x15, 3, 3, 0, 2, 2, 10]), &[], "or a proxy requires TLS"),
+        (fixed_response_server(b""), &[], "closed without a response"),
+        (fixed_response_server(b""), &tls, "closed during the TLS handshake"),
+        (fixed_response_server(&[0x15, 3, 3, 0, 2, 2, 120]), &tls, "does not offer HTTP/2"),
         (http2_server(http2_response("502", "<html>")), &[], "a proxy responded with HTTP 502 Bad Gateway"),
         (http2_server(http2_response("403", "")), &[], "a proxy rejected the request with HTTP 403"),
         (http2_server(frame(RST_STREAM, 0, &[0, 0, 0, 2])), &[], "a proxy reset the request"),
@@ -79,7 +85,7 @@ fn proxies_and_closed_connections_are_named() {
 }
 
 #[test]
-fn unsuitable_server_certificates_are_named() {
+fn errors_explain_invalid_server_certificates() {
     type Change = fn(&mut CertificateParams);
     let cases: [(Change, &str); 6] = [
         (|params| params.not_after = date_time_ymd(2000, 1, 1), " days ago: renew it"),
@@ -92,19 +98,19 @@ fn unsuitable_server_certificates_are_named() {
     std::thread::scope(|scope| {
         for (change, cause) in cases {
             scope.spawn(move || {
-                let (ca, other) = (Authority::new(), Authority::new());
+                let (ca, other) = (CertificateAuthority::new(), CertificateAuthority::new());
                 let flags = ca.issue("node", change);
-                let server = Server::start_some_of(1, 1, &flags.each_ref().map(String::as_str));
+                let cluster = Cluster::start_subset(1, 1, &flags.each_ref().map(String::as_str));
                 let trusted = if cause.contains("unknown CA") { &other } else { &ca };
-                assert_reported(&server.endpoint, &["--tls-ca", &trusted.pem()], cause);
+                assert_reported(&cluster.endpoints, &["--tls-ca", &trusted.pem_path()], cause);
             });
         }
     });
 }
 
 #[test]
-fn the_check_names_an_unsuitable_certificate_or_key() {
-    let ca = Authority::new();
+fn serve_check_reports_invalid_certificate_or_key() {
+    let ca = CertificateAuthority::new();
     let mut mismatched = ca.issue("node", |_| {});
     let is_ca = ca.issue("other", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
     mismatched[3].clone_from(&is_ca[3]);
@@ -115,19 +121,19 @@ fn the_check_names_an_unsuitable_certificate_or_key() {
 }
 
 #[test]
-fn a_denial_names_an_unsuitable_client_certificate() {
-    let ca = Authority::new();
+fn denial_reports_expired_or_missing_client_certificate() {
+    let ca = CertificateAuthority::new();
     let valid = ca.issue("node", |_| {});
     let expired = ca.issue("client", |params| params.not_after = date_time_ymd(2000, 1, 1));
-    let server = Server::start_some_of(1, 1, &valid.each_ref().map(String::as_str));
-    eventually("required tokens", || run(server.command(["access", "require", "on"]).args(&valid)).code == 0);
-    for verb in [["get", "a"], ["cluster", "raise-level"]] {
-        let denied = run(server.command(verb).args(&expired));
+    let cluster = Cluster::start_subset(1, 1, &valid.each_ref().map(String::as_str));
+    eventually("required tokens", || run(cluster.command(["access", "require", "on"]).args(&valid)).code == 0);
+    for subcommand in [["get", "a"], ["cluster", "raise-level"]] {
+        let denied = run(cluster.command(subcommand).args(&expired));
         assert!(
             denied.code == 65 && denied.stderr.contains("client.pem or a CA in its chain has expired"),
             "{denied:?}"
         );
     }
-    let peer_port = server.ports()[1];
-    assert_reported(peer_port, &["--tls-ca", &ca.pem()], "requires a client certificate");
+    let peer_port = cluster.ports()[1];
+    assert_reported(peer_port, &["--tls-ca", &ca.pem_path()], "requires a client certificate");
 }

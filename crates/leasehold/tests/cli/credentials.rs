@@ -4,11 +4,11 @@ use std::fs;
 
 use leasehold_platform::token::AccessToken;
 
-use crate::support::{Run, leasehold, run};
+use crate::support::{RunOutput, leasehold, run};
 
-const TLS_FILES: [&str; 3] = ["tls-cert", "tls-key", "tls-ca"];
+const TLS_FILE_FLAGS: [&str; 3] = ["tls-cert", "tls-key", "tls-ca"];
 /// The lines of a config file that name a file.
-const LINES: [&str; 7] = [
+const PATH_CONFIG_SNIPPETS: [&str; 7] = [
     "secret-file = 'PATH'",
     "tls-cert = 'PATH'\ntls-key = 'PEM'\ntls-ca = 'PEM'",
     "tls-cert = 'PEM'\ntls-key = 'PATH'\ntls-ca = 'PEM'",
@@ -19,8 +19,8 @@ const LINES: [&str; 7] = [
 ];
 
 /// The flags of a verb that take a path, as its help lists them.
-fn flags_of(verb: &str) -> Vec<String> {
-    let help = run(leasehold().args([verb, "--help"])).stdout;
+fn path_flags_of(subcommand: &str) -> Vec<String> {
+    let help = run(leasehold().args([subcommand, "--help"])).stdout;
     let flags = help.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
         let flag = words.next()?.strip_prefix("--")?;
@@ -30,46 +30,52 @@ fn flags_of(verb: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_error_shows_a_secret_or_a_token_in_place_of_a_path() {
-    let folder = tempfile::tempdir().unwrap();
-    let saved = |name: &str, text: &str| {
-        let file = folder.path().join(name);
+fn secret_or_token_passed_as_path_is_never_printed() {
+    let dir = tempfile::tempdir().unwrap();
+    let write_file = |name: &str, text: &str| {
+        let file = dir.path().join(name);
         fs::write(&file, text).unwrap();
         file.to_str().unwrap().to_owned()
     };
     let secret = run(leasehold().arg("secret")).stdout.trim().to_owned();
-    let pem = saved("ca.pem", &run(leasehold().args(["secret", "ca", &saved("secret", &secret)])).stdout);
+    let pem = write_file("ca.pem", &run(leasehold().args(["secret", "ca", &write_file("secret", &secret)])).stdout);
     let token = AccessToken::generate();
     for text in [secret.as_str(), token.text()] {
-        let hides = |told: &Run, what: &str| {
-            let shown = [&told.stdout, &told.stderr].iter().any(|told| told.contains(&text[24..36]));
-            assert!(!shown, "{what}: {told:?}");
+        let assert_hidden = |output: &RunOutput, context: &str| {
+            let shown = [&output.stdout, &output.stderr].iter().any(|output| output.contains(&text[24..36]));
+            assert!(!shown, "{context}: {output:?}");
             // A node and a client take the secret itself, because many set the variable to it.
-            assert!(told.code != 0 || (what.contains("secret-file") && text == secret), "{what}: {told:?}");
+            assert!(output.code != 0 || (context.contains("secret-file") && text == secret), "{context}: {output:?}");
         };
-        for verb in ["serve", "get"] {
-            let flags = flags_of(verb);
-            assert!(TLS_FILES.iter().chain(&["secret-file"]).all(|flag| flags.iter().any(|f| f == flag)), "{flags:?}");
+        for subcommand in ["serve", "get"] {
+            let flags = path_flags_of(subcommand);
+            assert!(
+                TLS_FILE_FLAGS.iter().chain(&["secret-file"]).all(|flag| flags.iter().any(|f| f == flag)),
+                "{flags:?}"
+            );
             for flag in flags {
                 let line = |name: &str| {
                     let mut line = leasehold();
-                    line.arg(verb).env("LEASEHOLD_DATA_DIR", folder.path().join("data"));
-                    match verb {
+                    line.arg(subcommand).env("LEASEHOLD_DATA_DIR", dir.path().join("data"));
+                    match subcommand {
                         "serve" => line.arg("--check"),
                         _ => line.args([name, "--endpoints", "127.0.0.1:1", "--timeout", "100ms"]),
                     };
                     // These go together.
-                    for other in TLS_FILES.iter().filter(|other| flag.starts_with("tls-") && **other != flag) {
+                    for other in TLS_FILE_FLAGS.iter().filter(|other| flag.starts_with("tls-") && **other != flag) {
                         line.args([&format!("--{other}"), &pem]);
                     }
                     line
                 };
-                hides(&run(line("a").args([&format!("--{flag}"), text])), &format!("{verb} --{flag}"));
+                assert_hidden(&run(line("a").args([&format!("--{flag}"), text])), &format!("{subcommand} --{flag}"));
                 let variable = format!("LEASEHOLD_{}", flag.to_uppercase().replace('-', "_"));
-                hides(&run(line("a").env(&variable, text)), &format!("{verb} with {flag} by its variable"));
+                assert_hidden(
+                    &run(line("a").env(&variable, text)),
+                    &format!("{subcommand} with {flag} by its variable"),
+                );
             }
             for variable in ["LEASEHOLD_SECRET_FILE", "LEASEHOLD_TOKEN_FILE"] {
-                let help = run(leasehold().args([verb, "--help"]).env(variable, text)).stdout;
+                let help = run(leasehold().args([subcommand, "--help"]).env(variable, text)).stdout;
                 assert!(help.contains("--secret-file") && !help.contains(&text[24..36]), "{help}");
             }
         }
@@ -79,16 +85,16 @@ fn no_error_shows_a_secret_or_a_token_in_place_of_a_path() {
             ["cluster", "backup", "--data-dir", text, ""],
             ["dev", "--config", text, "", ""],
         ] {
-            hides(&run(leasehold().args(line.iter().filter(|word| !word.is_empty()))), line[0]);
+            assert_hidden(&run(leasehold().args(line.iter().filter(|word| !word.is_empty()))), line[0]);
         }
-        for line in LINES {
-            let config = saved("node.toml", &line.replace("PATH", text).replace("PEM", &pem));
+        for line in PATH_CONFIG_SNIPPETS {
+            let config = write_file("node.toml", &line.replace("PATH", text).replace("PEM", &pem));
             let mut check = leasehold();
             check.args(["serve", "--check", "--config", &config]);
             if !line.starts_with("data-dir") {
-                check.env("LEASEHOLD_DATA_DIR", folder.path().join("data"));
+                check.env("LEASEHOLD_DATA_DIR", dir.path().join("data"));
             }
-            hides(&run(&mut check), line);
+            assert_hidden(&run(&mut check), line);
         }
     }
 }

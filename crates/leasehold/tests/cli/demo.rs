@@ -2,10 +2,10 @@
 
 use rustix::process::Signal;
 
-use crate::support::{Going, eventually, leasehold, run};
+use crate::support::{BackgroundProcess, eventually, leasehold, run};
 
 #[test]
-fn it_shows_a_lock_that_survives_its_leader_and_leaves_nothing_behind() {
+fn demo_shows_lock_surviving_leader_failure_and_cleans_up() {
     let run = run(leasehold().args(["demo", "--exit"]));
     assert_eq!(run.code, 0, "{run:?}");
     let steps = [
@@ -23,12 +23,12 @@ fn it_shows_a_lock_that_survives_its_leader_and_leaves_nothing_behind() {
         let at = rest.find(step).unwrap_or_else(|| panic!("{step:?} is not next in {run:?}"));
         rest = &rest[at..];
     }
-    let folder = run.stdout.lines().next().unwrap().rsplit(' ').next().unwrap();
-    assert!(!std::path::Path::new(folder).exists(), "{folder}");
+    let data_dir = run.stdout.lines().next().unwrap().rsplit(' ').next().unwrap();
+    assert!(!std::path::Path::new(data_dir).exists(), "{data_dir}");
 }
 
 #[test]
-fn it_shows_who_is_shut_out_by_a_secret() {
+fn secure_demo_shows_rejected_clients() {
     let run = run(leasehold().args(["demo", "--exit", "--secure"]));
     assert_eq!(run.code, 0, "{run:?}");
     for step in [
@@ -44,14 +44,14 @@ fn it_shows_who_is_shut_out_by_a_secret() {
 }
 
 #[test]
-fn it_leaves_the_cluster_running_until_told_to_end() {
-    let mut going = Going::start(leasehold().arg("demo"));
-    let export = going.line_with("export LEASEHOLD_ENDPOINTS=");
+fn demo_keeps_cluster_running_until_interrupted() {
+    let mut process = BackgroundProcess::start(leasehold().arg("demo"));
+    let export = process.read_line_containing("export LEASEHOLD_ENDPOINTS=");
     let endpoints = export.split_once('=').unwrap().1.to_owned();
     let status = run(leasehold().args(["cluster", "status", "--endpoints", &endpoints]));
     assert_eq!(status.code, 0, "{status:?}");
-    going.signal(Signal::INT);
-    assert_eq!(going.end().code, 130);
+    process.signal(Signal::INT);
+    assert_eq!(process.wait().code, 130);
     let first = endpoints.split(',').next().unwrap().to_owned();
     eventually("the end of the nodes", || std::net::TcpStream::connect(&first).is_err());
 }

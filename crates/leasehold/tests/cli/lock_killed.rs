@@ -6,38 +6,39 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::certificates::Authority;
+use crate::support::certificates::CertificateAuthority;
 use crate::support::processes::children;
-use crate::support::{Going, Server, eventually, leasehold, run, search_path};
+use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_with_binary, run};
 
 /// The lock's TTL exceeds the test's timeout, so only a release frees it.
-const LOCK: &str = "exec leasehold lock a --ttl 10m";
+const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
 
 /// Runs `script`, which ends with the wrapper's flags. Then runs `meanwhile`, kills the wrapper and awaits the release.
-fn assert_released(
-    server: &Server,
+fn assert_released_after_kill(
+    cluster: &Cluster,
     directory: &Path,
     script: &str,
-    meanwhile: impl FnOnce(),
+    before_kill: impl FnOnce(),
     is_free: impl Fn() -> bool,
 ) {
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{script} -- sh -c 'echo started; exec sleep 600'")]).current_dir(directory);
-    let mut wrapper = Going::start(shell.env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &server.endpoint));
-    assert_eq!(wrapper.line(), "started", "{script}");
+    let mut wrapper =
+        BackgroundProcess::start(shell.env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints));
+    assert_eq!(wrapper.read_line(), "started", "{script}");
     for child in children(wrapper.pid()) {
         let arguments = fs::read_to_string(format!("/proc/{child}/cmdline")).unwrap_or_default();
         assert!(!arguments.contains("lht_") && !arguments.contains("leasehold_secret_"), "{arguments}");
     }
-    meanwhile();
+    before_kill();
     wrapper.signal(Signal::KILL);
     // Its output ends when the reaper has exited.
-    let ended = wrapper.end();
+    let ended = wrapper.wait();
     assert!(is_free(), "{script}: {ended:?}");
 }
 
 #[test]
-fn the_reaper_uses_the_secret_or_token_of_the_wrapper() {
+fn reaper_releases_lock_with_secret_or_token_of_wrapper() {
     let directory = tempfile::tempdir().unwrap();
     let save = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
     let secret = directory.path().join("secret").to_str().unwrap().to_owned();
@@ -46,43 +47,45 @@ fn the_reaper_uses_the_secret_or_token_of_the_wrapper() {
     save("ca", &ca);
     // Larger than a pipe's capacity.
     save("bundle", &ca.repeat(200));
-    let server = Server::start_secured(1, &secret);
-    let token = server.run(["access", "grant", "app", "--namespace", "*"]).stdout;
+    let cluster = Cluster::start_secured(1, &secret);
+    let token = cluster.run(["access", "grant", "app", "--namespace", "*"]).stdout;
     save("token", &token);
-    assert_eq!(server.run(["access", "require", "on"]).code, 0);
-    let is_free = || server.holders("a") == 0;
+    assert_eq!(cluster.run(["access", "require", "on"]).code, 0);
+    let is_free = || cluster.holder_count("a") == 0;
     for script in [
-        format!("{LOCK} --secret-file secret"),
-        format!("LEASEHOLD_SECRET_FILE=$(cat secret) {LOCK}"),
-        format!("LEASEHOLD_TLS_CA=ca LEASEHOLD_TOKEN_FILE=token {LOCK}"),
-        format!("{LOCK} --tls-ca <(cat bundle) --token-file /dev/stdin < <(cat token)"),
-        format!("mkfifo fifo; cat token >fifo & {LOCK} --tls-ca ca --token-file fifo"),
+        format!("{LOCK_COMMAND} --secret-file secret"),
+        format!("LEASEHOLD_SECRET_FILE=$(cat secret) {LOCK_COMMAND}"),
+        format!("LEASEHOLD_TLS_CA=ca LEASEHOLD_TOKEN_FILE=token {LOCK_COMMAND}"),
+        format!("{LOCK_COMMAND} --tls-ca <(cat bundle) --token-file /dev/stdin < <(cat token)"),
+        format!("mkfifo fifo; cat token >fifo & {LOCK_COMMAND} --tls-ca ca --token-file fifo"),
     ] {
-        assert_released(&server, directory.path(), &script, || {}, is_free);
+        assert_released_after_kill(&cluster, directory.path(), &script, || {}, is_free);
     }
     let delete_files =
         || ["ca", "token"].into_iter().for_each(|name| fs::remove_file(directory.path().join(name)).unwrap());
-    assert_released(
-        &server,
+    assert_released_after_kill(
+        &cluster,
         directory.path(),
-        &format!("{LOCK} --tls-ca ca --token-file token"),
+        &format!("{LOCK_COMMAND} --tls-ca ca --token-file token"),
         delete_files,
         is_free,
     );
 }
 
 #[test]
-fn the_reaper_uses_the_certificate_of_the_wrapper() {
-    let (ca, directory) = (Authority::new(), tempfile::tempdir().unwrap());
+fn reaper_releases_lock_with_certificate_of_wrapper() {
+    let (ca, directory) = (CertificateAuthority::new(), tempfile::tempdir().unwrap());
     let flags = ca.issue("node", |_| {});
-    let server = Server::start_some_of(1, 1, &flags.each_ref().map(String::as_str));
-    eventually("required tokens", || run(server.command(["access", "require", "on"]).args(&flags)).code == 0);
+    let cluster = Cluster::start_subset(1, 1, &flags.each_ref().map(String::as_str));
+    eventually("required tokens", || run(cluster.command(["access", "require", "on"]).args(&flags)).code == 0);
     let [_, certificate, _, key, _, authority] = &flags;
     for script in [
-        format!("LEASEHOLD_TLS_CERT='{certificate}' LEASEHOLD_TLS_KEY='{key}' LEASEHOLD_TLS_CA='{authority}' {LOCK}"),
-        format!("{LOCK} --tls-cert '{certificate}' --tls-key <(cat '{key}') --tls-ca <(cat '{authority}')"),
+        format!(
+            "LEASEHOLD_TLS_CERT='{certificate}' LEASEHOLD_TLS_KEY='{key}' LEASEHOLD_TLS_CA='{authority}' {LOCK_COMMAND}"
+        ),
+        format!("{LOCK_COMMAND} --tls-cert '{certificate}' --tls-key <(cat '{key}') --tls-ca <(cat '{authority}')"),
     ] {
-        let is_free = || run(server.command(["ls", "-o", "json"]).args(&flags)).stdout.trim() == "[]";
-        assert_released(&server, directory.path(), &script, || {}, is_free);
+        let is_free = || run(cluster.command(["ls", "-o", "json"]).args(&flags)).stdout.trim() == "[]";
+        assert_released_after_kill(&cluster, directory.path(), &script, || {}, is_free);
     }
 }

@@ -3,10 +3,10 @@
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
-use crate::support::{Run, Server, report_skipped, run};
+use crate::support::{Cluster, RunOutput, report_skipped, run};
 
 /// What is compared, and a script in which `$UNDER` stands before the command.
-const SAME: [(&str, &str); 21] = [
+const CASES: [(&str, &str); 21] = [
     ("its exit code", "$UNDER sh -c 'exit 3'"),
     ("no such program", "$UNDER /no/such/program 2>/dev/null; echo $?"),
     ("a file that is no program", "$UNDER /dev/null 2>/dev/null; echo $?"),
@@ -54,10 +54,10 @@ const SAME: [(&str, &str); 21] = [
 ];
 
 /// A program can give each of them a meaning.
-const SIGNALS: &str = "TERM HUP USR1 USR2 ALRM VTALRM PROF IO URG PWR ABRT WINCH";
+const CATCHABLE_SIGNALS: &str = "TERM HUP USR1 USR2 ALRM VTALRM PROF IO URG PWR ABRT WINCH";
 
 /// Sends each signal to the process that was started: to a command that has a meaning for it, and to one that has none.
-const SIGNALLED: &str = r#"
+const SIGNAL_SCRIPT: &str = r#"
 for signal in $SIGNALS; do
   mkfifo ready
   $UNDER sh -c 'trap "echo told; exit 7" $0; echo >ready; while :; do sleep 0.01; done' $signal & read x <ready
@@ -72,28 +72,32 @@ done 2>/dev/null
 "#;
 
 /// Runs a script in a folder of its own, with `under` in place of `$UNDER`.
-fn scripted(script: &str, under: &str) -> Run {
-    let folder = tempfile::tempdir().unwrap();
+fn run_script(script: &str, wrapper: &str) -> RunOutput {
+    let dir = tempfile::tempdir().unwrap();
     // The shell splits `$UNDER` at spaces, and the path of the binary may have some.
-    symlink(env!("CARGO_BIN_EXE_leasehold"), folder.path().join("leasehold")).unwrap();
+    symlink(env!("CARGO_BIN_EXE_leasehold"), dir.path().join("leasehold")).unwrap();
     let mut shell = Command::new("sh");
-    shell.args(["-c", script]).env("UNDER", under).env("SIGNALS", SIGNALS).current_dir(folder.path());
+    shell.args(["-c", script]).env("UNDER", wrapper).env("SIGNALS", CATCHABLE_SIGNALS).current_dir(dir.path());
     let mut run = run(shell.stdin(Stdio::null()));
-    run.stdout = run.stdout.replace(folder.path().to_str().unwrap(), "FOLDER");
+    run.stdout = run.stdout.replace(dir.path().to_str().unwrap(), "FOLDER");
     run
 }
 
 #[test]
-fn a_command_notices_nothing_of_the_lock() {
-    let server = Server::start();
-    let under = format!("./leasehold lock a --endpoints {} --", server.endpoint);
+fn command_behaves_identically_with_and_without_lock() {
+    let cluster = Cluster::start();
+    let wrapped = format!("./leasehold lock a --endpoints {} --", cluster.endpoints);
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
-    for (what, script) in SAME.into_iter().chain([("signals", SIGNALLED)]) {
+    for (case, script) in CASES.into_iter().chain([("signals", SIGNAL_SCRIPT)]) {
         if script.contains("unshare") && !may_unshare {
-            report_skipped(&format!("{what}: this user may not make namespaces"));
+            report_skipped(&format!("{case}: this user may not make namespaces"));
             continue;
         }
-        let (alone, under) = (scripted(script, ""), scripted(script, &under));
-        assert_eq!((under.code, &under.stdout), (alone.code, &alone.stdout), "{what}: {under:?}, alone {alone:?}");
+        let (unwrapped, wrapped) = (run_script(script, ""), run_script(script, &wrapped));
+        assert_eq!(
+            (wrapped.code, &wrapped.stdout),
+            (unwrapped.code, &unwrapped.stdout),
+            "{case}: {wrapped:?}, alone {unwrapped:?}"
+        );
     }
 }

@@ -3,22 +3,26 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Run, Server, leasehold, run};
+use crate::support::{Cluster, RunOutput, leasehold, run};
 
 #[test]
-fn hosts_with_the_same_line_in_their_environment_exclude_each_other() {
-    let server = Server::start();
-    let host =
-        |verb: &[&str], namespace: &str| run(server.command([]).args(verb).env("LEASEHOLD_NAMESPACE", namespace));
+fn quoted_and_unquoted_namespace_variables_refer_to_same_lock() {
+    let cluster = Cluster::start();
+    let host = |subcommand: &[&str], namespace: &str| {
+        run(cluster.command([]).args(subcommand).env("LEASEHOLD_NAMESPACE", namespace))
+    };
     assert_eq!(host(&["acquire", "nightly", "--try"], "prod").code, 0);
-    for kept in ["\"prod\"", "'prod'", "prod ", "prod\r"] {
-        let second = host(&["acquire", "nightly", "--try"], kept);
-        assert_eq!(second.code, 75, "{kept:?}: {second:?}");
+    for raw in ["\"prod\"", "'prod'", "prod ", "prod\r"] {
+        let second = host(&["acquire", "nightly", "--try"], raw);
+        assert_eq!(second.code, 75, "{raw:?}: {second:?}");
         assert!(second.stderr.contains("LEASEHOLD_NAMESPACE"), "it is said what was left out: {second:?}");
     }
-    let slip = host(&["acquire", "nightly", "--try"], "\"prod");
-    assert_eq!(slip.code, 64, "{slip:?}");
-    assert!(slip.stderr.contains("LEASEHOLD_NAMESPACE") && slip.stderr.contains("write prod"), "{slip:?}");
+    let unbalanced = host(&["acquire", "nightly", "--try"], "\"prod");
+    assert_eq!(unbalanced.code, 64, "{unbalanced:?}");
+    assert!(
+        unbalanced.stderr.contains("LEASEHOLD_NAMESPACE") && unbalanced.stderr.contains("write prod"),
+        "{unbalanced:?}"
+    );
     let comment = host(&["acquire", "nightly", "--try"], "prod # of the shop");
     assert!(comment.code == 64 && comment.stderr.contains("write prod"), "a shell leaves it out: {comment:?}");
     assert_eq!(host(&["acquire", "nightly", "--try"], "").code, 0, "set to nothing: the namespace \"default\"");
@@ -26,61 +30,61 @@ fn hosts_with_the_same_line_in_their_environment_exclude_each_other() {
 }
 
 #[test]
-fn a_namespace_with_quotes_of_its_own_stays_one() {
-    let server = Server::start();
+fn quoted_namespace_flag_is_inherited_verbatim_by_command() {
+    let cluster = Cluster::start();
     let name = "'prod'";
     let inner = "\"$0\" get outer -o json";
     let program = env!("CARGO_BIN_EXE_leasehold");
-    let told = server.run(["lock", "outer", "--namespace", name, "--", "sh", "-c", inner, program]);
-    assert_eq!(told.code, 0, "{told:?}");
-    assert_eq!(told.json()["namespace"], name, "the client that the command runs looks where the lock is");
+    let output = cluster.run(["lock", "outer", "--namespace", name, "--", "sh", "-c", inner, program]);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(output.json()["namespace"], name, "the client that the command runs looks where the lock is");
 }
 
 /// Starts a node as far as its folder, in `place`: it cannot listen.
-fn serve(place: &std::path::Path, data_dir: &str) -> Run {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
+fn serve_until_bind_fails(working_dir: &std::path::Path, data_dir: &str) -> RunOutput {
+    let occupied = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = occupied.local_addr().unwrap().to_string();
     let mut command = leasehold();
     command.args(["serve", "--node-id", "1", "--peers", "1=127.0.0.1:1", "--listen", &address]);
-    run(command.env("LEASEHOLD_DATA_DIR", data_dir).current_dir(place))
+    run(command.env("LEASEHOLD_DATA_DIR", data_dir).current_dir(working_dir))
 }
 
-fn folders(place: &std::path::Path) -> Vec<String> {
-    std::fs::read_dir(place).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+fn list_dir(working_dir: &std::path::Path) -> Vec<String> {
+    std::fs::read_dir(working_dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn a_data_folder_is_the_one_that_is_meant_or_none() {
-    for kept in ["\"data\"", "'data'", "data ", "data\n"] {
-        let place = tempfile::tempdir().unwrap();
-        let ended = serve(place.path(), kept);
-        assert!(ended.code == 64 && ended.stderr.contains("listen: "), "{kept:?}: {ended:?}");
-        assert_eq!(folders(place.path()), ["data"], "{kept:?}");
+fn data_dir_variable_is_cleaned_or_rejected() {
+    for raw in ["\"data\"", "'data'", "data ", "data\n"] {
+        let working_dir = tempfile::tempdir().unwrap();
+        let ended = serve_until_bind_fails(working_dir.path(), raw);
+        assert!(ended.code == 64 && ended.stderr.contains("listen: "), "{raw:?}: {ended:?}");
+        assert_eq!(list_dir(working_dir.path()), ["data"], "{raw:?}");
     }
-    for (unreplaced, way) in [
+    for (invalid, advice) in [
         ("~/data", "use the full path"),
         ("\"$HOME/data\"", "use the full path"),
         ("data\"", "write data"),
         ("data # here", "write data"),
     ] {
-        let place = tempfile::tempdir().unwrap();
-        let ended = serve(place.path(), unreplaced);
+        let working_dir = tempfile::tempdir().unwrap();
+        let ended = serve_until_bind_fails(working_dir.path(), invalid);
         assert_eq!(ended.code, 64, "{ended:?}");
-        for told in ["data-dir: ", way, "LEASEHOLD_DATA_DIR"] {
-            assert!(ended.stderr.contains(told), "{told}: {ended:?}");
+        for expected in ["data-dir: ", advice, "LEASEHOLD_DATA_DIR"] {
+            assert!(ended.stderr.contains(expected), "{expected}: {ended:?}");
         }
-        assert!(folders(place.path()).is_empty(), "{unreplaced}");
+        assert!(list_dir(working_dir.path()).is_empty(), "{invalid}");
     }
 }
 
 /// Earlier versions made a folder with quotes in its name. What is in it is not left behind for an empty one.
 #[test]
-fn a_folder_that_has_a_nodes_data_stays_in_use() {
-    let place = tempfile::tempdir().unwrap();
-    let folder = place.path().join("\"data\"");
-    std::fs::create_dir(&folder).unwrap();
-    std::fs::write(folder.join("identity"), "").unwrap();
-    let ended = serve(place.path(), "\"data\"");
+fn existing_data_dir_with_quotes_in_name_stays_in_use() {
+    let working_dir = tempfile::tempdir().unwrap();
+    let data_dir = working_dir.path().join("\"data\"");
+    std::fs::create_dir(&data_dir).unwrap();
+    std::fs::write(data_dir.join("identity"), "").unwrap();
+    let ended = serve_until_bind_fails(working_dir.path(), "\"data\"");
     assert!(ended.stderr.contains("keeps using it") && ended.stderr.contains("listen: "), "{ended:?}");
-    assert_eq!(folders(place.path()), ["\"data\""]);
+    assert_eq!(list_dir(working_dir.path()), ["\"data\""]);
 }

@@ -12,24 +12,24 @@ use rustix::net::sockopt::set_socket_passcred;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Going, PATIENCE, Server, leasehold};
+use crate::support::{BackgroundProcess, Cluster, TIMEOUT, leasehold};
 
 /// Systemd's end of the socket, and the node that tells it how it is.
-struct Unit {
+struct FakeSystemd {
     socket: UnixDatagram,
     node: Child,
 }
 
-impl Drop for Unit {
+impl Drop for FakeSystemd {
     fn drop(&mut self) {
-        let _gone = self.node.kill();
+        let _killed = self.node.kill();
         let _reaped = self.node.wait();
     }
 }
 
-impl Unit {
+impl FakeSystemd {
     fn start(socket: UnixDatagram, address: &str, data_dir: &Path, peers: &str) -> Self {
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut command = leasehold();
         command.args(["serve", "--node-id", "1", "--bootstrap", "--peers", peers, "--peer-listen", "127.0.0.1:0"]);
         command.args(["--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--data-dir"]).arg(data_dir);
@@ -38,67 +38,67 @@ impl Unit {
         Self { socket, node }
     }
 
-    fn next(&self) -> String {
+    fn next_message(&self) -> String {
         let mut message = [0; 4096];
         let length = self.socket.recv(&mut message).expect("the node tells more");
         String::from_utf8(message[..length].to_vec()).unwrap()
     }
 
     /// Reads on until a message has this line.
-    fn until(&self, line: &str) {
-        while !self.next().lines().any(|told| told == line) {}
+    fn wait_for_line(&self, line: &str) {
+        while !self.next_message().lines().any(|message| message == line) {}
     }
 }
 
 #[test]
-fn systemd_hears_that_a_node_has_started_and_how_it_is_until_it_stops() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notify");
+fn node_notifies_systemd_of_ready_status_watchdog_and_stopping() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
     let name = format!("leasehold-test-{}", std::process::id());
-    let (no_file, named) = (SocketAddr::from_abstract_name(&name).unwrap(), format!("@{name}"));
+    let (abstract_address, named) = (SocketAddr::from_abstract_name(&name).unwrap(), format!("@{name}"));
     for (socket, address) in [
         (UnixDatagram::bind(&path).unwrap(), path.to_str().unwrap()),
-        (UnixDatagram::bind_addr(&no_file).unwrap(), named.as_str()),
+        (UnixDatagram::bind_addr(&abstract_address).unwrap(), named.as_str()),
     ] {
-        let mut unit = Unit::start(socket, address, &folder.path().join("node"), "1=127.0.0.1:1");
-        let first = unit.next();
+        let mut systemd = FakeSystemd::start(socket, address, &dir.path().join("node"), "1=127.0.0.1:1");
+        let first = systemd.next_message();
         assert!(first.starts_with("READY=1\nSTATUS="), "{first}");
         if !first.ends_with("=ok") {
-            unit.until("STATUS=ok");
+            systemd.wait_for_line("STATUS=ok");
         }
-        unit.until("WATCHDOG=1");
-        kill_process(Pid::from_child(&unit.node), Signal::TERM).unwrap();
-        unit.until("STOPPING=1");
-        assert_eq!(unit.node.wait().unwrap().code(), Some(0));
+        systemd.wait_for_line("WATCHDOG=1");
+        kill_process(Pid::from_child(&systemd.node), Signal::TERM).unwrap();
+        systemd.wait_for_line("STOPPING=1");
+        assert_eq!(systemd.node.wait().unwrap().code(), Some(0));
     }
 }
 
 /// Otherwise nobody would start the second one.
 #[test]
-fn the_first_node_of_a_cold_start_counts_as_started() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notify");
+fn first_node_of_cold_start_notifies_ready_without_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     let peers = "1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3";
-    let unit = Unit::start(socket, path.to_str().unwrap(), &folder.path().join("node"), peers);
-    let mut told = unit.next();
-    assert!(told.starts_with("READY=1\nSTATUS=not ready: "), "{told}");
-    while !told.contains("unreachable: node 2 at 127.0.0.1:2") {
-        told = unit.next();
+    let systemd = FakeSystemd::start(socket, path.to_str().unwrap(), &dir.path().join("node"), peers);
+    let mut message = systemd.next_message();
+    assert!(message.starts_with("READY=1\nSTATUS=not ready: "), "{message}");
+    while !message.contains("unreachable: node 2 at 127.0.0.1:2") {
+        message = systemd.next_message();
     }
 }
 
 /// By default systemd listens to the main process of a service only. Under a lock the program is another one.
 #[test]
-fn a_program_under_a_lock_tells_systemd_through_the_main_process() {
-    let server = Server::start();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notify");
+fn lock_relays_systemd_notifications_from_main_process() {
+    let cluster = Cluster::start();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     set_socket_passcred(&socket, true).unwrap();
-    let mut service = server.command(["lock", "a", "--", env!("CARGO_BIN_EXE_leasehold"), "dev"]);
-    let service = Going::start(service.env("NOTIFY_SOCKET", &path));
+    let mut service = cluster.command(["lock", "a", "--", env!("CARGO_BIN_EXE_leasehold"), "dev"]);
+    let service = BackgroundProcess::start(service.env("NOTIFY_SOCKET", &path));
     let mut text = [0; 4_096];
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmCredentials(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -111,5 +111,5 @@ fn a_program_under_a_lock_tells_systemd_through_the_main_process() {
     assert!(text[..length].starts_with(b"READY=1\n"), "{}", String::from_utf8_lossy(&text[..length]));
     assert_eq!(sender, Some(service.pid()));
     service.signal(Signal::TERM);
-    assert_eq!(service.end().code, 0);
+    assert_eq!(service.wait().code, 0);
 }

@@ -2,13 +2,13 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Run, Server, leasehold, run};
+use crate::support::{Cluster, RunOutput, leasehold, run};
 
-fn at(endpoint: &str, arguments: &[&str]) -> Run {
+fn run_against(endpoint: &str, arguments: &[&str]) -> RunOutput {
     run(leasehold().args(arguments).args(["--endpoints", endpoint]))
 }
 
-fn unavailable(run: &Run, words: &[&str]) {
+fn assert_unavailable(run: &RunOutput, words: &[&str]) {
     assert!(run.code == 69 && run.stdout.is_empty(), "{run:?}");
     for word in words {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
@@ -16,62 +16,66 @@ fn unavailable(run: &Run, words: &[&str]) {
 }
 
 #[test]
-fn a_port_for_somebody_else_is_told_by_every_verb() {
-    let server = Server::start();
-    let log = std::fs::read_to_string(server.folder.path().join("log-1")).unwrap();
+fn commands_report_when_endpoint_is_not_client_port() {
+    let cluster = Cluster::start();
+    let log = std::fs::read_to_string(cluster.dir.path().join("log-1")).unwrap();
     let port = |name: &str| log.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap().to_owned();
     let words = ["not a Leasehold client port: use the node's --listen address"];
     for port in [port("http="), port("peer=")] {
-        for verb in
+        for subcommand in
             [&["get", "a"][..], &["acquire", "a"], &["watch"], &["cluster", "status"], &["cluster", "raise-level"]]
         {
-            unavailable(&at(&port, verb), &words);
+            assert_unavailable(&run_against(&port, subcommand), &words);
         }
     }
 }
 
 #[test]
-fn a_name_without_an_address_is_told_soon() {
-    for verb in [&["get", "a"][..], &["cluster", "status"]] {
-        unavailable(&at("node.invalid:7400", verb), &["cannot resolve node.invalid:7400"]);
+fn unresolvable_hostname_is_reported() {
+    for subcommand in [&["get", "a"][..], &["cluster", "status"]] {
+        assert_unavailable(&run_against("node.invalid:7400", subcommand), &["cannot resolve node.invalid:7400"]);
     }
 }
 
 /// A node that waits for others: nothing was ever done there.
 #[test]
-fn a_cluster_that_was_not_formed_has_done_nothing() {
-    let server = Server::start_some_of(1, 3, &[]);
-    let client = &server.endpoint;
+fn unformed_cluster_error_reports_that_nothing_changed() {
+    let cluster = Cluster::start_subset(1, 3, &[]);
+    let client = &cluster.endpoints;
     let words = ["cluster not formed yet", "nothing was changed"];
-    for verb in [&["acquire", "a", "--timeout", "2s"][..], &["get", "a", "--timeout", "2s"]] {
-        unavailable(&at(client, verb), &words);
+    for subcommand in [&["acquire", "a", "--timeout", "2s"][..], &["get", "a", "--timeout", "2s"]] {
+        assert_unavailable(&run_against(client, subcommand), &words);
     }
-    unavailable(&at(client, &["watch", "--timeout", "1s"]), &words[..1]);
-    let seen = at(client, &["get", "a", "--timeout", "2s", "-o", "json"]);
-    let last: serde_json::Value = serde_json::from_str(seen.stderr.lines().last().unwrap()).unwrap();
-    assert_eq!((&last["error"], &last["may_have_happened"]), (&"unavailable".into(), &false.into()), "{seen:?}");
-    unavailable(&at(client, &["bench", "uncontended", "--seconds", "1"]), &["nothing was measured"]);
+    assert_unavailable(&run_against(client, &["watch", "--timeout", "1s"]), &words[..1]);
+    let output = run_against(client, &["get", "a", "--timeout", "2s", "-o", "json"]);
+    let last: serde_json::Value = serde_json::from_str(output.stderr.lines().last().unwrap()).unwrap();
+    assert_eq!((&last["error"], &last["may_have_happened"]), (&"unavailable".into(), &false.into()), "{output:?}");
+    assert_unavailable(&run_against(client, &["bench", "uncontended", "--seconds", "1"]), &["nothing was measured"]);
 }
 
 #[test]
-fn the_variable_that_led_there_is_named() {
-    let told = |variable: &str, value: &str| run(leasehold().args(["get", "a"]).env(variable, value));
-    let refused = told("LEASEHOLD_ENDPOINTS", "node-1");
+fn endpoint_error_names_environment_variable() {
+    let get_with = |variable: &str, value: &str| run(leasehold().args(["get", "a"]).env(variable, value));
+    let rejected = get_with("LEASEHOLD_ENDPOINTS", "node-1");
     assert!(
-        refused.code == 64 && refused.stderr.contains("LEASEHOLD_ENDPOINTS: \"node-1\" has no port: use node-1:7400"),
-        "{refused:?}"
+        rejected.code == 64 && rejected.stderr.contains("LEASEHOLD_ENDPOINTS: \"node-1\" has no port: use node-1:7400"),
+        "{rejected:?}"
     );
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    unavailable(&told("LEASEHOLD_ENDPOINTS", &format!("http://{closed}/")), &[&closed, "(from LEASEHOLD_ENDPOINTS)"]);
+    assert_unavailable(
+        &get_with("LEASEHOLD_ENDPOINTS", &format!("http://{closed}/")),
+        &[&closed, "(from LEASEHOLD_ENDPOINTS)"],
+    );
 }
 
 #[test]
-fn a_variable_with_a_slip_in_its_name_is_told_the_right_one() {
-    let server = Server::start();
-    let ran = run(server.command(["ls"]).env("LEASEHOLD_NAMESPCE", "orders"));
-    assert!(ran.code == 0 && ran.stderr.contains("did you mean LEASEHOLD_NAMESPACE?"), "{ran:?}");
+fn misspelled_variable_warns_and_empty_namespace_flag_is_ignored() {
+    let cluster = Cluster::start();
+    let output = run(cluster.command(["ls"]).env("LEASEHOLD_NAMESPCE", "orders"));
+    assert!(output.code == 0 && output.stderr.contains("did you mean LEASEHOLD_NAMESPACE?"), "{output:?}");
     // Empty is what a script says that has not set its own.
-    let ran = run(server.command(["acquire", "a", "--try", "--namespace", ""]).env("LEASEHOLD_NAMESPACE", "orders"));
-    assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(server.run(["ls", "--namespace", "orders", "-o", "json"]).json()[0]["name"], "a");
+    let output =
+        run(cluster.command(["acquire", "a", "--try", "--namespace", ""]).env("LEASEHOLD_NAMESPACE", "orders"));
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(cluster.run(["ls", "--namespace", "orders", "-o", "json"]).json()[0]["name"], "a");
 }

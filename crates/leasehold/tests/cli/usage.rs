@@ -4,30 +4,30 @@ use std::time::Duration;
 
 use leasehold_client::clock::Clock;
 
-use crate::support::{Server, leasehold, run};
+use crate::support::{Cluster, leasehold, run};
 
 /// A port that nobody listens on: the lowest is for root's multiplexer, which nobody runs.
-const NOBODY: &str = "127.0.0.1:1";
+const CLOSED_ENDPOINT: &str = "127.0.0.1:1";
 
 #[test]
-fn help_and_version_are_data() {
+fn help_and_version_print_to_stdout() {
     for flag in ["--help", "--version"] {
         let run = run(leasehold().arg(flag));
         assert_eq!(run.code, 0);
         assert!(run.stdout.contains("leasehold"), "{run:?}");
     }
-    let verbs = "acquire bench check cluster completions convert debug demo dev elect force-release get lock ls man observe \
+    let subcommands = "acquire bench check cluster completions convert debug demo dev elect force-release get lock ls man observe \
                  release renew serve session set-value watch";
     let listed = run(leasehold().arg("--help")).stdout;
-    for verb in verbs.split_whitespace() {
-        assert_eq!(run(leasehold().args([verb, "--help"])).code, 0, "{verb}");
-        assert!(listed.contains(&format!("\n  {verb} ")), "{verb} in {listed}");
+    for subcommand in subcommands.split_whitespace() {
+        assert_eq!(run(leasehold().args([subcommand, "--help"])).code, 0, "{subcommand}");
+        assert!(listed.contains(&format!("\n  {subcommand} ")), "{subcommand} in {listed}");
     }
     assert!(!listed.contains("reaper") && !listed.contains("launch"), "what is hidden is not listed: {listed}");
 }
 
 #[test]
-fn mistakes_on_the_command_line_exit_64_and_print_no_data() {
+fn usage_errors_exit_64_with_empty_stdout() {
     let mistakes: [&[&str]; 6] = [
         &[],
         &["frobnicate"],
@@ -45,33 +45,34 @@ fn mistakes_on_the_command_line_exit_64_and_print_no_data() {
 
 /// Takes longer than 5 s: every verb waits for its time-out.
 #[test]
-fn without_a_cluster_every_verb_says_unavailable_in_time() {
-    let verbs = "acquire a | renew 0000000000000001 | release a 1 | release a 1 b 2 | get a | ls | check a 1 | lock a -- true \
+fn commands_exit_69_promptly_without_cluster() {
+    let subcommands = "acquire a | renew 0000000000000001 | release a 1 | release a 1 b 2 | get a | ls | check a 1 | lock a -- true \
                  | elect a -- true | convert a 1 --to shared | force-release a 1 --reason x | set-value a 1 v --version 0 \
                  | watch | observe a | session open | session ls | session close 00000000000000010000000000000001 \
                  | session get 00000000000000010000000000000001 | session keep-alive 00000000000000010000000000000001 \
                  | cluster status | cluster raise-level | cluster transfer-leader | limits get | limits set a=1 | bench uncontended \
                  | bench contended --locks 2";
-    for verb in verbs.split('|') {
-        let verb: Vec<&str> = verb.split_whitespace().collect();
+    for subcommand in subcommands.split('|') {
+        let subcommand: Vec<&str> = subcommand.split_whitespace().collect();
         let (name, rest) =
-            verb.split_at(if ["bench", "cluster", "limits", "session"].contains(&verb[0]) { 2 } else { 1 });
+            subcommand.split_at(if ["bench", "cluster", "limits", "session"].contains(&subcommand[0]) { 2 } else { 1 });
         let clock = Clock::system();
         let start = clock.now();
-        let run = run(leasehold().args(name).args(["--endpoints", NOBODY, "--timeout", "300ms"]).args(rest));
-        assert_eq!(run.code, 69, "{verb:?}: {run:?}");
-        assert!(run.stderr.contains("unavailable") && run.stderr.contains(NOBODY), "{run:?}");
-        assert!(clock.now().since(start) < Duration::from_secs(10), "{verb:?}");
+        let run = run(leasehold().args(name).args(["--endpoints", CLOSED_ENDPOINT, "--timeout", "300ms"]).args(rest));
+        assert_eq!(run.code, 69, "{subcommand:?}: {run:?}");
+        assert!(run.stderr.contains("unavailable") && run.stderr.contains(CLOSED_ENDPOINT), "{run:?}");
+        assert!(clock.now().since(start) < Duration::from_secs(10), "{subcommand:?}");
     }
 }
 
 /// Takes longer than 5 s: every verb waits for its time-out.
 #[test]
-fn without_a_quorum_verbs_say_unavailable_in_time() {
-    let server = Server::start_some_of(1, 3, &[]);
-    let verbs: [&[&str]; 4] = [&["acquire", "a", "--try"], &["acquire", "a"], &["get", "a"], &["release", "a", "1"]];
-    for verb in verbs {
-        let run = run(server.command([]).args(verb).args(["--timeout", "1s"]));
-        assert_eq!(run.code, 69, "{verb:?}: {run:?}");
+fn commands_exit_69_without_quorum() {
+    let cluster = Cluster::start_subset(1, 3, &[]);
+    let subcommands: [&[&str]; 4] =
+        [&["acquire", "a", "--try"], &["acquire", "a"], &["get", "a"], &["release", "a", "1"]];
+    for subcommand in subcommands {
+        let run = run(cluster.command([]).args(subcommand).args(["--timeout", "1s"]));
+        assert_eq!(run.code, 69, "{subcommand:?}: {run:?}");
     }
 }

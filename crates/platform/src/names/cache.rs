@@ -14,12 +14,12 @@ use tokio::sync::watch;
 
 use super::race::first_success;
 use super::system::SystemResolver;
-use super::{Resolve, ResolveError, literal, split};
+use super::{Resolve, ResolveError, parse_ip_literal, split_host_port};
 
 /// How long an address may be silent before the next one of the host is tried, too.
-const PATIENCE: Duration = Duration::from_millis(50);
+const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(50);
 /// For so long a result counts as new, and the host is not looked up again.
-const FRESH: Duration = Duration::from_millis(500);
+const LOOKUP_TTL: Duration = Duration::from_millis(500);
 /// When so many hosts are known, those that nobody connects to are forgotten.
 const HOSTS_MAX: usize = 1_000;
 
@@ -57,25 +57,25 @@ impl AddressCache {
     where
         F: Future<Output = io::Result<S>>,
     {
-        if let Some(address) = literal(address) {
+        if let Some(address) = parse_ip_literal(address) {
             return open(address).await;
         }
-        let (name, port) = split(address)?;
-        let host = self.host(name);
-        host.look_up(&self.resolver);
+        let (name, port) = split_host_port(address)?;
+        let host = self.get_or_insert_host(name);
+        host.start_lookup(&self.resolver);
         let known = host.addresses();
         if known.is_empty() {
-            let found = host.looked_up(&self.resolver).await?;
-            return host.open_first(&found, port, &open).await;
+            let found = host.wait_for_lookup(&self.resolver).await?;
+            return host.connect_to_any(&found, port, &open).await;
         }
-        let opening = pin!(host.open_first(&known, port, &open));
+        let opening = pin!(host.connect_to_any(&known, port, &open));
         let moved = pin!(async {
-            let found = host.looked_up(&self.resolver).await?;
+            let found = host.wait_for_lookup(&self.resolver).await?;
             let new: Vec<IpAddr> = found.into_iter().filter(|address| !known.contains(address)).collect();
-            host.open_first(&new, port, &open).await
+            host.connect_to_any(&new, port, &open).await
         });
         match select(opening, moved).await {
-            Either::Left((Err(error), moved)) if !host.is_looked_up_now() => moved.await.map_err(|_| error),
+            Either::Left((Err(error), moved)) if !host.is_lookup_running() => moved.await.map_err(|_| error),
             Either::Left((opened, _)) | Either::Right((opened @ Ok(_), _)) => opened,
             Either::Right((Err(_), opening)) => opening.await,
         }
@@ -83,8 +83,8 @@ impl AddressCache {
 
     /// Looks the host of `HOST:PORT` up, and waits for that. Connections go where its name leads from then on.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
-        if literal(address).is_none() {
-            self.host(split(address)?.0).looked_up(&self.resolver).await?;
+        if parse_ip_literal(address).is_none() {
+            self.get_or_insert_host(split_host_port(address)?.0).wait_for_lookup(&self.resolver).await?;
         }
         Ok(())
     }
@@ -92,18 +92,20 @@ impl AddressCache {
     /// Returns whether a connection to `HOST:PORT` would have to wait for a lookup.
     #[must_use]
     pub fn needs_lookup(&self, address: &str) -> bool {
-        literal(address).is_none() && self.inspect(address, |known| known.addresses.is_empty()).unwrap_or(true)
+        parse_ip_literal(address).is_none()
+            && self.with_host_state(address, |state| state.addresses.is_empty()).unwrap_or(true)
     }
 
     /// Returns whether connections to `HOST:PORT` are waiting for a lookup that is in progress.
     #[must_use]
     pub fn is_resolving(&self, address: &str) -> bool {
-        self.inspect(address, |known| known.addresses.is_empty() && known.lookup == Lookup::Running) == Some(true)
+        self.with_host_state(address, |state| state.addresses.is_empty() && state.lookup == LookupState::Running)
+            == Some(true)
     }
 
-    fn inspect<T>(&self, address: &str, read: impl FnOnce(&Known) -> T) -> Option<T> {
-        let name = split(address).ok()?.0.to_ascii_lowercase();
-        self.hosts.lock().get(&name).map(|host| read(&host.known.borrow()))
+    fn with_host_state<T>(&self, address: &str, read: impl FnOnce(&HostState) -> T) -> Option<T> {
+        let name = split_host_port(address).ok()?.0.to_ascii_lowercase();
+        self.hosts.lock().get(&name).map(|host| read(&host.state.borrow()))
     }
 
     /// Returns the hosts with known addresses.
@@ -111,14 +113,14 @@ impl AddressCache {
     pub fn known(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let hosts = self.hosts.lock();
         let known =
-            hosts.iter().map(|(name, host)| (name.clone(), host.known.borrow().addresses.iter().copied().collect()));
+            hosts.iter().map(|(name, host)| (name.clone(), host.state.borrow().addresses.iter().copied().collect()));
         known.filter(|(_, addresses): &(_, BTreeSet<IpAddr>)| !addresses.is_empty()).collect()
     }
 
     /// Takes over what an earlier process knew.
     pub fn remember(&self, known: BTreeMap<String, BTreeSet<IpAddr>>) {
         for (name, addresses) in known {
-            self.host(&name).known.send_if_modified(|known| {
+            self.get_or_insert_host(&name).state.send_if_modified(|known| {
                 if known.addresses.is_empty() {
                     known.addresses = addresses.into_iter().collect();
                 }
@@ -127,123 +129,130 @@ impl AddressCache {
         }
     }
 
-    fn host(&self, name: &str) -> Arc<Host> {
+    fn get_or_insert_host(&self, name: &str) -> Arc<Host> {
         let mut hosts = self.hosts.lock();
         if hosts.len() >= HOSTS_MAX {
             hosts.retain(|_, host| Arc::strong_count(host) > 1);
         }
         let name = name.to_ascii_lowercase();
         Arc::clone(
-            hosts.entry(name.clone()).or_insert_with(|| Arc::new(Host { name, known: watch::Sender::default() })),
+            hosts.entry(name.clone()).or_insert_with(|| Arc::new(Host { name, state: watch::Sender::default() })),
         )
     }
 }
 
 struct Host {
     name: String,
-    known: watch::Sender<Known>,
+    state: watch::Sender<HostState>,
 }
 
 #[derive(Default)]
-struct Known {
+struct HostState {
     /// From the last look-up that found any.
     addresses: Vec<IpAddr>,
     /// Those that did not answer when a later one did. They are tried last, and only while the others are silent: if
     /// those refuse, the host is there.
-    slow: BTreeSet<IpAddr>,
-    lookup: Lookup,
+    slow_addresses: BTreeSet<IpAddr>,
+    lookup: LookupState,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Lookup {
+enum LookupState {
     /// There is no new result.
     #[default]
-    None,
+    Idle,
     Running,
     Done(Result<(), ResolveError>),
 }
 
 /// Notes that a look-up has ended, also if its runtime ends before it.
-struct Ended<'a>(&'a Host);
+struct LookupGuard<'a>(&'a Host);
 
-impl Drop for Ended<'_> {
+impl Drop for LookupGuard<'_> {
     fn drop(&mut self) {
-        self.0.known.send_modify(|known| known.lookup = Lookup::None);
+        self.0.state.send_modify(|state| state.lookup = LookupState::Idle);
     }
 }
 
 impl Host {
     /// Begins to look the host up, unless that is under way or has just been done.
-    fn look_up(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) {
-        let begins = self.known.send_if_modified(|known| {
-            let begins = known.lookup == Lookup::None;
-            known.lookup = if begins { Lookup::Running } else { known.lookup };
-            begins
+    fn start_lookup(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) {
+        let should_start = self.state.send_if_modified(|state| {
+            let should_start = state.lookup == LookupState::Idle;
+            state.lookup = if should_start { LookupState::Running } else { state.lookup };
+            should_start
         });
-        if !begins {
+        if !should_start {
             return;
         }
         let (host, found) = (Arc::clone(self), resolver.resolve(self.name.clone()));
         tokio::spawn(async move {
-            let _ended = Ended(&host);
+            let _guard = LookupGuard(&host);
             let found = found.await;
-            host.known.send_modify(|known| {
-                known.lookup = Lookup::Done(found.as_ref().map(|_| ()).map_err(|error| *error));
+            host.state.send_modify(|state| {
+                state.lookup = LookupState::Done(found.as_ref().map(|_| ()).map_err(|error| *error));
                 // A name that is gone may come back, and its host may still be there.
-                known.addresses = found.unwrap_or_else(|_| std::mem::take(&mut known.addresses));
+                state.addresses = found.unwrap_or_else(|_| std::mem::take(&mut state.addresses));
             });
-            tokio::time::sleep(FRESH).await;
+            tokio::time::sleep(LOOKUP_TTL).await;
         });
     }
 
-    fn is_looked_up_now(&self) -> bool {
-        self.known.borrow().lookup == Lookup::Running
+    fn is_lookup_running(&self) -> bool {
+        self.state.borrow().lookup == LookupState::Running
     }
 
     /// Waits for the result of the look-up.
-    async fn looked_up(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) -> Result<Vec<IpAddr>, ResolveError> {
-        let mut changes = self.known.subscribe();
+    async fn wait_for_lookup(self: &Arc<Self>, resolver: &Arc<dyn Resolve>) -> Result<Vec<IpAddr>, ResolveError> {
+        let mut changes = self.state.subscribe();
         loop {
-            self.look_up(resolver);
-            let ended = changes.wait_for(|known| known.lookup != Lookup::Running).await.map(|known| known.lookup);
-            if let Ok(Lookup::Done(result)) = ended {
+            self.start_lookup(resolver);
+            let ended = changes.wait_for(|state| state.lookup != LookupState::Running).await.map(|state| state.lookup);
+            if let Ok(LookupState::Done(result)) = ended {
                 return result.map(|()| self.addresses());
             }
         }
     }
 
     fn addresses(&self) -> Vec<IpAddr> {
-        let known = self.known.borrow();
+        let state = self.state.borrow();
         let (slow, others): (Vec<_>, Vec<_>) =
-            known.addresses.iter().copied().partition(|address| known.slow.contains(address));
+            state.addresses.iter().copied().partition(|address| state.slow_addresses.contains(address));
         [others, slow].concat()
     }
 
-    async fn open_first<S, F>(&self, addresses: &[IpAddr], port: u16, open: &impl Fn(SocketAddr) -> F) -> io::Result<S>
+    async fn connect_to_any<S, F>(
+        &self,
+        addresses: &[IpAddr],
+        port: u16,
+        open: &impl Fn(SocketAddr) -> F,
+    ) -> io::Result<S>
     where
         F: Future<Output = io::Result<S>>,
     {
-        let good = {
-            let known = self.known.borrow();
-            addresses.iter().filter(|address| !known.slow.contains(address)).count()
+        let responsive_count = {
+            let state = self.state.borrow();
+            addresses.iter().filter(|address| !state.slow_addresses.contains(address)).count()
         };
-        let decisive = if good == 0 { addresses.len() } else { good };
-        match first_success(addresses, decisive, PATIENCE, |address| open((*address, port).into())).await {
+        let primary_count = if responsive_count == 0 { addresses.len() } else { responsive_count };
+        match first_success(addresses, primary_count, CONNECT_ATTEMPT_DELAY, |address| open((*address, port).into()))
+            .await
+        {
             Ok((position, stream)) => {
-                self.known.send_if_modified(|known| {
-                    known.slow.remove(&addresses[position]);
-                    known.slow.extend(&addresses[..position]);
-                    known.slow.retain(|address| known.addresses.contains(address));
+                self.state.send_if_modified(|state| {
+                    state.slow_addresses.remove(&addresses[position]);
+                    state.slow_addresses.extend(&addresses[..position]);
+                    state.slow_addresses.retain(|address| state.addresses.contains(address));
                     false
                 });
                 Ok(stream)
             }
             Err(errors) => {
-                self.known.send_if_modified(|known| {
-                    known.slow.clear();
+                self.state.send_if_modified(|state| {
+                    state.slow_addresses.clear();
                     false
                 });
-                Err(errors.into_iter().max_by_key(weight).unwrap_or_else(|| io::ErrorKind::NotFound.into()))
+                Err(errors.into_iter().max_by_key(error_priority).unwrap_or_else(|| io::ErrorKind::NotFound.into()))
             }
         }
     }
@@ -251,7 +260,7 @@ impl Host {
 
 /// Orders the errors of several addresses by how much they say about the host. It refuses connections only if no address
 /// failed in another way, but an address that this machine cannot reach at all says nothing.
-fn weight(error: &io::Error) -> u8 {
+fn error_priority(error: &io::Error) -> u8 {
     match error.kind() {
         io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable => 0,
         io::ErrorKind::ConnectionRefused => 1,
@@ -266,15 +275,15 @@ mod tests {
     use futures_util::FutureExt;
     use futures_util::future::BoxFuture;
 
-    use super::super::tests::addresses;
+    use super::super::tests::parse_ips;
     use super::*;
 
     /// What look-ups find from now on. None: they take for ever.
-    type Found = Option<Result<Vec<IpAddr>, ResolveError>>;
+    type LookupResponse = Option<Result<Vec<IpAddr>, ResolveError>>;
 
-    struct Servers(watch::Sender<Found>);
+    struct FakeResolver(watch::Sender<LookupResponse>);
 
-    impl Resolve for Servers {
+    impl Resolve for FakeResolver {
         fn resolve(&self, _: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
             let mut found = self.0.subscribe();
             async move { found.wait_for(Option::is_some).await.unwrap().clone().unwrap() }.boxed()
@@ -282,13 +291,13 @@ mod tests {
     }
 
     /// A host with these addresses.
-    fn known(texts: &[&str]) -> (Arc<Servers>, AddressCache) {
-        let servers = Arc::new(Servers(watch::Sender::new(Some(Ok(addresses(texts))))));
-        (Arc::clone(&servers), AddressCache::new(servers))
+    fn cache_resolving_to(texts: &[&str]) -> (Arc<FakeResolver>, AddressCache) {
+        let resolver = Arc::new(FakeResolver(watch::Sender::new(Some(Ok(parse_ips(texts))))));
+        (Arc::clone(&resolver), AddressCache::new(resolver))
     }
 
     /// Where a connection comes about. At 10.0.0.1 there is a host, 10.0.1.1 refuses, and all others are silent.
-    async fn reached(cache: &AddressCache, address: &str) -> Result<String, io::ErrorKind> {
+    async fn try_connect(cache: &AddressCache, address: &str) -> Result<String, io::ErrorKind> {
         let open = |address: SocketAddr| match address.ip().to_string().as_str() {
             "10.0.0.1" | "::1" => async move { Ok(address.to_string()) }.boxed(),
             "10.0.1.1" => async { Err(io::ErrorKind::ConnectionRefused.into()) }.boxed(),
@@ -297,81 +306,81 @@ mod tests {
         cache.connect(address, open).await.map_err(|error| error.kind())
     }
 
-    async fn is_old() {
-        tokio::time::sleep(FRESH * 2).await;
+    async fn wait_until_stale() {
+        tokio::time::sleep(LOOKUP_TTL * 2).await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_known_host_is_reached_while_nobody_answers_for_its_name() {
-        let (servers, cache) = known(&["10.0.0.1"]);
+    async fn cached_host_is_reachable_while_dns_fails() {
+        let (resolver, cache) = cache_resolving_to(&["10.0.0.1"]);
         for found in [None, Some(Err(ResolveError::Unanswered)), Some(Err(ResolveError::Unknown)), None] {
-            assert_eq!(reached(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
-            is_old().await;
-            servers.0.send_replace(found);
-            assert_eq!(reached(&cache, "BOX-1:2").await.as_deref(), Ok("10.0.0.1:2"));
+            assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
+            wait_until_stale().await;
+            resolver.0.send_replace(found);
+            assert_eq!(try_connect(&cache, "BOX-1:2").await.as_deref(), Ok("10.0.0.1:2"));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_process_goes_on_with_what_the_one_before_it_knew() {
-        let (_servers, before) = known(&["10.0.0.1"]);
-        reached(&before, "box-1:1").await.unwrap();
-        let (servers, after) = known(&[]);
-        servers.0.send_replace(None);
+    async fn restored_addresses_are_used_while_lookup_hangs() {
+        let (_servers, before) = cache_resolving_to(&["10.0.0.1"]);
+        try_connect(&before, "box-1:1").await.unwrap();
+        let (resolver, after) = cache_resolving_to(&[]);
+        resolver.0.send_replace(None);
         after.remember(before.known());
-        assert_eq!(reached(&after, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
+        assert_eq!(try_connect(&after, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_that_has_moved_is_found() {
+    async fn host_is_reached_after_address_change() {
         for (old, first) in
             [("10.0.2.1", Ok("10.0.0.1:1".to_owned())), ("10.0.1.1", Err(io::ErrorKind::ConnectionRefused))]
         {
-            let (servers, cache) = known(&[old]);
+            let (resolver, cache) = cache_resolving_to(&[old]);
             cache.connect("box-1:1", |_| async { Ok(()) }).await.unwrap();
-            is_old().await;
-            servers.0.send_replace(None);
-            let (reached_first, ()) = tokio::join!(reached(&cache, "box-1:1"), async {
-                tokio::time::sleep(PATIENCE).await;
-                servers.0.send_replace(Some(Ok(addresses(&["10.0.0.1"]))));
+            wait_until_stale().await;
+            resolver.0.send_replace(None);
+            let (first_result, ()) = tokio::join!(try_connect(&cache, "box-1:1"), async {
+                tokio::time::sleep(CONNECT_ATTEMPT_DELAY).await;
+                resolver.0.send_replace(Some(Ok(parse_ips(&["10.0.0.1"]))));
             });
-            assert_eq!(reached_first, first, "from {old}");
-            is_old().await;
-            assert_eq!(reached(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"), "from {old}");
+            assert_eq!(first_result, first, "from {old}");
+            wait_until_stale().await;
+            assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"), "from {old}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dead_address_of_several_is_waited_for_once() {
-        let (_servers, cache) = known(&["10.0.2.1", "10.0.1.1", "10.0.0.1"]);
+    async fn unresponsive_address_is_moved_behind_working_one() {
+        let (_servers, cache) = cache_resolving_to(&["10.0.2.1", "10.0.1.1", "10.0.0.1"]);
         for _ in 0..2 {
-            assert_eq!(reached(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
-            assert_eq!(cache.host("box-1").addresses(), addresses(&["10.0.0.1", "10.0.2.1", "10.0.1.1"]));
-            is_old().await;
+            assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
+            assert_eq!(cache.get_or_insert_host("box-1").addresses(), parse_ips(&["10.0.0.1", "10.0.2.1", "10.0.1.1"]));
+            wait_until_stale().await;
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dead_address_does_not_hide_that_a_host_refuses() {
-        let (_servers, cache) = known(&["10.0.2.1", "10.0.0.1"]);
-        assert_eq!(reached(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
-        let has_ended = |address: SocketAddr| match address.ip().to_string().as_str() {
+    async fn unresponsive_address_does_not_mask_connection_refused() {
+        let (_servers, cache) = cache_resolving_to(&["10.0.2.1", "10.0.0.1"]);
+        assert_eq!(try_connect(&cache, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
+        let connect_to_stopped_host = |address: SocketAddr| match address.ip().to_string().as_str() {
             "10.0.0.1" => async { Err(io::ErrorKind::ConnectionRefused.into()) }.boxed(),
             _ => pending::<io::Result<()>>().boxed(),
         };
-        let refused = cache.connect("box-1:1", has_ended).await.unwrap_err();
+        let refused = cache.connect("box-1:1", connect_to_stopped_host).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_refuses_if_all_its_addresses_do() {
+    async fn connect_reports_most_informative_error() {
         let refused = Err(io::ErrorKind::ConnectionRefused);
-        assert_eq!(reached(&known(&["10.0.1.1"]).1, "box-1:1").await, refused);
+        assert_eq!(try_connect(&cache_resolving_to(&["10.0.1.1"]).1, "box-1:1").await, refused);
         let errors =
             [io::ErrorKind::NetworkUnreachable, io::ErrorKind::ConnectionRefused, io::ErrorKind::HostUnreachable];
-        assert!(errors.map(io::Error::from).iter().is_sorted_by_key(weight));
-        let (servers, cache) = known(&[]);
-        servers.0.send_replace(Some(Err(ResolveError::Unknown)));
+        assert!(errors.map(io::Error::from).iter().is_sorted_by_key(error_priority));
+        let (resolver, cache) = cache_resolving_to(&[]);
+        resolver.0.send_replace(Some(Err(ResolveError::Unknown)));
         let error = cache.connect("box-1:1", |_| async { Ok(()) }).await.unwrap_err();
         assert_eq!(ResolveError::find(&error), Some(ResolveError::Unknown));
     }

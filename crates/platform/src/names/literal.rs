@@ -2,12 +2,12 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::split;
+use super::split_host_port;
 
 /// Parses `HOST:PORT` if the host is numeric.
-pub(crate) fn literal(address: &str) -> Option<SocketAddr> {
+pub(crate) fn parse_ip_literal(address: &str) -> Option<SocketAddr> {
     address.parse().ok().or_else(|| {
-        let (host, port) = split(address).ok()?;
+        let (host, port) = split_host_port(address).ok()?;
         Some((parse_ipv4(host)?, port).into())
     })
 }
@@ -15,10 +15,10 @@ pub(crate) fn literal(address: &str) -> Option<SocketAddr> {
 /// Parses the forms of `inet_aton`, such as `127.1`, `0x7f.1` and `0177.0.0.1`. Zero-padded numbers that are not valid
 /// octal, as in `010.000.000.009`, make the whole address decimal.
 pub(super) fn parse_ipv4(host: &str) -> Option<Ipv4Addr> {
-    parse_with(host, 8).or_else(|| parse_with(host, 10))
+    parse_ipv4_with_radix(host, 8).or_else(|| parse_ipv4_with_radix(host, 10))
 }
 
-fn parse_with(host: &str, padded_radix: u32) -> Option<Ipv4Addr> {
+fn parse_ipv4_with_radix(host: &str, padded_radix: u32) -> Option<Ipv4Addr> {
     let number = |part: &str| {
         let (digits, radix) = match part.strip_prefix("0x").or_else(|| part.strip_prefix("0X")) {
             Some(digits) => (digits, 16),

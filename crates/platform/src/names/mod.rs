@@ -20,12 +20,12 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
 pub use self::cache::AddressCache;
-pub(crate) use self::literal::literal;
+pub(crate) use self::literal::parse_ip_literal;
 use self::system::SystemResolver;
 
 /// The kernel lowers this to its limit, `net.core.somaxconn`. When a node dies, its clients reconnect at once, and each
 /// one that does not fit into the backlog waits a second for its SYN to be resent. Tokio's default is 128.
-const BACKLOG: i32 = i32::MAX;
+const LISTEN_BACKLOG: i32 = i32::MAX;
 
 /// Finds the addresses of hosts.
 pub trait Resolve: Send + Sync + 'static {
@@ -79,19 +79,19 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 
 /// Listens on `HOST:PORT`, on the first address of the host that this machine has.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
-    let addresses: Vec<SocketAddr> = match literal(address) {
+    let addresses: Vec<SocketAddr> = match parse_ip_literal(address) {
         Some(address) => vec![address],
         None => {
-            let (host, port) = split(address)?;
+            let (host, port) = split_host_port(address)?;
             SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect()
         }
     };
     let listener = TcpListener::bind(&addresses[..]).await?;
-    SockRef::from(&listener).listen(BACKLOG)?;
+    SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     Ok(listener)
 }
 
-fn split(address: &str) -> io::Result<(&str, u16)> {
+fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not HOST:PORT")))
 }
@@ -106,13 +106,13 @@ pub(crate) fn is_localhost(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    pub(super) fn addresses(texts: &[&str]) -> Vec<IpAddr> {
+    pub(super) fn parse_ips(texts: &[&str]) -> Vec<IpAddr> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
     }
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
-        for (text, meaning) in [
+    fn ip_literals_are_parsed_in_standard_and_inet_aton_forms() {
+        for (text, expected) in [
             ("10.0.0.1:7400", Some("10.0.0.1:7400")),
             ("[fe80::1%2]:1", Some("[fe80::1%2]:1")),
             ("0:7400", Some("0.0.0.0:7400")),
@@ -124,13 +124,13 @@ mod tests {
             ("box-1:1", None),
             ("1.box:1", None),
         ] {
-            assert_eq!(literal(text), meaning.map(|meaning| meaning.parse().unwrap()), "{text}");
+            assert_eq!(parse_ip_literal(text), expected.map(|expected| expected.parse().unwrap()), "{text}");
         }
-        assert!(split("box-1").is_err() && split("box-1:99999").is_err());
+        assert!(split_host_port("box-1").is_err() && split_host_port("box-1:99999").is_err());
     }
 
     #[tokio::test]
-    async fn this_machine_has_a_name() {
+    async fn localhost_binds_and_connects_on_loopback() {
         for host in ["localhost", "LocalHost.", "127.0.0.1"] {
             let listener = bind(&format!("{host}:0")).await.unwrap();
             let address = listener.local_addr().unwrap();

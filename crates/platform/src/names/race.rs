@@ -9,8 +9,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 /// one before it has taken `patience`. Once the first `decisive` attempts have failed, it returns the errors so far.
 pub(super) async fn first_success<I, T, E, F>(
     inputs: &[I],
-    decisive: usize,
-    patience: Duration,
+    primary_count: usize,
+    attempt_delay: Duration,
     attempt: impl Fn(&I) -> F,
 ) -> Result<(usize, T), Vec<E>>
 where
@@ -19,7 +19,7 @@ where
     let mut waiting = inputs.iter().enumerate();
     let mut running = FuturesUnordered::new();
     let mut errors = Vec::new();
-    let mut undecided = decisive;
+    let mut primaries_left = primary_count;
     loop {
         if let Some((position, input)) = waiting.next() {
             running.push(attempt(input).map(move |result| (position, result)));
@@ -30,14 +30,14 @@ where
                 Some((position, Ok(value))) => return Ok((position, value)),
                 Some((position, Err(error))) => {
                     errors.push(error);
-                    undecided -= usize::from(position < decisive);
-                    if undecided == 0 {
+                    primaries_left -= usize::from(position < primary_count);
+                    if primaries_left == 0 {
                         return Err(errors);
                     }
                 }
                 None => return Err(errors),
             },
-            () = tokio::time::sleep(patience), if waiting.len() > 0 => {}
+            () = tokio::time::sleep(attempt_delay), if waiting.len() > 0 => {}
         }
     }
 }
@@ -49,16 +49,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn silence_and_failures_make_way_for_the_next_attempt() {
-        let patience = Duration::from_millis(50);
+    async fn next_attempt_starts_after_delay_or_failure() {
+        let attempt_delay = Duration::from_millis(50);
         let attempt = |input: &i32| match *input {
             0 => pending().boxed(),
             input if input < 0 => ready(Err(input)).boxed(),
-            input => async move { Ok(tokio::time::sleep(patience * 2).map(|()| input).await) }.boxed(),
+            input => async move { Ok(tokio::time::sleep(attempt_delay * 2).map(|()| input).await) }.boxed(),
         };
-        assert_eq!(first_success(&[0, -1, 7, 8], 4, patience, attempt).await, Ok((2, 7)));
-        assert_eq!(first_success(&[-1, -2], 2, patience, attempt).await, Err(vec![-1, -2]));
-        assert_eq!(first_success(&[-1, 0], 1, patience, attempt).await, Err(vec![-1]));
-        assert_eq!(first_success(&[], 0, patience, attempt).await, Err(Vec::new()));
+        assert_eq!(first_success(&[0, -1, 7, 8], 4, attempt_delay, attempt).await, Ok((2, 7)));
+        assert_eq!(first_success(&[-1, -2], 2, attempt_delay, attempt).await, Err(vec![-1, -2]));
+        assert_eq!(first_success(&[-1, 0], 1, attempt_delay, attempt).await, Err(vec![-1]));
+        assert_eq!(first_success(&[], 0, attempt_delay, attempt).await, Err(Vec::new()));
     }
 }

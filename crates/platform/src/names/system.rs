@@ -10,7 +10,7 @@ use super::glibc::resolve as files_and_dns;
 use super::{Resolve, ResolveError};
 
 /// The addresses of `localhost`, unless `/etc/hosts` lists it.
-pub(super) const LOOPBACK: [IpAddr; 2] = [IpAddr::V6(Ipv6Addr::LOCALHOST), IpAddr::V4(Ipv4Addr::LOCALHOST)];
+pub(super) const LOOPBACK_ADDRESSES: [IpAddr; 2] = [IpAddr::V6(Ipv6Addr::LOCALHOST), IpAddr::V4(Ipv4Addr::LOCALHOST)];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SystemResolver;
@@ -20,10 +20,10 @@ impl Resolve for SystemResolver {
         async move {
             let mut addresses = match files_and_dns(&host).await {
                 // The C library would block a thread on the same silent servers.
-                Err(error) if error != ResolveError::Unanswered => c_library(&host).await.ok_or(error)?,
+                Err(error) if error != ResolveError::Unanswered => resolve_with_libc(&host).await.ok_or(error)?,
                 result => result?,
             };
-            addresses.sort_by_key(preference);
+            addresses.sort_by_key(family_rank);
             Ok(addresses)
         }
         .boxed()
@@ -33,23 +33,23 @@ impl Resolve for SystemResolver {
 /// Other systems keep their DNS settings elsewhere, so their C library does the lookup.
 #[cfg(not(target_os = "linux"))]
 async fn files_and_dns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
-    if super::is_localhost(host) { Ok(LOOPBACK.to_vec()) } else { Err(ResolveError::Unknown) }
+    if super::is_localhost(host) { Ok(LOOPBACK_ADDRESSES.to_vec()) } else { Err(ResolveError::Unknown) }
 }
 
 /// Calls `getaddrinfo` on a blocking thread, for other sources such as mDNS and LDAP.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
-async fn c_library(host: &str) -> Option<Vec<IpAddr>> {
+async fn resolve_with_libc(host: &str) -> Option<Vec<IpAddr>> {
     Some(tokio::net::lookup_host((host, 0)).await.ok()?.map(|address| address.ip()).collect())
 }
 
 /// A static glibc would load the machine's NSS modules, which can crash it if they were built for another version.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-async fn c_library(_: &str) -> Option<Vec<IpAddr>> {
+async fn resolve_with_libc(_: &str) -> Option<Vec<IpAddr>> {
     None
 }
 
 /// Orders the address families as the C library does. A listener binds the first address that it can.
-fn preference(address: &IpAddr) -> u8 {
+fn family_rank(address: &IpAddr) -> u8 {
     match address {
         IpAddr::V6(address) if address.is_unique_local() => 2,
         IpAddr::V6(_) => 0,

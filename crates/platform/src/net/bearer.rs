@@ -12,14 +12,14 @@ use super::{Dialer, is_loopback};
 use crate::token::{AccessToken, TokenSource};
 
 /// A connection whose calls bring the token of their client, if it has one.
-pub type NamedChannel = InterceptedService<Channel, Bearer>;
+pub type AuthChannel = InterceptedService<Channel, Bearer>;
 
 /// Puts the token into the metadata of calls.
 #[derive(Clone, Default)]
-pub struct Bearer(Option<Credential>);
+pub struct Bearer(Option<BearerToken>);
 
 #[derive(Clone)]
-struct Credential {
+struct BearerToken {
     source: TokenSource,
     token: AccessToken,
     header: AsciiMetadataValue,
@@ -52,14 +52,14 @@ impl Dialer {
 
     /// Returns what names this client in its calls to an address. An error says why the token must not go there.
     pub fn bearer(&self, address: &str) -> Result<Bearer, String> {
-        self.check_token_for(address).map_err(|why| format!("the token {why}"))?;
+        self.check_token_for(address).map_err(|reason| format!("the token {reason}"))?;
         let Some(source) = self.token.clone() else { return Ok(Bearer::default()) };
         let token = source.now();
         let header = AsciiMetadataValue::try_from(format!("Bearer {}", token.text()));
         let mut header =
             header.map_err(|_| "the token contains characters that are not valid in a header".to_owned())?;
         header.set_sensitive(true);
-        Ok(Bearer(Some(Credential { source, token, header })))
+        Ok(Bearer(Some(BearerToken { source, token, header })))
     }
 }
 
@@ -73,7 +73,7 @@ impl Bearer {
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(Credential { header, .. }) = &self.0 {
+        if let Some(BearerToken { header, .. }) = &self.0 {
             request.metadata_mut().insert("authorization", header.clone());
         }
         Ok(request)
@@ -86,20 +86,20 @@ mod tests {
     use crate::tls::{ClientTls, ClusterSecret};
 
     #[test]
-    fn a_token_goes_over_tls_or_to_this_machine() {
+    fn token_is_sent_only_over_tls_or_loopback() {
         let open = Dialer::tcp().naming(AccessToken::generate().into());
-        for near in ["127.0.0.1:7400", "[::1]:7400", "localhost:7400"] {
-            let bearer = open.bearer(near).unwrap();
+        for loopback in ["127.0.0.1:7400", "[::1]:7400", "localhost:7400"] {
+            let bearer = open.bearer(loopback).unwrap();
             let request = bearer.clone().call(Request::new(())).unwrap();
             let header = request.metadata().get("authorization").unwrap();
             assert!(header.is_sensitive() && header.to_str().unwrap().starts_with("Bearer lht_"));
             assert!(!bearer.is_replaced());
         }
-        let refusal = open.bearer("10.0.0.1:7400").unwrap_err();
-        assert!(refusal.contains("10.0.0.1:7400") && refusal.contains("--tls-ca"), "{refusal}");
+        let error = open.bearer("10.0.0.1:7400").unwrap_err();
+        assert!(error.contains("10.0.0.1:7400") && error.contains("--tls-ca"), "{error}");
         let tls = ClientTls::of_secrets(&[ClusterSecret::generate().unwrap()]).unwrap();
         assert!(open.encrypted(&tls).bearer("10.0.0.1:7400").is_ok());
-        let nameless = Dialer::tcp().bearer("10.0.0.1:7400").unwrap().call(Request::new(())).unwrap();
-        assert!(nameless.metadata().is_empty());
+        let anonymous = Dialer::tcp().bearer("10.0.0.1:7400").unwrap().call(Request::new(())).unwrap();
+        assert!(anonymous.metadata().is_empty());
     }
 }

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint};
 
-use super::secured::tls_error;
+use super::tls_dial::as_tls_error;
 use super::{ByteStream, Connector, Dial, Dialer};
-use crate::tls::describe;
+use crate::tls::describe_tls_error;
 
 /// An HTTP/2 server begins with a frame of this type, which is the frame's fourth byte.
-const SETTINGS_FRAME: u8 = 4;
+const SETTINGS_FRAME_TYPE: u8 = 4;
 /// The first byte of a TLS alert.
 const TLS_ALERT: u8 = 0x15;
 /// The most bytes of an HTTP/1 status line that are kept.
@@ -94,7 +94,7 @@ impl DiagnosedStream {
     }
 
     /// A write can fail before the response that explains the failure has been read.
-    fn after_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if self.pending.is_some() && matches!(written, Poll::Ready(Err(_))) {
             let mut response = [0; STATUS_LINE_BYTES_MAX];
             // A broken socket is always readable, but the runtime may not have seen that yet.
@@ -104,7 +104,7 @@ impl DiagnosedStream {
     }
 }
 
-fn classify(response: &[u8]) -> Option<EarlyFailure> {
+fn classify_first_response(response: &[u8]) -> Option<EarlyFailure> {
     match response {
         [] => Some(EarlyFailure::Closed),
         [TLS_ALERT, ..] => Some(EarlyFailure::ExpectsTls),
@@ -113,7 +113,7 @@ fn classify(response: &[u8]) -> Option<EarlyFailure> {
             let status = printable.skip_while(|byte| **byte != b' ').skip(1);
             Some(EarlyFailure::Http1(status.copied().map(char::from).collect()))
         }
-        [_, _, _, frame, ..] if *frame != SETTINGS_FRAME => Some(EarlyFailure::OtherProtocol),
+        [_, _, _, frame, ..] if *frame != SETTINGS_FRAME_TYPE => Some(EarlyFailure::OtherProtocol),
         _ => None,
     }
 }
@@ -124,8 +124,10 @@ impl AsyncRead for DiagnosedStream {
         let read = ready!(Pin::new(&mut *self.stream).poll_read(cx, buf));
         if self.pending.is_some() {
             self.record(match &read {
-                Ok(()) => classify(&buf.filled()[start..]),
-                Err(error) => Some(tls_error(error).map(describe).map_or(EarlyFailure::Closed, EarlyFailure::Tls)),
+                Ok(()) => classify_first_response(&buf.filled()[start..]),
+                Err(error) => {
+                    Some(as_tls_error(error).map(describe_tls_error).map_or(EarlyFailure::Closed, EarlyFailure::Tls))
+                }
             });
         }
         Poll::Ready(read)
@@ -135,12 +137,12 @@ impl AsyncRead for DiagnosedStream {
 impl AsyncWrite for DiagnosedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
-        self.after_write(cx, written)
+        self.diagnose_failed_write(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut *self.stream).poll_flush(cx);
-        self.after_write(cx, flushed)
+        self.diagnose_failed_write(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -153,7 +155,7 @@ impl AsyncWrite for DiagnosedStream {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
-        self.after_write(cx, written)
+        self.diagnose_failed_write(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

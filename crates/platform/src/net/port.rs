@@ -23,18 +23,18 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::secured::check;
-use crate::tls::{NodeTls, Proof, Protocol};
+use super::tls_dial::ensure_still_trusted;
+use crate::tls::{NodeTls, Protocol, VerifiedChain};
 
 /// The first byte of each connection with TLS. No other protocol of a node begins with it.
-const HANDSHAKE: u8 = 0x16;
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 /// How long a handshake may take. Each runs in the task of its connection, so a slow one holds up no other.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a refused client may take to read why.
-const REFUSAL_MAX: Duration = Duration::from_secs(1);
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What refused clients are told. Errors of clients are recognised by it.
-pub(super) const ONLY_TLS: &str = "this port takes only TLS";
+pub(super) const TLS_REQUIRED_MESSAGE: &str = "this port takes only TLS";
 
 /// What a port does with a connection that is not encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -54,8 +54,8 @@ pub struct Security {
     /// What becomes of other connections.
     pub plaintext: Plaintext,
     /// See [`Self::shut_out_plain_peers`].
-    only_tls_for_peers: Arc<AtomicBool>,
-    taken: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    peers_require_tls: Arc<AtomicBool>,
+    plaintext_counts: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
 impl PartialEq for Security {
@@ -70,31 +70,31 @@ impl Security {
     /// Returns the protection of ports with this certificate.
     #[must_use]
     pub fn new(tls: NodeTls, plaintext: Plaintext) -> Self {
-        Self { tls, plaintext, only_tls_for_peers: Arc::default(), taken: Arc::default() }
+        Self { tls, plaintext, peers_require_tls: Arc::default(), plaintext_counts: Arc::default() }
     }
 
     /// Sets whether other nodes are shut out without TLS, also where `plaintext` is taken. Connections that are open
     /// end with their next message. Returns whether that is a change.
     pub fn shut_out_plain_peers(&self, shut_out: bool) -> bool {
-        self.plaintext == Plaintext::Taken && self.only_tls_for_peers.swap(shut_out, Ordering::Relaxed) != shut_out
+        self.plaintext == Plaintext::Taken && self.peers_require_tls.swap(shut_out, Ordering::Relaxed) != shut_out
     }
 
     /// Returns whether nodes talk to each other without TLS, where one of them has none.
-    pub(super) fn takes_plain_peers(&self) -> bool {
-        self.plaintext == Plaintext::Taken && !self.only_tls_for_peers.load(Ordering::Relaxed)
+    pub(super) fn allows_plaintext_peers(&self) -> bool {
+        self.plaintext == Plaintext::Taken && !self.peers_require_tls.load(Ordering::Relaxed)
     }
 
     /// Returns that of one port. `door` is its name in metrics.
     #[must_use]
-    pub fn port(&self, protocol: Protocol, door: &'static str) -> SecuredPort {
-        self.taken.lock().entry(door).or_default();
-        SecuredPort { security: self.clone(), protocol, door }
+    pub fn port(&self, protocol: Protocol, api: &'static str) -> SecuredPort {
+        self.plaintext_counts.lock().entry(api).or_default();
+        SecuredPort { security: self.clone(), protocol, api }
     }
 
     /// Returns how many connections have come without TLS, by door.
     #[must_use]
     pub fn plaintext_connections(&self) -> Vec<(&'static str, u64)> {
-        self.taken.lock().iter().map(|(door, count)| (*door, *count)).collect()
+        self.plaintext_counts.lock().iter().map(|(api, count)| (*api, *count)).collect()
     }
 }
 
@@ -103,7 +103,7 @@ impl Security {
 pub struct SecuredPort {
     security: Security,
     protocol: Protocol,
-    door: &'static str,
+    api: &'static str,
 }
 
 impl SecuredPort {
@@ -118,35 +118,35 @@ impl SecuredPort {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut first = [0];
-        let is_silent = tcp.peek(&mut first).await? == 0;
-        if !is_silent && first == [HANDSHAKE] {
+        let is_eof = tcp.peek(&mut first).await? == 0;
+        if !is_eof && first == [TLS_HANDSHAKE_BYTE] {
             let address = tcp.local_addr().ok().map(|address| address.ip());
-            let config = self.security.tls.configs().port(self.protocol, address);
-            let stream = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(carrier(tcp))).await??;
+            let config = self.security.tls.configs().server_config(self.protocol, address);
+            let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(carrier(tcp))).await??;
             return Ok(Socket::Encrypted(Box::new(stream)));
         }
-        if !is_silent {
-            *self.security.taken.lock().entry(self.door).or_default() += 1;
+        if !is_eof {
+            *self.security.plaintext_counts.lock().entry(self.api).or_default() += 1;
         }
         // Probes and scrapers have no certificates, so the HTTP port decides by what is asked.
-        if is_silent || self.takes_plaintext() {
+        if is_eof || self.allows_plaintext() {
             return Ok(Socket::Plain(carrier(tcp)));
         }
-        let refusal = refusal(self.protocol);
-        let telling = async {
-            tcp.write_all(&refusal).await?;
+        let rejection = tls_required_response(self.protocol);
+        let send_rejection = async {
+            tcp.write_all(&rejection).await?;
             tcp.shutdown().await?;
             // What the client has sent is read, or it would see a reset in place of the refusal.
             tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
         };
-        let _told = timeout(REFUSAL_MAX, telling).await;
-        Err(io::Error::new(io::ErrorKind::PermissionDenied, ONLY_TLS))
+        let _sent = timeout(REJECTION_TIMEOUT, send_rejection).await;
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, TLS_REQUIRED_MESSAGE))
     }
 
-    fn takes_plaintext(&self) -> bool {
+    fn allows_plaintext(&self) -> bool {
         match self.protocol {
             Protocol::Http => true,
-            Protocol::Peers => self.security.takes_plain_peers(),
+            Protocol::Peers => self.security.allows_plaintext_peers(),
             Protocol::Grpc | Protocol::Redis => self.security.plaintext == Plaintext::Taken,
         }
     }
@@ -154,21 +154,22 @@ impl SecuredPort {
     /// Returns whether the client has proved that it could be a node of the cluster: it has the secret, or a
     /// certificate of the own authority that names a node. Only the port for gRPC asks for that.
     pub fn proves_secret<S>(&self, socket: &Socket<S>) -> bool {
-        self.proof(socket).is_some()
+        self.verified_chain(socket).is_some()
     }
 
-    fn proof<S>(&self, socket: &Socket<S>) -> Option<Proof> {
+    fn verified_chain<S>(&self, socket: &Socket<S>) -> Option<VerifiedChain> {
         let Socket::Encrypted(stream) = socket else { return None };
-        self.security.tls.prove(stream.get_ref().1.peer_certificates().unwrap_or_default())
+        self.security.tls.verify_node_chain(stream.get_ref().1.peer_certificates().unwrap_or_default())
     }
 }
 
 /// A refusal that the libraries of a protocol show to their users.
-fn refusal(protocol: Protocol) -> Vec<u8> {
+fn tls_required_response(protocol: Protocol) -> Vec<u8> {
     if protocol == Protocol::Redis {
-        return format!("-ERR {ONLY_TLS}: connect with rediss:// and the cluster's CA certificate\r\n").into_bytes();
+        return format!("-ERR {TLS_REQUIRED_MESSAGE}: connect with rediss:// and the cluster's CA certificate\r\n")
+            .into_bytes();
     }
-    let text = format!("{ONLY_TLS}: configure the client with the cluster secret or CA certificate");
+    let text = format!("{TLS_REQUIRED_MESSAGE}: configure the client with the cluster secret or CA certificate");
     // Empty settings, then GOAWAY with the reason INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
     let length = u8::try_from(8 + text.len()).unwrap_or(u8::MAX);
     let frames = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xc];
@@ -280,65 +281,65 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 /// Whether a connection is encrypted, and what its client has proved. The first request on the connection comes after
 /// that is known.
 #[derive(Debug, Clone, Default)]
-pub struct Encrypted(Arc<Shaken>);
+pub struct TlsStatus(Arc<HandshakeOutcome>);
 
 /// What came out of a handshake.
 #[derive(Debug, Default)]
-struct Shaken {
+struct HandshakeOutcome {
     is_encrypted: AtomicBool,
-    proves_secret: AtomicBool,
+    has_cluster_secret: AtomicBool,
 }
 
-impl Encrypted {
+impl TlsStatus {
     /// Returns whether it is encrypted.
     #[must_use]
-    pub fn get(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.0.is_encrypted.load(Ordering::Relaxed)
     }
 
     /// Returns whether the client has proved that it has the secret: see [`SecuredPort::proves_secret`].
     #[must_use]
-    pub fn proves_secret(&self) -> bool {
-        self.0.proves_secret.load(Ordering::Relaxed)
+    pub fn has_cluster_secret(&self) -> bool {
+        self.0.has_cluster_secret.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_secret(&self, is_proved: bool) {
-        self.0.proves_secret.store(is_proved, Ordering::Relaxed);
+    pub(super) fn set_has_cluster_secret(&self, has_secret: bool) {
+        self.0.has_cluster_secret.store(has_secret, Ordering::Relaxed);
     }
 
-    fn learn(&self, socket: &Socket, proves_secret: bool) {
+    fn record_handshake(&self, socket: &Socket, has_secret: bool) {
         self.0.is_encrypted.store(matches!(socket, Socket::Encrypted(_)), Ordering::Relaxed);
-        self.note_secret(proves_secret);
+        self.set_has_cluster_secret(has_secret);
     }
 }
 
 /// An accepted connection that opens itself when it is first used, in the task that serves it.
-pub(super) struct Incoming {
+pub(super) struct LazySocket {
     port: SecuredPort,
-    state: State,
+    state: HandshakeState,
 }
 
-enum State {
-    Opening(BoxFuture<'static, io::Result<(Socket, Option<Proof>)>>),
+enum HandshakeState {
+    Opening(BoxFuture<'static, io::Result<(Socket, Option<VerifiedChain>)>>),
     /// With what the client has proved.
-    Open(Socket, Option<Proof>),
+    Open(Socket, Option<VerifiedChain>),
 }
 
-impl Incoming {
-    pub(super) fn new(port: SecuredPort, tcp: TcpStream, encrypted: Encrypted) -> Self {
+impl LazySocket {
+    pub(super) fn new(port: SecuredPort, tcp: TcpStream, tls_status: TlsStatus) -> Self {
         let opened = port.clone();
         let opening = async move {
             let socket = opened.clone().open(tcp).await?;
-            let proof = opened.proof(&socket);
-            encrypted.learn(&socket, proof.is_some());
-            Ok((socket, proof))
+            let verified_chain = opened.verified_chain(&socket);
+            tls_status.record_handshake(&socket, verified_chain.is_some());
+            Ok((socket, verified_chain))
         };
-        Self { port, state: State::Opening(opening.boxed()) }
+        Self { port, state: HandshakeState::Opening(opening.boxed()) }
     }
 
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Socket>>> {
-        if let State::Opening(opening) = &mut self.state {
-            let (stream, proof) = match ready!(opening.as_mut().poll(cx)) {
+        if let HandshakeState::Opening(opening) = &mut self.state {
+            let (stream, verified_chain) = match ready!(opening.as_mut().poll(cx)) {
                 Ok(opened) => opened,
                 Err(error) => {
                     // A server may go on with the other direction, and gets the same answer there.
@@ -347,45 +348,45 @@ impl Incoming {
                     return Poll::Ready(Err(error));
                 }
             };
-            self.state = State::Open(stream, proof);
+            self.state = HandshakeState::Open(stream, verified_chain);
         }
         match &mut self.state {
-            State::Open(Socket::Plain(_), _) if !self.port.takes_plaintext() => {
-                Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, ONLY_TLS)))
+            HandshakeState::Open(Socket::Plain(_), _) if !self.port.allows_plaintext() => {
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, TLS_REQUIRED_MESSAGE)))
             }
-            State::Open(stream, proof) => {
-                check(&self.port.security.tls, proof.as_mut())?;
+            HandshakeState::Open(stream, verified_chain) => {
+                ensure_still_trusted(&self.port.security.tls, verified_chain.as_mut())?;
                 Poll::Ready(Ok(Pin::new(stream)))
             }
-            State::Opening(_) => Poll::Pending,
+            HandshakeState::Opening(_) => Poll::Pending,
         }
     }
 }
 
-impl AsyncRead for Incoming {
+impl AsyncRead for LazySocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_open(cx))?.poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Incoming {
+impl AsyncWrite for LazySocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_open(cx))?.poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
-            State::Open(stream, _) => Pin::new(stream).poll_flush(cx),
+            HandshakeState::Open(stream, _) => Pin::new(stream).poll_flush(cx),
             // Nothing was written yet.
-            State::Opening(_) => Poll::Ready(Ok(())),
+            HandshakeState::Opening(_) => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
-            State::Open(stream, _) => Pin::new(stream).poll_shutdown(cx),
+            HandshakeState::Open(stream, _) => Pin::new(stream).poll_shutdown(cx),
             // The client has said nothing, so there is nothing to end in order.
-            State::Opening(_) => Poll::Ready(Ok(())),
+            HandshakeState::Opening(_) => Poll::Ready(Ok(())),
         }
     }
 

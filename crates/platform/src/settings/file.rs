@@ -5,26 +5,26 @@ use std::path::Path;
 
 use rand::RngCore as _;
 
-use super::{bare, deceptive_in, path};
+use super::{find_confusable_char, path, unquote};
 use crate::random;
 
 /// The bytes of a file are no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotText {
+pub struct EncodingError {
     line: usize,
 }
 
-impl fmt::Display for NotText {
+impl fmt::Display for EncodingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {} is not valid UTF-8: save the file as UTF-8", self.line)
     }
 }
 
-impl std::error::Error for NotText {}
+impl std::error::Error for EncodingError {}
 
 /// Returns the text of a file without a byte order mark. It reads UTF-8, and UTF-16 as Windows writes it.
-pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    let (utf16, is_little) = match bytes {
+pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
+    let (utf16, is_little_endian) = match bytes {
         [0xff, 0xfe, rest @ ..] => (rest, true),
         [0xfe, 0xff, rest @ ..] => (rest, false),
         // Text in UTF-8 has no zero byte. So without a mark, its place shows the byte order of UTF-16.
@@ -33,31 +33,31 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
         _ => {
             let text = str::from_utf8(bytes).map_err(|error| {
                 let before = bytes.iter().take(error.valid_up_to());
-                NotText { line: 1 + before.filter(|byte| **byte == b'\n').count() }
+                EncodingError { line: 1 + before.filter(|byte| **byte == b'\n').count() }
             })?;
             return Ok(text.trim_start_matches('\u{feff}').to_owned());
         }
     };
     let mut text = String::with_capacity(utf16.len() / 2);
     let (pairs, rest) = utf16.as_chunks::<2>();
-    let unit = |pair: &[u8; 2]| if is_little { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) };
+    let unit = |pair: &[u8; 2]| if is_little_endian { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) };
     for character in char::decode_utf16(pairs.iter().map(unit)) {
         match character {
             Ok(character) if character != '\0' => text.push(character),
-            _ => return Err(NotText { line: 1 + text.matches('\n').count() }),
+            _ => return Err(EncodingError { line: 1 + text.matches('\n').count() }),
         }
     }
-    if rest.is_empty() { Ok(text) } else { Err(NotText { line: 1 + text.matches('\n').count() }) }
+    if rest.is_empty() { Ok(text) } else { Err(EncodingError { line: 1 + text.matches('\n').count() }) }
 }
 
 /// Reads a file that a person named. An error gives the reason in words, without the path.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| path::why_not_read(path, &error))
+    std::fs::read(path).map_err(|error| path::describe_read_error(path, &error))
 }
 
 /// Reads a file as [`decode`] does, with the usual line ends. An error gives the reason in words, without the path.
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let text = decode(&read_bytes(path)?).map_err(|error| error.to_string())?;
+    let text = decode_text(&read_bytes(path)?).map_err(|error| error.to_string())?;
     // Some editors end lines with a carriage return alone.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
@@ -69,9 +69,9 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     /// The text as it stands there. Of a file, the last line ends are left out.
-    pub as_written: String,
+    pub raw: String,
     /// The text without byte order mark, blanks and quotes around it, if that is another one.
-    pub meant: Option<String>,
+    pub cleaned: Option<String>,
 }
 
 impl fmt::Debug for Secret {
@@ -81,10 +81,10 @@ impl fmt::Debug for Secret {
 }
 
 impl From<&str> for Secret {
-    fn from(as_written: &str) -> Self {
-        let meant = bare(as_written);
-        let is_another = meant != as_written && !meant.is_empty();
-        Self { as_written: as_written.to_owned(), meant: is_another.then(|| meant.to_owned()) }
+    fn from(raw: &str) -> Self {
+        let cleaned = unquote(raw);
+        let is_different = cleaned != raw && !cleaned.is_empty();
+        Self { raw: raw.to_owned(), cleaned: is_different.then(|| cleaned.to_owned()) }
     }
 }
 
@@ -92,13 +92,13 @@ impl Secret {
     /// Returns a new one, of 16 characters that are easy to type.
     #[must_use]
     pub fn generate() -> Self {
-        Self { as_written: format!("{:016x}", random::rng().next_u64()), meant: None }
+        Self { raw: format!("{:016x}", random::rng().next_u64()), cleaned: None }
     }
 
     /// Returns what may explain to its owner why the secret is refused. It shows nothing of the secret.
     #[must_use]
-    pub fn remark(&self) -> Option<String> {
-        let text = self.meant.as_ref().unwrap_or(&self.as_written);
+    pub fn likely_mistake(&self) -> Option<String> {
+        let text = self.cleaned.as_ref().unwrap_or(&self.raw);
         let lines = text.lines().count();
         if lines > 1 {
             return Some(format!(
@@ -106,24 +106,24 @@ impl Secret {
             ));
         }
         if let Some((name, _)) =
-            text.split_once('=').filter(|(name, value)| !value.is_empty() && is_name_of_secret(name))
+            text.split_once('=').filter(|(name, value)| !value.is_empty() && is_secret_variable_name(name))
         {
             return Some(format!(
                 "begins with {name}=, which is treated as part of the secret: remove it if that is not intended"
             ));
         }
-        let odd = u32::from(deceptive_in(text)?);
-        Some(format!("contains U+{odd:04X}, which is treated as part of the secret: clients must send it too"))
+        let code_point = u32::from(find_confusable_char(text)?);
+        Some(format!("contains U+{code_point:04X}, which is treated as part of the secret: clients must send it too"))
     }
 
     /// Reads the secret in a file. An error gives the reason in words, without the path.
     pub fn read(path: &Path) -> Result<Self, String> {
-        Self::of_bytes(&read_bytes(path)?)
+        Self::from_bytes(&read_bytes(path)?)
     }
 
-    fn of_bytes(bytes: &[u8]) -> Result<Self, String> {
-        let text = decode(bytes).map_err(|error| error.to_string())?;
-        if bare(&text).is_empty() {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
+        let text = decode_text(bytes).map_err(|error| error.to_string())?;
+        if unquote(&text).is_empty() {
             return Err("is empty: write the secret to it, on one line".into());
         }
         // Other programs may have read the byte order mark as a part of the secret.
@@ -133,7 +133,7 @@ impl Secret {
 }
 
 /// Returns whether this is the name in a line such as `REDIS_PASSWORD=…`, copied from a file of variables.
-fn is_name_of_secret(text: &str) -> bool {
+fn is_secret_variable_name(text: &str) -> bool {
     let name = text.to_lowercase();
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
     is_name && ["password", "secret", "token", "pass", "key", "auth"].iter().any(|word| name.ends_with(word))
@@ -143,37 +143,37 @@ fn is_name_of_secret(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn encode_utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(unit).collect()
     }
 
     #[test]
-    fn text_is_read_in_the_encodings_that_editors_write() {
+    fn utf8_and_utf16_are_decoded_with_or_without_bom() {
         let text = "a = 'ü'\r\nb";
-        let marked = "\u{feff}".to_owned() + text;
+        let with_bom = "\u{feff}".to_owned() + text;
         for bytes in [
             text.as_bytes().to_vec(),
-            marked.as_bytes().to_vec(),
-            utf16(&marked, u16::to_le_bytes),
-            utf16(&marked, u16::to_be_bytes),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
+            with_bom.as_bytes().to_vec(),
+            encode_utf16(&with_bom, u16::to_le_bytes),
+            encode_utf16(&with_bom, u16::to_be_bytes),
+            encode_utf16(text, u16::to_le_bytes),
+            encode_utf16(text, u16::to_be_bytes),
         ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
+            assert_eq!(decode_text(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
-        assert_eq!(decode(b""), Ok(String::new()));
+        assert_eq!(decode_text(b""), Ok(String::new()));
     }
 
     #[test]
-    fn what_is_no_text_names_its_line() {
-        assert_eq!(decode(b"a\nb\xfc\n"), Err(NotText { line: 2 }));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(NotText { line: 2 }));
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(NotText { line: 1 }), "UTF-32");
+    fn encoding_error_reports_line_number() {
+        assert_eq!(decode_text(b"a\nb\xfc\n"), Err(EncodingError { line: 2 }));
+        assert_eq!(decode_text(b"\xff\xfea\0\n\0b"), Err(EncodingError { line: 2 }));
+        assert_eq!(decode_text(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError { line: 1 }), "UTF-32");
     }
 
     #[test]
-    fn a_secret_is_found_whatever_stands_around_it() {
-        let marked = utf16("\u{feff}s3 cret\r\n", u16::to_le_bytes);
+    fn secret_is_trimmed_of_quotes_whitespace_and_bom() {
+        let with_bom = encode_utf16("\u{feff}s3 cret\r\n", u16::to_le_bytes);
         let files: [&[u8]; 10] = [
             b"s3 cret",
             b"s3 cret\n",
@@ -184,33 +184,33 @@ mod tests {
             b"\xef\xbb\xbfs3 cret\r\n",
             b"\"s3 cret\"\n",
             "s3 cret\u{a0}\n".as_bytes(),
-            &marked,
+            &with_bom,
         ];
         for file in files {
-            let Secret { as_written, meant } = Secret::of_bytes(file).unwrap();
-            assert_eq!(meant.as_ref().unwrap_or(&as_written), "s3 cret", "{file:?}");
+            let Secret { raw, cleaned } = Secret::from_bytes(file).unwrap();
+            assert_eq!(cleaned.as_ref().unwrap_or(&raw), "s3 cret", "{file:?}");
         }
-        for nothing in ["", "\n", " \r\n", "\u{feff}"] {
-            assert!(Secret::of_bytes(nothing.as_bytes()).unwrap_err().contains("empty"), "{nothing:?}");
+        for empty in ["", "\n", " \r\n", "\u{feff}"] {
+            assert!(Secret::from_bytes(empty.as_bytes()).unwrap_err().contains("empty"), "{empty:?}");
         }
     }
 
     /// Clients that read the same file, and removed only its line end, were let in.
     #[test]
-    fn a_secret_counts_as_it_is_written_too() {
+    fn secret_keeps_raw_form_and_warns_of_likely_mistakes() {
         let both = |text: &str| {
-            let secret = Secret::of_bytes(text.as_bytes()).unwrap();
-            (secret.as_written, secret.meant)
+            let secret = Secret::from_bytes(text.as_bytes()).unwrap();
+            (secret.raw, secret.cleaned)
         };
         assert_eq!(both("'a b'\n"), ("'a b'".into(), Some("a b".into())));
         assert_eq!(both("\u{feff}a \n"), ("\u{feff}a ".into(), Some("a".into())));
         assert_eq!(both("\"a'b\n"), ("\"a'b".into(), None), "quotes are good characters for a password");
-        let remark = |text: &str| Secret::from(text).remark().unwrap_or_default();
-        assert!(remark("user\npassword").starts_with("has 2 lines"));
-        assert!(remark("REDIS_PASSWORD=a").starts_with("begins with REDIS_PASSWORD="));
-        assert!(remark("a\u{a0}b").starts_with("contains U+00A0"));
+        let warning = |text: &str| Secret::from(text).likely_mistake().unwrap_or_default();
+        assert!(warning("user\npassword").starts_with("has 2 lines"));
+        assert!(warning("REDIS_PASSWORD=a").starts_with("begins with REDIS_PASSWORD="));
+        assert!(warning("a\u{a0}b").starts_with("contains U+00A0"));
         for plain in ["\ta b", "c2VjcmV0cGFzcw==", "a=b"] {
-            assert_eq!(remark(plain), "", "{plain}");
+            assert_eq!(warning(plain), "", "{plain}");
         }
         assert!(!format!("{:?}", Secret::from("sesame")).contains("sesame"));
     }

@@ -4,88 +4,90 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Credential, clean_address, hidden_in, trimmed};
+use super::{CredentialKind, find_invisible_char, trim_quotes_and_whitespace, trim_whitespace};
 
 /// A path that leads to another place than it seems to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Misplaced {
+pub struct InvalidPath {
     path: PathBuf,
-    cause: Cause,
+    kind: InvalidPathKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Cause {
-    Credential(Credential),
+enum InvalidPathKind {
+    Credential(CredentialKind),
     Empty,
-    Home,
-    Variable,
+    UnexpandedTilde,
+    UnexpandedVariable,
     /// It has quotes or blanks around it. This is the path that is meant.
-    Around(String),
-    Hidden(char),
+    QuotesOrWhitespace(String),
+    InvisibleChar(char),
 }
 
-impl fmt::Display for Misplaced {
+impl fmt::Display for InvalidPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = &self.path;
-        match &self.cause {
-            Cause::Credential(credential) => write!(f, "is {credential}, not a path"),
-            Cause::Empty => f.write_str("is empty: specify a directory, such as /var/lib/leasehold"),
-            Cause::Home => write!(
+        match &self.kind {
+            InvalidPathKind::Credential(credential) => write!(f, "is {credential}, not a path"),
+            InvalidPathKind::Empty => f.write_str("is empty: specify a directory, such as /var/lib/leasehold"),
+            InvalidPathKind::UnexpandedTilde => write!(
                 f,
                 "{path:?} begins with ~, which was not expanded (shells do so only at the start of a word): use the \
                  full path, such as /home/me/leasehold"
             ),
-            Cause::Variable => {
+            InvalidPathKind::UnexpandedVariable => {
                 write!(f, "{path:?} contains a $, but variables are not expanded here: use the full path")
             }
-            Cause::Around(meant) => {
+            InvalidPathKind::QuotesOrWhitespace(intended) => {
                 write!(
                     f,
-                    "{path:?} is surrounded by quotes or spaces, which would become part of the name: write {meant}"
+                    "{path:?} is surrounded by quotes or spaces, which would become part of the name: write {intended}"
                 )
             }
-            Cause::Hidden(hidden) => {
+            InvalidPathKind::InvisibleChar(hidden) => {
                 write!(f, "{path:?} contains an invisible character (U+{:04X}): retype it", u32::from(*hidden))
             }
         }
     }
 }
 
-impl std::error::Error for Misplaced {}
+impl std::error::Error for InvalidPath {}
 
 /// Refuses a path that begins with `~`, or has quotes or blanks around it, because it would lead to another place from
 /// each folder in which the program is started. So does a secret or a token in place of a path.
-pub fn check_path(path: &Path) -> Result<(), Misplaced> {
+pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
     // A person does not type what is not UTF-8.
     let Some(text) = path.to_str() else { return Ok(()) };
-    let meant = clean_address(text);
-    let cause = if let Some(credential) = Credential::in_path(path) {
-        Cause::Credential(credential)
+    let intended = trim_quotes_and_whitespace(text);
+    let kind = if let Some(credential) = CredentialKind::find_in_path(path) {
+        InvalidPathKind::Credential(credential)
     } else if text.is_empty() {
-        Cause::Empty
-    } else if meant.starts_with('~') {
-        Cause::Home
+        InvalidPathKind::Empty
+    } else if intended.starts_with('~') {
+        InvalidPathKind::UnexpandedTilde
     } else if text.contains('$') {
-        Cause::Variable
-    } else if trimmed(text) != text || text.starts_with(['"', '\'', '“', '‘', '„']) || text.ends_with(['"', '\''])
+        InvalidPathKind::UnexpandedVariable
+    } else if trim_whitespace(text) != text
+        || text.starts_with(['"', '\'', '“', '‘', '„'])
+        || text.ends_with(['"', '\''])
     {
-        Cause::Around(meant.to_owned())
-    } else if let Some(hidden) = hidden_in(text) {
-        Cause::Hidden(hidden)
+        InvalidPathKind::QuotesOrWhitespace(intended.to_owned())
+    } else if let Some(hidden) = find_invisible_char(text) {
+        InvalidPathKind::InvisibleChar(hidden)
     } else {
         return Ok(());
     };
-    Err(Misplaced { path: path.to_owned(), cause })
+    Err(InvalidPath { path: path.to_owned(), kind })
 }
 
 /// Returns why a file cannot be read. Mostly its path is the reason.
-pub(super) fn why_not_read(path: &Path, error: &io::Error) -> String {
-    let is_there = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename);
+pub(super) fn describe_read_error(path: &Path, error: &io::Error) -> String {
+    let exists = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename);
     match check_path(path) {
-        Err(Misplaced { cause: Cause::Credential(credential), .. }) if !is_there => {
+        Err(InvalidPath { kind: InvalidPathKind::Credential(credential), .. }) if !exists => {
             format!("is {credential}: write it to a file, and pass the file's path")
         }
-        Err(misplaced) if !is_there => format!("cannot be read: {error}. {misplaced}"),
+        Err(invalid) if !exists => format!("cannot be read: {error}. {invalid}"),
         _ => format!("cannot be read: {error}"),
     }
 }
@@ -95,8 +97,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_that_a_shell_was_to_complete_is_refused_with_the_way_out() {
-        for (path, way) in [
+    fn unexpanded_or_quoted_path_is_rejected_with_suggestion() {
+        for (path, suggestion) in [
             ("~/lh", "/home/me/leasehold"),
             ("~", "/home/me/leasehold"),
             ("$HOME/lh", "use the full path"),
@@ -110,8 +112,8 @@ mod tests {
             ("/srv/l\u{200b}h", "U+200B"),
             ("", "/var/lib/leasehold"),
         ] {
-            let refusal = check_path(Path::new(path)).unwrap_err().to_string();
-            assert!(refusal.contains(way), "{path:?}: {refusal}");
+            let error = check_path(Path::new(path)).unwrap_err().to_string();
+            assert!(error.contains(suggestion), "{path:?}: {error}");
         }
         for path in ["/srv/lh", "lh", "./~/lh", "/srv/bob's data", "/srv/a~b", "/srv/ünï code"] {
             assert_eq!(check_path(Path::new(path)), Ok(()));

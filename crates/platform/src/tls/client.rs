@@ -8,10 +8,10 @@ use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 
-use super::certificates::{AUTHORITY, Certificates};
+use super::certificates::{CA_NAME_PREFIX, CertificateIssuer};
 use super::secret::ClusterSecret;
-use super::verify::{Check, Named, names};
-use super::{CertificateFiles, authorities_pem, files, provider};
+use super::verify::{CertificateVerifier, NamePolicy, describe_roots};
+use super::{CertificateFiles, ca_certificates_pem, crypto_provider, files};
 use crate::settings;
 
 /// Whom a client trusts, and what it proves itself with. It is cheap to clone.
@@ -28,8 +28,8 @@ impl ClientTls {
     /// Trusts the nodes that have one of these secrets, and proves to them that this client has the first.
     pub fn of_secrets(secrets: &[ClusterSecret]) -> Result<Self, String> {
         let first = secrets.first().ok_or("no secret is configured")?;
-        let made = Certificates::new(provider(), first, Vec::new()).map_err(|error| error.to_string())?;
-        Self::new(files::roots(authorities_pem(secrets)?.as_bytes())?, Some(Arc::new(made)))
+        let issuer = CertificateIssuer::new(crypto_provider(), first, Vec::new()).map_err(|error| error.to_string())?;
+        Self::new(files::parse_roots(ca_certificates_pem(secrets)?.as_bytes())?, Some(Arc::new(issuer)))
     }
 
     /// Trusts the nodes whose certificates come from the authority in these files, and shows them the certificate
@@ -40,7 +40,7 @@ impl ClientTls {
 
     /// Like [`Self::of_files`], with the certificate, key and CA that were already read from these files.
     pub fn of_pem(files: &CertificateFiles, pem: [Vec<u8>; 3]) -> Result<Self, String> {
-        let (certified, roots) = files.parse(&files::Content(pem), &provider())?;
+        let (certified, roots) = files.parse(&files::PemContents(pem), &crypto_provider())?;
         Self::new(roots, Some(Arc::new(SingleCertAndKey::from(certified))))
     }
 
@@ -52,26 +52,27 @@ impl ClientTls {
 
     /// Like [`Self::of_authority_file`], with the text of the file.
     pub fn of_authority_pem(pem: &str) -> Result<Self, String> {
-        Self::new(files::roots(pem.as_bytes())?, None)
+        Self::new(files::parse_roots(pem.as_bytes())?, None)
     }
 
-    fn new(roots: RootCertStore, own: Option<Arc<dyn ResolvesClientCert>>) -> Result<Self, String> {
-        let provider = provider();
+    fn new(roots: RootCertStore, client_certificate: Option<Arc<dyn ResolvesClientCert>>) -> Result<Self, String> {
+        let provider = crypto_provider();
         // The authority of a secret makes certificates for nodes only. So it does not matter how a node was reached.
-        let is_of_secret = |subject: &[u8]| subject.windows(AUTHORITY.len()).any(|part| part == AUTHORITY.as_bytes());
-        let is_ours = roots.roots.iter().all(|root| is_of_secret(&root.subject));
-        let check = Check {
+        let is_secret_ca =
+            |subject: &[u8]| subject.windows(CA_NAME_PREFIX.len()).any(|part| part == CA_NAME_PREFIX.as_bytes());
+        let trusts_only_secrets = roots.roots.iter().all(|root| is_secret_ca(&root.subject));
+        let verifier = CertificateVerifier {
             provider: Arc::clone(&provider),
-            trusts: names(&roots),
+            trusted_description: describe_roots(&roots),
             roots: Arc::new(roots),
-            named: if is_ours { Named::Anyhow } else { Named::AsDialled },
-            at: None,
+            name_policy: if trusts_only_secrets { NamePolicy::Unchecked } else { NamePolicy::DialedHost },
+            fixed_time: None,
         };
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = config.map_err(|error| error.to_string())?;
-        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(check));
-        let mut config = match own {
-            Some(own) => config.with_client_cert_resolver(own),
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match client_certificate {
+            Some(client_certificate) => config.with_client_cert_resolver(client_certificate),
             None => config.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];

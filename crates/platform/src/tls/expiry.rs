@@ -1,26 +1,26 @@
 //! Reads from a certificate when it runs out (RFC 5280).
 
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
+const VERSION_TAG: u8 = 0xa0;
+const UTC_TIME_TAG: u8 = 0x17;
 
 /// Returns the end of a certificate in seconds since 1970, or `None` if it has another form.
-pub(super) fn expires(certificate: &[u8]) -> Option<u64> {
-    let (_, certificate, _) = element(certificate)?;
-    let (_, mut rest, _) = element(certificate)?;
-    if rest.first() == Some(&VERSION) {
-        rest = element(rest)?.2;
+pub(super) fn parse_not_after(certificate: &[u8]) -> Option<u64> {
+    let (_, certificate, _) = split_der_element(certificate)?;
+    let (_, mut rest, _) = split_der_element(certificate)?;
+    if rest.first() == Some(&VERSION_TAG) {
+        rest = split_der_element(rest)?.2;
     }
     // The serial number, the algorithm and the issuer come first.
     for _ in 0..3 {
-        rest = element(rest)?.2;
+        rest = split_der_element(rest)?.2;
     }
-    let (_, validity, _) = element(rest)?;
-    let (tag, end, _) = element(element(validity)?.2)?;
-    seconds(tag, str::from_utf8(end).ok()?)
+    let (_, validity, _) = split_der_element(rest)?;
+    let (tag, end, _) = split_der_element(split_der_element(validity)?.2)?;
+    parse_asn1_time(tag, str::from_utf8(end).ok()?)
 }
 
 /// The tag and the content of the first element in DER, and what follows it.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (tag, rest) = der.split_first()?;
     let (length, rest) = rest.split_first()?;
     let (length, rest) = match length {
@@ -36,12 +36,12 @@ fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// `YYMMDDhhmmssZ` for the years from 1950 to 2049, or `YYYYMMDDhhmmssZ`.
-fn seconds(tag: u8, text: &str) -> Option<u64> {
-    let (year, rest) = text.split_at_checked(if tag == UTC_TIME { 2 } else { 4 })?;
+fn parse_asn1_time(tag: u8, text: &str) -> Option<u64> {
+    let (year, rest) = text.split_at_checked(if tag == UTC_TIME_TAG { 2 } else { 4 })?;
     let year: u64 = year.parse().ok()?;
     let year = match (tag, year) {
-        (UTC_TIME, 0..50) => 2000 + year,
-        (UTC_TIME, _) => 1900 + year,
+        (UTC_TIME_TAG, 0..50) => 2000 + year,
+        (UTC_TIME_TAG, _) => 1900 + year,
         _ => year,
     };
     let part = |at: usize| rest.get(at..at + 2)?.parse::<u64>().ok();
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_read() {
+    fn not_after_is_parsed_as_unix_time() {
         for (year, month, day, end) in [
             (2030, 1, 1, 1_893_456_000),
             (2028, 2, 29, 1_835_395_200),
@@ -69,8 +69,8 @@ mod tests {
             let mut params = CertificateParams::default();
             params.not_after = date_time_ymd(year, month, day);
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-            assert_eq!(expires(certificate.der()), Some(end), "{year}-{month}-{day}");
+            assert_eq!(parse_not_after(certificate.der()), Some(end), "{year}-{month}-{day}");
         }
-        assert_eq!(expires(b"nonsense"), None);
+        assert_eq!(parse_not_after(b"nonsense"), None);
     }
 }

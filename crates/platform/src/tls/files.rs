@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 
-use super::problem::describe_certificate;
-use crate::settings::{self, shown_path};
+use super::error_messages::describe_certificate_error;
+use crate::settings::{self, display_path};
 
 /// The files that a node of a cluster without a secret needs, all in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,58 +25,60 @@ pub struct CertificateFiles {
 
 /// What stands in the files.
 #[derive(PartialEq, Eq)]
-pub(super) struct Content(pub(super) [Vec<u8>; 3]);
+pub(super) struct PemContents(pub(super) [Vec<u8>; 3]);
 
 impl CertificateFiles {
-    pub(super) fn read(&self) -> Result<Content, String> {
-        let read = |path: &Path| settings::read_bytes(path).map_err(|why| format!("{} {why}", shown_path(path)));
-        Ok(Content([read(&self.certificate)?, read(&self.key)?, read(&self.authority)?]))
+    pub(super) fn read(&self) -> Result<PemContents, String> {
+        let read =
+            |path: &Path| settings::read_bytes(path).map_err(|reason| format!("{} {reason}", display_path(path)));
+        Ok(PemContents([read(&self.certificate)?, read(&self.key)?, read(&self.authority)?]))
     }
 
     /// The certificate with its key, and the authorities.
     pub(super) fn parse(
         &self,
-        Content([certificate, key, authority]): &Content,
+        PemContents([certificate, key, authority]): &PemContents,
         provider: &CryptoProvider,
     ) -> Result<(Arc<CertifiedKey>, RootCertStore), String> {
-        let chain = certificates(certificate).map_err(|flaw| format!("{} {flaw}", shown_path(&self.certificate)))?;
-        let key = PrivateKeyDer::from_pem_slice(&plain(key))
-            .map_err(|_| format!("{} contains no unencrypted PEM private key", shown_path(&self.key)))?;
+        let chain = parse_certificates(certificate)
+            .map_err(|reason| format!("{} {reason}", display_path(&self.certificate)))?;
+        let key = PrivateKeyDer::from_pem_slice(&normalize_encoding(key))
+            .map_err(|_| format!("{} contains no unencrypted PEM private key", display_path(&self.key)))?;
         let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| {
-            let (key, certificate) = (shown_path(&self.key), shown_path(&self.certificate));
+            let (key, certificate) = (display_path(&self.key), display_path(&self.certificate));
             match error {
-                Error::InvalidCertificate(problem) => format!("{certificate} {}", describe_certificate(&problem)),
+                Error::InvalidCertificate(problem) => format!("{certificate} {}", describe_certificate_error(&problem)),
                 Error::InconsistentKeys(_) => {
                     format!("{key} is not the key of {certificate}: use the key that the certificate was issued for")
                 }
                 _ => format!("{key} is not a supported key: use RSA with 2048 bits or more, P-256, P-384 or Ed25519"),
             }
         })?;
-        let roots = roots(authority).map_err(|flaw| format!("{} {flaw}", shown_path(&self.authority)))?;
+        let roots = parse_roots(authority).map_err(|reason| format!("{} {reason}", display_path(&self.authority)))?;
         Ok((Arc::new(certified), roots))
     }
 }
 
 /// The text without a byte order mark, and in UTF-8: some editors save it otherwise.
-fn plain(pem: &[u8]) -> Vec<u8> {
-    settings::decode(pem).map_or_else(|_| pem.to_vec(), String::into_bytes)
+fn normalize_encoding(pem: &[u8]) -> Vec<u8> {
+    settings::decode_text(pem).map_or_else(|_| pem.to_vec(), String::into_bytes)
 }
 
 /// The certificates in a text. An error goes on from the name of its file.
-pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&plain(pem)).collect();
+pub(super) fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_encoding(pem)).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
         _ => Err("contains no PEM certificate: expected -----BEGIN CERTIFICATE-----".to_owned()),
     }
 }
 
-pub(super) fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
+pub(super) fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for authority in certificates(pem)? {
+    for authority in parse_certificates(pem)? {
         roots.add(authority).map_err(|error| match error {
             Error::InvalidCertificate(problem) => {
-                format!("contains a CA certificate that {}", describe_certificate(&problem))
+                format!("contains a CA certificate that {}", describe_certificate_error(&problem))
             }
             error => format!("contains an invalid CA certificate: {error}"),
         })?;

@@ -8,12 +8,12 @@
 
 mod certificates;
 mod client;
+mod error_messages;
 mod expiry;
 mod files;
 mod node;
-mod own;
-mod problem;
 mod secret;
+mod self_check;
 mod source;
 mod verify;
 
@@ -22,20 +22,20 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, ring};
 
 pub use self::client::ClientTls;
+pub(crate) use self::error_messages::describe_tls_error;
 pub use self::files::CertificateFiles;
-pub(crate) use self::node::Proof;
+pub(crate) use self::node::VerifiedChain;
 pub use self::node::{NodeTls, Protocol};
-pub(crate) use self::problem::describe;
 pub use self::secret::{ClusterSecret, parse_secrets, read_secrets};
 
 #[expect(deprecated, reason = "the provider that is recommended takes much more than a C compiler to build")]
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
 /// Returns the public half of secrets, in the form that other programs read (PEM). Who has it can check that a node is
 /// one of the cluster, and can be none.
-pub fn authorities_pem(secrets: &[ClusterSecret]) -> Result<String, String> {
-    let pem = secrets.iter().map(|secret| certificates::authority(secret).map(|authority| authority.pem()));
+pub fn ca_certificates_pem(secrets: &[ClusterSecret]) -> Result<String, String> {
+    let pem = secrets.iter().map(|secret| certificates::ca_certificate(secret).map(|authority| authority.pem()));
     pem.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }

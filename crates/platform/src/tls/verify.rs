@@ -10,59 +10,59 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use super::certificates::AUTHORITY;
+use super::certificates::CA_NAME_PREFIX;
 
 /// The greatest number of a node. A certificate of a company's authority is that of a node if it names `node-N`.
-const NODES_MAX: u64 = 1_023;
+const NODE_NUMBER_MAX: u64 = 1_023;
 
 /// What a certificate must have, beside the signature of a trusted authority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Named {
+pub(super) enum NamePolicy {
     /// The name that was dialled.
-    AsDialled,
+    DialedHost,
     /// The name of any node, such as `node-3`.
-    AsNode,
+    AnyNode,
     /// Nothing. The authority has made no others.
-    Anyhow,
+    Unchecked,
 }
 
 /// Checks the certificate of the other side.
 #[derive(Debug)]
-pub(super) struct Check {
+pub(super) struct CertificateVerifier {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) roots: Arc<RootCertStore>,
     /// What this side trusts, in words.
-    pub(super) trusts: String,
-    pub(super) named: Named,
+    pub(super) trusted_description: String,
+    pub(super) name_policy: NamePolicy,
     /// The time to check against. None: the present.
-    pub(super) at: Option<UnixTime>,
+    pub(super) fixed_time: Option<UnixTime>,
 }
 
-impl Check {
-    pub(super) fn names_a_node(certificate: &ParsedCertificate<'_>) -> Result<(), Error> {
-        let is_named = |id: u64| {
+impl CertificateVerifier {
+    pub(super) fn verify_node_name(certificate: &ParsedCertificate<'_>) -> Result<(), Error> {
+        let has_node_name = |id: u64| {
             ServerName::try_from(format!("node-{id}")).is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
         };
-        if (1..=NODES_MAX).any(is_named) {
+        if (1..=NODE_NUMBER_MAX).any(has_node_name) {
             return Ok(());
         }
         Err(Error::General("peer certificate does not identify a node: it needs a DNS name such as node-3".to_owned()))
     }
 
     /// Says which secrets differ, if that is why the certificate is refused.
-    fn explain(&self, error: Error, certificate: &CertificateDer<'_>) -> Error {
+    fn explain_unknown_issuer(&self, error: Error, certificate: &CertificateDer<'_>) -> Error {
         if !matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
         {
             return error;
         }
-        let trusts = &self.trusts;
-        Error::General(match authority_in(certificate) {
+        let trusted_description = &self.trusted_description;
+        Error::General(match find_secret_name(certificate) {
             Some(theirs) => format!(
-                "peer certificate was issued by secret {theirs}, but this side trusts {trusts}: give both sides the \
+                "peer certificate was issued by secret {theirs}, but this side trusts {trusted_description}: give both sides the \
                  same secret file, or give the client the matching ca.pem"
             ),
             None => format!(
-                "peer certificate was issued by an unknown CA (this side trusts {trusts}): set --tls-ca to the CA of \
+                "peer certificate was issued by an unknown CA (this side trusts {trusted_description}): set --tls-ca to the CA of \
                  the node, or of the proxy that terminates TLS. The peer must also send any intermediate certificates"
             ),
         })
@@ -70,19 +70,20 @@ impl Check {
 }
 
 /// The name of the secret that a certificate was made from. Its issuer stands there as plain text.
-fn authority_in(certificate: &[u8]) -> Option<String> {
-    let at = certificate.windows(AUTHORITY.len()).position(|part| part == AUTHORITY.as_bytes())?;
-    let name = certificate.get(at + AUTHORITY.len()..)?.iter().take_while(|byte| byte.is_ascii_hexdigit()).take(12);
+fn find_secret_name(certificate: &[u8]) -> Option<String> {
+    let at = certificate.windows(CA_NAME_PREFIX.len()).position(|part| part == CA_NAME_PREFIX.as_bytes())?;
+    let name =
+        certificate.get(at + CA_NAME_PREFIX.len()..)?.iter().take_while(|byte| byte.is_ascii_hexdigit()).take(12);
     Some(name.map(|byte| char::from(*byte)).collect())
 }
 
 /// The secrets that these authorities come from, in words.
-pub(super) fn names(roots: &RootCertStore) -> String {
-    let names: Vec<String> = roots.roots.iter().filter_map(|root| authority_in(&root.subject)).collect();
+pub(super) fn describe_roots(roots: &RootCertStore) -> String {
+    let names: Vec<String> = roots.roots.iter().filter_map(|root| find_secret_name(&root.subject)).collect();
     if names.is_empty() { "the CA in --tls-ca".to_owned() } else { format!("secret {}", names.join(" and ")) }
 }
 
-impl ServerCertVerifier for Check {
+impl ServerCertVerifier for CertificateVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -93,13 +94,13 @@ impl ServerCertVerifier for Check {
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        let at = self.at.unwrap_or(now);
+        let at = self.fixed_time.unwrap_or(now);
         verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, at, algorithms)
-            .map_err(|error| self.explain(error, end_entity))?;
-        match self.named {
-            Named::AsDialled => verify_server_name(&certificate, server_name)?,
-            Named::AsNode => Self::names_a_node(&certificate)?,
-            Named::Anyhow => {}
+            .map_err(|error| self.explain_unknown_issuer(error, end_entity))?;
+        match self.name_policy {
+            NamePolicy::DialedHost => verify_server_name(&certificate, server_name)?,
+            NamePolicy::AnyNode => Self::verify_node_name(&certificate)?,
+            NamePolicy::Unchecked => {}
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -129,27 +130,28 @@ impl ServerCertVerifier for Check {
 
 /// The same for a node that connects.
 #[derive(Debug)]
-pub(super) struct PeerCheck {
-    check: Check,
-    chains: Arc<dyn ClientCertVerifier>,
+pub(super) struct PeerVerifier {
+    verifier: CertificateVerifier,
+    chain_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-impl PeerCheck {
-    pub(super) fn new(check: Check) -> Result<Self, Error> {
-        let chains =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&check.roots), Arc::clone(&check.provider)).build();
-        Ok(Self { chains: chains.map_err(|error| Error::General(error.to_string()))?, check })
+impl PeerVerifier {
+    pub(super) fn new(verifier: CertificateVerifier) -> Result<Self, Error> {
+        let chain_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&verifier.roots), Arc::clone(&verifier.provider))
+                .build();
+        Ok(Self { chain_verifier: chain_verifier.map_err(|error| Error::General(error.to_string()))?, verifier })
     }
 
-    pub(super) fn accepts(&self, certificates: &[CertificateDer<'_>]) -> bool {
+    pub(super) fn is_node_chain(&self, certificates: &[CertificateDer<'_>]) -> bool {
         let [end_entity, intermediates @ ..] = certificates else { return false };
         self.verify_client_cert(end_entity, intermediates, UnixTime::now()).is_ok()
     }
 }
 
-impl ClientCertVerifier for PeerCheck {
+impl ClientCertVerifier for PeerVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        self.chain_verifier.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -158,10 +160,11 @@ impl ClientCertVerifier for PeerCheck {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chains.verify_client_cert(end_entity, intermediates, self.check.at.unwrap_or(now));
-        let verified = verified.map_err(|error| self.check.explain(error, end_entity))?;
-        if self.check.named == Named::AsNode {
-            Check::names_a_node(&ParsedCertificate::try_from(end_entity)?)?;
+        let verified =
+            self.chain_verifier.verify_client_cert(end_entity, intermediates, self.verifier.fixed_time.unwrap_or(now));
+        let verified = verified.map_err(|error| self.verifier.explain_unknown_issuer(error, end_entity))?;
+        if self.verifier.name_policy == NamePolicy::AnyNode {
+            CertificateVerifier::verify_node_name(&ParsedCertificate::try_from(end_entity)?)?;
         }
         Ok(verified)
     }
@@ -172,7 +175,7 @@ impl ClientCertVerifier for PeerCheck {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signed)
+        self.chain_verifier.verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -181,11 +184,11 @@ impl ClientCertVerifier for PeerCheck {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signed)
+        self.chain_verifier.verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.chain_verifier.supported_verify_schemes()
     }
 }
 
@@ -193,9 +196,9 @@ impl ClientCertVerifier for PeerCheck {
 /// they have. Whether it is one of a node is looked up after the handshake, which only shows that the client has its
 /// key.
 #[derive(Debug)]
-pub(super) struct AnyClient(pub(super) Arc<PeerCheck>);
+pub(super) struct OptionalClientVerifier(pub(super) Arc<PeerVerifier>);
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for OptionalClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -4,52 +4,52 @@ use bytes::Bytes;
 
 use super::{
     Command, KeyCommand, ScriptCommand, Subscription, connection,
-    sentinel::sentinel,
-    table::{Spec, command_table},
+    sentinel::parse_sentinel,
+    table::{CommandSpec, command_table_reply},
 };
 use crate::{
     Reply, Request, Sha1,
-    operation::{Call, Problem, integer},
-    text::{lower, shown},
+    operation::{ArgumentError, KeyOperation, parse_integer},
+    text::{printable, printable_lowercase},
 };
 
 /// The error about an unknown command repeats at most so many bytes of its arguments.
-const REPEATED_BYTES_MAX: usize = 128;
+const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
 /// Parses a request. An error is the reply that Redis would give.
 pub fn parse(request: &Request) -> Result<Command, Reply> {
     let Some((name, args)) = request.words.split_first() else { return Err(Reply::err("empty request")) };
-    let spec = Spec::find(name).ok_or_else(|| unknown_command(name, args))?;
-    if !spec.takes(request.words.len()) {
+    let spec = CommandSpec::find(name).ok_or_else(|| unknown_command(name, args))?;
+    if !spec.accepts_word_count(request.words.len()) {
         return Err(wrong_arity(spec.name));
     }
     match spec.name {
-        "hello" => connection::hello(args).map(Command::Hello),
-        "auth" => connection::auth(args),
-        "select" => connection::select(args),
+        "hello" => connection::parse_hello(args).map(Command::Hello),
+        "auth" => connection::parse_auth(args),
+        "select" => connection::parse_select(args),
         "ping" => match args {
             [] => Ok(Command::Ping(None)),
             [text] => Ok(Command::Ping(Some(text.clone()))),
             _ => Err(wrong_arity("ping")),
         },
         "echo" => Ok(Command::Echo(args[0].clone())),
-        "client" => connection::client(args).map(Command::Client),
-        "info" => Ok(Command::Info(args.iter().map(|section| lower(section)).collect())),
-        "command" => command_table(args).map(Command::CommandTable),
+        "client" => connection::parse_client(args).map(Command::Client),
+        "info" => Ok(Command::Info(args.iter().map(|section| printable_lowercase(section)).collect())),
+        "command" => command_table_reply(args).map(Command::CommandTable),
         "quit" => Ok(Command::Quit),
         "reset" => Ok(Command::Reset),
         "role" => Ok(Command::Role),
-        "script" => script(args).map(Command::Script),
-        "sentinel" => sentinel(args).map(Command::Sentinel),
+        "script" => parse_script(args).map(Command::Script),
+        "sentinel" => parse_sentinel(args).map(Command::Sentinel),
         "eval" => {
-            let (keys, args) = keys_and_args(&args[1..])?;
+            let (keys, args) = split_keys_and_args(&args[1..])?;
             Ok(Command::Eval { body: request.words[1].clone(), keys, args })
         }
         "evalsha" => {
             // Checked before the other arguments, as in Redis: a name that is no SHA-1 is that of no known script.
             let no_script = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
             let sha1 = Sha1::from_hex(&args[0]).ok_or_else(no_script)?;
-            let (keys, args) = keys_and_args(&args[1..])?;
+            let (keys, args) = split_keys_and_args(&args[1..])?;
             Ok(Command::EvalSha { sha1, keys, args })
         }
         "multi" => Ok(Command::Multi),
@@ -58,15 +58,15 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
         "watch" => Ok(Command::Watch(args.to_vec())),
         "unwatch" => Ok(Command::Unwatch),
         "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" => Ok(Command::Subscription(Subscription {
-            begins: !spec.name.contains("un"),
+            is_subscribe: !spec.name.contains("un"),
             is_pattern: spec.name.starts_with('p'),
             names: args.to_vec(),
         })),
-        known => match Call::parse(known, args) {
+        known => match KeyOperation::parse(known, args) {
             Ok(call) => Ok(Command::Keys(KeyCommand::new(known, call))),
             // Servers before 8.4 do not know the command at all. Libraries then use their scripts instead.
-            Err(Problem::Unsupported(_)) if known == "delex" => Err(unknown_command(name, args)),
-            Err(problem) => Err(Reply::Error(problem.into_message())),
+            Err(ArgumentError::Unsupported(_)) if known == "delex" => Err(unknown_command(name, args)),
+            Err(error) => Err(Reply::Error(error.into_message())),
         },
     }
 }
@@ -77,29 +77,29 @@ pub(super) fn wrong_arity(name: &str) -> Reply {
 }
 
 /// The error about an unknown subcommand. `of` is the command, in upper case.
-pub(super) fn unknown_subcommand(of: &str, name: &[u8]) -> Reply {
-    Reply::err(format_args!("unknown subcommand '{}'. Try {of} HELP.", shown(name)))
+pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
+    Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", printable(name)))
 }
 
 fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
-    let mut repeated = String::new();
+    let mut echoed = String::new();
     for arg in args {
-        if repeated.len() >= REPEATED_BYTES_MAX {
+        if echoed.len() >= ECHOED_ARGS_BYTES_MAX {
             break;
         }
-        let left = REPEATED_BYTES_MAX - repeated.len();
-        repeated.push_str(&format!("'{}' ", shown(&arg[..arg.len().min(left)])));
+        let left = ECHOED_ARGS_BYTES_MAX - echoed.len();
+        echoed.push_str(&format!("'{}' ", printable(&arg[..arg.len().min(left)])));
     }
-    Reply::err(format_args!("unknown command '{}', with args beginning with: {repeated}", shown(name)))
+    Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", printable(name)))
 }
 
-fn script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
+fn parse_script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
     let (name, args) = args.split_first().ok_or_else(|| wrong_arity("script"))?;
-    match (lower(name).as_str(), args) {
+    match (printable_lowercase(name).as_str(), args) {
         ("load", [body]) => Ok(ScriptCommand::Load(body.clone())),
         ("exists", [_, ..]) => Ok(ScriptCommand::Exists(args.to_vec())),
         ("flush", []) => Ok(ScriptCommand::Flush),
-        ("flush", [how]) if matches!(lower(how).as_str(), "sync" | "async") => Ok(ScriptCommand::Flush),
+        ("flush", [mode]) if matches!(printable_lowercase(mode).as_str(), "sync" | "async") => Ok(ScriptCommand::Flush),
         ("flush", _) => Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
         ("load", _) => Err(wrong_arity("script|load")),
         ("exists", _) => Err(wrong_arity("script|exists")),
@@ -108,9 +108,9 @@ fn script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
 }
 
 /// Splits what follows the script: the number of keys, the keys, and the other arguments.
-fn keys_and_args(words: &[Bytes]) -> Result<(Vec<Bytes>, Vec<Bytes>), Reply> {
+fn split_keys_and_args(words: &[Bytes]) -> Result<(Vec<Bytes>, Vec<Bytes>), Reply> {
     let (count, words) = words.split_first().ok_or_else(|| wrong_arity("eval"))?;
-    let count = integer(count).map_err(|problem| Reply::Error(problem.into_message()))?;
+    let count = parse_integer(count).map_err(|error| Reply::Error(error.into_message()))?;
     let count = usize::try_from(count).map_err(|_| Reply::err("Number of keys can't be negative"))?;
     let too_many = || Reply::err("Number of keys can't be greater than number of args");
     let (keys, args) = words.split_at_checked(count).ok_or_else(too_many)?;

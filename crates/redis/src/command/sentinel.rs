@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::parse::{unknown_subcommand, wrong_arity};
-use crate::{Reply, text::lower};
+use crate::{Reply, text::printable_lowercase};
 
 /// `SENTINEL …`, with the name of a master where it takes one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SentinelCommand {
     /// `GET-MASTER-ADDR-BY-NAME name`.
-    Address(Bytes),
+    MasterAddress(Bytes),
     /// `MASTER name`.
     Master(Bytes),
     /// `MASTERS`.
@@ -22,13 +22,13 @@ pub enum SentinelCommand {
     CheckQuorum(Bytes),
 }
 
-pub(super) fn sentinel(args: &[Bytes]) -> Result<SentinelCommand, Reply> {
+pub(super) fn parse_sentinel(args: &[Bytes]) -> Result<SentinelCommand, Reply> {
     let (subcommand, args) = args.split_first().ok_or_else(|| wrong_arity("sentinel"))?;
-    let name = lower(subcommand);
-    let of_master: fn(Bytes) -> SentinelCommand = match name.as_str() {
+    let name = printable_lowercase(subcommand);
+    let constructor: fn(Bytes) -> SentinelCommand = match name.as_str() {
         "masters" if args.is_empty() => return Ok(SentinelCommand::Masters),
         "masters" => return Err(wrong_arity("sentinel|masters")),
-        "get-master-addr-by-name" => SentinelCommand::Address,
+        "get-master-addr-by-name" => SentinelCommand::MasterAddress,
         "master" => SentinelCommand::Master,
         "replicas" | "slaves" => SentinelCommand::Replicas,
         "sentinels" => SentinelCommand::Sentinels,
@@ -36,7 +36,7 @@ pub(super) fn sentinel(args: &[Bytes]) -> Result<SentinelCommand, Reply> {
         _ => return Err(unknown_subcommand("SENTINEL", subcommand)),
     };
     match args {
-        [master] => Ok(of_master(master.clone())),
+        [master] => Ok(constructor(master.clone())),
         _ => Err(wrong_arity(&format!("sentinel|{name}"))),
     }
 }

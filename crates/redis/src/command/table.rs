@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use super::parse::{unknown_subcommand, wrong_arity};
-use crate::{Reply, text::lower};
+use crate::{Reply, text::printable_lowercase};
 
 /// A command, as `COMMAND` describes it.
 #[derive(Debug)]
-pub(crate) struct Spec {
+pub(crate) struct CommandSpec {
     /// In lower case.
     pub(crate) name: &'static str,
     /// The number of words, with the name. Negative: at least so many.
@@ -15,109 +15,129 @@ pub(crate) struct Spec {
     flags: &'static [&'static str],
     /// The positions of the first and the last key, and the step between two keys. All 0: no keys, or none at fixed
     /// positions.
-    keys: (i64, i64, i64),
+    key_positions: (i64, i64, i64),
     summary: &'static str,
 }
 
-const fn of_connection(name: &'static str, arity: i64, summary: &'static str) -> Spec {
-    Spec { name, arity, flags: &["noscript", "fast"], keys: (0, 0, 0), summary }
+const fn connection_command(name: &'static str, arity: i64, summary: &'static str) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["noscript", "fast"], key_positions: (0, 0, 0), summary }
 }
 
-const fn of_scripts(name: &'static str, arity: i64, flags: &'static [&'static str], summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: (0, 0, 0), summary }
+const fn script_command(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    summary: &'static str,
+) -> CommandSpec {
+    CommandSpec { name, arity, flags, key_positions: (0, 0, 0), summary }
 }
 
-const fn of_transactions(name: &'static str, arity: i64, keys: (i64, i64, i64), summary: &'static str) -> Spec {
-    Spec { name, arity, flags: &["noscript", "fast"], keys, summary }
+const fn transaction_command(
+    name: &'static str,
+    arity: i64,
+    key_positions: (i64, i64, i64),
+    summary: &'static str,
+) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["noscript", "fast"], key_positions, summary }
 }
 
-const fn of_subscriptions(name: &'static str, arity: i64, summary: &'static str) -> Spec {
-    Spec { name, arity, flags: &["pubsub", "noscript"], keys: (0, 0, 0), summary }
+const fn pubsub_command(name: &'static str, arity: i64, summary: &'static str) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["pubsub", "noscript"], key_positions: (0, 0, 0), summary }
 }
 
-const fn reads(name: &'static str, arity: i64, last: i64, summary: &'static str) -> Spec {
-    Spec { name, arity, flags: &["readonly", "fast"], keys: (1, last, 1), summary }
+const fn read_command(name: &'static str, arity: i64, last: i64, summary: &'static str) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["readonly", "fast"], key_positions: (1, last, 1), summary }
 }
 
-const fn writes(name: &'static str, arity: i64, keys: (i64, i64, i64), summary: &'static str) -> Spec {
-    Spec { name, arity, flags: &["write", "denyoom"], keys, summary }
+const fn write_command(
+    name: &'static str,
+    arity: i64,
+    key_positions: (i64, i64, i64),
+    summary: &'static str,
+) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["write", "denyoom"], key_positions, summary }
 }
 
-static TABLE: &[Spec] = &[
-    of_connection("auth", -2, "Authenticates the connection."),
-    of_connection("client", -2, "Sets or returns information about the connection."),
-    of_connection("command", -1, "Returns information about commands."),
-    of_connection("echo", 2, "Returns its argument."),
-    of_connection("hello", -1, "Selects the protocol version and authenticates the connection."),
-    of_connection("info", -1, "Returns information about the server."),
-    of_connection("ping", -1, "Checks that the server is responding."),
-    of_connection("quit", -1, "Closes the connection."),
-    of_connection("reset", 1, "Resets the connection."),
-    of_connection("role", 1, "Returns whether the server accepts lock commands."),
-    of_connection("select", 2, "Selects a database; only database 0 exists."),
-    of_connection("sentinel", -2, "Returns the address of an available server."),
-    of_scripts("eval", -3, &["noscript", "movablekeys"], "Runs a Lua script that operates on locks."),
-    of_scripts("evalsha", -3, &["noscript", "movablekeys"], "Runs a cached script."),
-    of_scripts("script", -2, &["noscript"], "Manages the script cache."),
-    of_transactions("discard", 1, (0, 0, 0), "Discards a transaction."),
-    of_transactions("exec", 1, (0, 0, 0), "Executes the commands of a transaction atomically."),
-    of_transactions("multi", 1, (0, 0, 0), "Starts a transaction."),
-    of_transactions("unwatch", 1, (0, 0, 0), "Stops watching all locks."),
-    of_transactions("watch", -2, (1, -1, 1), "Makes the next transaction fail if one of these locks changes hands."),
-    Spec {
+static COMMANDS: &[CommandSpec] = &[
+    connection_command("auth", -2, "Authenticates the connection."),
+    connection_command("client", -2, "Sets or returns information about the connection."),
+    connection_command("command", -1, "Returns information about commands."),
+    connection_command("echo", 2, "Returns its argument."),
+    connection_command("hello", -1, "Selects the protocol version and authenticates the connection."),
+    connection_command("info", -1, "Returns information about the server."),
+    connection_command("ping", -1, "Checks that the server is responding."),
+    connection_command("quit", -1, "Closes the connection."),
+    connection_command("reset", 1, "Resets the connection."),
+    connection_command("role", 1, "Returns whether the server accepts lock commands."),
+    connection_command("select", 2, "Selects a database; only database 0 exists."),
+    connection_command("sentinel", -2, "Returns the address of an available server."),
+    script_command("eval", -3, &["noscript", "movablekeys"], "Runs a Lua script that operates on locks."),
+    script_command("evalsha", -3, &["noscript", "movablekeys"], "Runs a cached script."),
+    script_command("script", -2, &["noscript"], "Manages the script cache."),
+    transaction_command("discard", 1, (0, 0, 0), "Discards a transaction."),
+    transaction_command("exec", 1, (0, 0, 0), "Executes the commands of a transaction atomically."),
+    transaction_command("multi", 1, (0, 0, 0), "Starts a transaction."),
+    transaction_command("unwatch", 1, (0, 0, 0), "Stops watching all locks."),
+    transaction_command(
+        "watch",
+        -2,
+        (1, -1, 1),
+        "Makes the next transaction fail if one of these locks changes hands.",
+    ),
+    CommandSpec {
         name: "publish",
         arity: 3,
         flags: &["pubsub", "fast"],
-        keys: (0, 0, 0),
+        key_positions: (0, 0, 0),
         summary: "Has no effect: the server publishes lock releases itself.",
     },
-    of_subscriptions("psubscribe", -2, "Subscribes to lock releases by channel pattern."),
-    of_subscriptions("punsubscribe", -1, "Unsubscribes from patterns."),
-    of_subscriptions("subscribe", -2, "Subscribes to lock releases by channel."),
-    of_subscriptions("unsubscribe", -1, "Unsubscribes from channels."),
-    writes("del", -2, (1, -1, 1), "Releases locks."),
-    writes("delex", -2, (1, 1, 1), "Releases a lock; with IFEQ, only if the owner matches."),
-    writes("expire", -3, (1, 1, 1), "Sets the TTL of a held lock in seconds."),
-    writes("mset", -3, (1, -1, 2), "Acquires several locks."),
-    writes("msetnx", -3, (1, -1, 2), "Acquires several locks if all are free."),
-    writes("persist", 2, (1, 1, 1), "Resets a held lock's TTL, if the set-without-ttl policy allows it."),
-    writes("pexpire", -3, (1, 1, 1), "Sets the TTL of a held lock in milliseconds."),
-    writes("psetex", 4, (1, 1, 1), "Acquires a lock with a TTL in milliseconds, or extends it for its owner."),
-    writes("set", -3, (1, 1, 1), "Acquires a lock, or extends it for its owner."),
-    writes("setex", 4, (1, 1, 1), "Acquires a lock with a TTL in seconds, or extends it for its owner."),
-    writes("setnx", 3, (1, 1, 1), "Acquires a lock if it is free."),
-    writes("unlink", -2, (1, -1, 1), "Releases locks."),
-    reads("exists", -2, -1, "Returns how many of the given locks are held or in a lock delay."),
-    reads("get", 2, 1, "Returns the owner of a lock."),
-    reads("getrange", 4, 1, "Returns a substring of a lock's owner."),
-    reads("mget", -2, -1, "Returns the owners of several locks."),
-    reads("pttl", 2, 1, "Returns the remaining TTL of a lock in milliseconds."),
-    reads("strlen", 2, 1, "Returns the length of a lock's owner string."),
-    reads("substr", 4, 1, "Returns a substring of a lock's owner."),
-    reads("ttl", 2, 1, "Returns the remaining TTL of a lock in seconds."),
+    pubsub_command("psubscribe", -2, "Subscribes to lock releases by channel pattern."),
+    pubsub_command("punsubscribe", -1, "Unsubscribes from patterns."),
+    pubsub_command("subscribe", -2, "Subscribes to lock releases by channel."),
+    pubsub_command("unsubscribe", -1, "Unsubscribes from channels."),
+    write_command("del", -2, (1, -1, 1), "Releases locks."),
+    write_command("delex", -2, (1, 1, 1), "Releases a lock; with IFEQ, only if the owner matches."),
+    write_command("expire", -3, (1, 1, 1), "Sets the TTL of a held lock in seconds."),
+    write_command("mset", -3, (1, -1, 2), "Acquires several locks."),
+    write_command("msetnx", -3, (1, -1, 2), "Acquires several locks if all are free."),
+    write_command("persist", 2, (1, 1, 1), "Resets a held lock's TTL, if the set-without-ttl policy allows it."),
+    write_command("pexpire", -3, (1, 1, 1), "Sets the TTL of a held lock in milliseconds."),
+    write_command("psetex", 4, (1, 1, 1), "Acquires a lock with a TTL in milliseconds, or extends it for its owner."),
+    write_command("set", -3, (1, 1, 1), "Acquires a lock, or extends it for its owner."),
+    write_command("setex", 4, (1, 1, 1), "Acquires a lock with a TTL in seconds, or extends it for its owner."),
+    write_command("setnx", 3, (1, 1, 1), "Acquires a lock if it is free."),
+    write_command("unlink", -2, (1, -1, 1), "Releases locks."),
+    read_command("exists", -2, -1, "Returns how many of the given locks are held or in a lock delay."),
+    read_command("get", 2, 1, "Returns the owner of a lock."),
+    read_command("getrange", 4, 1, "Returns a substring of a lock's owner."),
+    read_command("mget", -2, -1, "Returns the owners of several locks."),
+    read_command("pttl", 2, 1, "Returns the remaining TTL of a lock in milliseconds."),
+    read_command("strlen", 2, 1, "Returns the length of a lock's owner string."),
+    read_command("substr", 4, 1, "Returns a substring of a lock's owner."),
+    read_command("ttl", 2, 1, "Returns the remaining TTL of a lock in seconds."),
 ];
 
-impl Spec {
+impl CommandSpec {
     /// Finds a command by its name, in upper or lower case.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Self> {
-        TABLE.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+        COMMANDS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// Whether it can have so many words, with its name.
-    pub(crate) fn takes(&self, words: usize) -> bool {
+    pub(crate) fn accepts_word_count(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         if self.arity < 0 { words >= -self.arity } else { words == self.arity }
     }
 
     /// Whether scripts can call it.
-    pub(crate) fn is_for_scripts(&self) -> bool {
+    pub(crate) fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.contains(&"noscript")
     }
 
     /// Its entry in the reply to `COMMAND`, in the ten fields of Redis 7.
-    fn entry(&self) -> Reply {
+    fn info_reply(&self) -> Reply {
         let statuses = |words: &[&str]| Reply::Array(words.iter().map(|word| Reply::Status((*word).into())).collect());
-        let (first, last, step) = self.keys;
+        let (first, last, step) = self.key_positions;
         Reply::Array(vec![
             Reply::text(self.name),
             Reply::Integer(self.arity),
@@ -132,29 +152,31 @@ impl Spec {
         ])
     }
 
-    fn docs(&self) -> (Reply, Reply) {
+    fn docs_entry(&self) -> (Reply, Reply) {
         let summary = (Reply::text("summary"), Reply::text(self.summary));
         (Reply::text(self.name), Reply::Map(vec![summary]))
     }
 }
 
 /// `COMMAND …`.
-pub(super) fn command_table(args: &[Bytes]) -> Result<Reply, Reply> {
+pub(super) fn command_table_reply(args: &[Bytes]) -> Result<Reply, Reply> {
     let Some((subcommand, names)) = args.split_first() else {
-        return Ok(Reply::Array(TABLE.iter().map(Spec::entry).collect()));
+        return Ok(Reply::Array(COMMANDS.iter().map(CommandSpec::info_reply).collect()));
     };
-    match (lower(subcommand).as_str(), names) {
-        ("count", []) => Ok(Reply::Integer(i64::try_from(TABLE.len()).unwrap_or(i64::MAX))),
+    match (printable_lowercase(subcommand).as_str(), names) {
+        ("count", []) => Ok(Reply::Integer(i64::try_from(COMMANDS.len()).unwrap_or(i64::MAX))),
         ("count", _) => Err(wrong_arity("command|count")),
-        ("list", []) => Ok(Reply::Array(TABLE.iter().map(|spec| Reply::text(spec.name)).collect())),
+        ("list", []) => Ok(Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name)).collect())),
         ("list", _) => Err(Reply::err("syntax error")),
-        ("info", []) => Ok(Reply::Array(TABLE.iter().map(Spec::entry).collect())),
+        ("info", []) => Ok(Reply::Array(COMMANDS.iter().map(CommandSpec::info_reply).collect())),
         ("info", names) => {
-            let entry = |name: &Bytes| Spec::find(name).map_or(Reply::Nil, Spec::entry);
+            let entry = |name: &Bytes| CommandSpec::find(name).map_or(Reply::Nil, CommandSpec::info_reply);
             Ok(Reply::Array(names.iter().map(entry).collect()))
         }
-        ("docs", []) => Ok(Reply::Map(TABLE.iter().map(Spec::docs).collect())),
-        ("docs", names) => Ok(Reply::Map(names.iter().filter_map(|name| Spec::find(name)).map(Spec::docs).collect())),
+        ("docs", []) => Ok(Reply::Map(COMMANDS.iter().map(CommandSpec::docs_entry).collect())),
+        ("docs", names) => Ok(Reply::Map(
+            names.iter().filter_map(|name| CommandSpec::find(name)).map(CommandSpec::docs_entry).collect(),
+        )),
         _ => Err(unknown_subcommand("COMMAND", subcommand)),
     }
 }

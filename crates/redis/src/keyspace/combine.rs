@@ -1,76 +1,77 @@
 //! Combines all changes of a command into one effect, or refuses them.
 
-use super::{Change, Keyspace, Slot};
-use crate::{Effect, Evaluated, Refused, Reply};
+use super::{Change, KeySlot, Keyspace};
+use crate::{CommandRejection, Effect, Evaluation, Reply};
 
-const MIXED: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
+const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
      acquiring, extending and releasing locks";
 
 impl Keyspace<'_> {
     /// Ends the command with its reply.
-    pub(crate) fn finish(self, reply: Reply) -> Result<Evaluated, Refused> {
+    pub(crate) fn finish(self, reply: Reply) -> Result<Evaluation, CommandRejection> {
         let mut effect = Effect::None;
         for (key, slot) in self.slots.iter().enumerate() {
-            add(&mut effect, key, slot)?;
+            merge_change(&mut effect, key, slot)?;
         }
-        Ok(self.evaluated(reply, effect))
+        Ok(self.into_evaluation(reply, effect))
     }
 
     /// Ends a script that failed. It has no effect. In Redis, what it did before the error would stay.
-    pub(crate) fn fail(self, error: String) -> Evaluated {
-        self.evaluated(Reply::Error(error), Effect::None)
+    pub(crate) fn finish_with_error(self, error: String) -> Evaluation {
+        self.into_evaluation(Reply::Error(error), Effect::None)
     }
 
-    fn evaluated(self, reply: Reply, effect: Effect) -> Evaluated {
-        let observed = (0..self.slots.len()).filter(|key| self.slots[*key].observed).collect();
-        Evaluated { reply, effect, observed, time_observed: self.time_observed }
+    fn into_evaluation(self, reply: Reply, effect: Effect) -> Evaluation {
+        let observed_keys = (0..self.slots.len()).filter(|key| self.slots[*key].observed).collect();
+        Evaluation { reply, effect, observed_keys, ttl_observed: self.ttl_observed }
     }
 }
 
-fn add(effect: &mut Effect, key: usize, slot: &Slot<'_>) -> Result<(), Refused> {
-    if matches!(slot.change, Change::Nothing) {
+fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> Result<(), CommandRejection> {
+    if matches!(slot.change, Change::Unchanged) {
         return Ok(());
     }
     if *effect == Effect::None {
-        *effect = begin(slot);
+        *effect = empty_effect_for(slot);
     }
     match (effect, &slot.change) {
-        (Effect::Acquire { value: first, ttl_ms: first_ms, .. }, Change::Taken { value, ttl_ms })
+        (Effect::Acquire { value: first, ttl_ms: first_ms, .. }, Change::Acquired { value, ttl_ms })
             if (value, ttl_ms) != (first, first_ms) =>
         {
-            Err(slot.refused("different_values", "is acquired with a different owner or TTL than the preceding locks"))
+            Err(slot
+                .rejection("different_values", "is acquired with a different owner or TTL than the preceding locks"))
         }
-        (Effect::Acquire { keys, .. }, Change::Taken { .. }) => {
+        (Effect::Acquire { keys, .. }, Change::Acquired { .. }) => {
             keys.push(key);
             Ok(())
         }
         (Effect::Extend { ttl_ms: first_ms, .. }, Change::Extended { ttl_ms, .. })
-            if for_ever(*ttl_ms) != *first_ms =>
+            if ttl_or_infinite(*ttl_ms) != *first_ms =>
         {
-            Err(slot.refused("different_values", "is extended with a different TTL than the preceding locks"))
+            Err(slot.rejection("different_values", "is extended with a different TTL than the preceding locks"))
         }
-        (Effect::Extend { keys, unchecked: all, .. }, Change::Extended { unchecked, .. })
-        | (Effect::Release { keys, unchecked: all }, Change::Released { unchecked }) => {
+        (Effect::Extend { keys, unchecked_keys: all, .. }, Change::Extended { unchecked, .. })
+        | (Effect::Release { keys, unchecked_keys: all }, Change::Released { unchecked }) => {
             keys.push(key);
             all.extend(unchecked.then_some(key));
             Ok(())
         }
-        _ => Err(slot.refused("mixed_effects", MIXED)),
+        _ => Err(slot.rejection("mixed_effects", MIXED_EFFECTS_MESSAGE)),
     }
 }
 
-fn for_ever(ttl_ms: Option<u64>) -> u64 {
-    ttl_ms.unwrap_or(Effect::FOR_EVER_MS)
+fn ttl_or_infinite(ttl_ms: Option<u64>) -> u64 {
+    ttl_ms.unwrap_or(Effect::INFINITE_TTL_MS)
 }
 
 /// An effect of the same kind as a change, without keys.
-fn begin(slot: &Slot<'_>) -> Effect {
+fn empty_effect_for(slot: &KeySlot<'_>) -> Effect {
     match &slot.change {
-        Change::Nothing => Effect::None,
-        Change::Taken { value, ttl_ms } => Effect::Acquire { keys: vec![], value: value.clone(), ttl_ms: *ttl_ms },
+        Change::Unchanged => Effect::None,
+        Change::Acquired { value, ttl_ms } => Effect::Acquire { keys: vec![], value: value.clone(), ttl_ms: *ttl_ms },
         Change::Extended { ttl_ms, .. } => {
-            Effect::Extend { keys: vec![], ttl_ms: for_ever(*ttl_ms), unchecked: vec![] }
+            Effect::Extend { keys: vec![], ttl_ms: ttl_or_infinite(*ttl_ms), unchecked_keys: vec![] }
         }
-        Change::Released { .. } => Effect::Release { keys: vec![], unchecked: vec![] },
+        Change::Released { .. } => Effect::Release { keys: vec![], unchecked_keys: vec![] },
     }
 }

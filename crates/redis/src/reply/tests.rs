@@ -6,13 +6,13 @@ use redis_protocol::{
 
 use super::{Protocol, Reply};
 
-fn encoded(reply: &Reply, protocol: Protocol) -> String {
+fn encode(reply: &Reply, protocol: Protocol) -> String {
     let mut out = BytesMut::new();
     reply.encode(protocol, &mut out);
     String::from_utf8(out.to_vec()).expect("text")
 }
 
-fn example() -> Reply {
+fn sample_reply() -> Reply {
     let pair = |key: &str, value| (Reply::text(key), value);
     Reply::Array(vec![
         Reply::ok(),
@@ -25,25 +25,25 @@ fn example() -> Reply {
 }
 
 #[test]
-fn resp2_has_bulk_nulls_and_flat_maps_in_their_order() {
+fn resp2_encodes_bulk_nulls_and_flat_ordered_maps() {
     let expected =
         "*6\r\n+OK\r\n-ERR two  lines\r\n:-7\r\n$4\r\na\r\nb\r\n$-1\r\n*4\r\n$1\r\nz\r\n:1\r\n$1\r\na\r\n*0\r\n";
-    assert_eq!(encoded(&example(), Protocol::Resp2), expected);
+    assert_eq!(encode(&sample_reply(), Protocol::Resp2), expected);
 }
 
 #[test]
-fn resp3_has_nulls_and_maps_in_their_order() {
+fn resp3_encodes_native_nulls_and_ordered_maps() {
     let expected =
         "*6\r\n+OK\r\n-ERR two  lines\r\n:-7\r\n$4\r\na\r\nb\r\n_\r\n%2\r\n$1\r\nz\r\n:1\r\n$1\r\na\r\n*0\r\n";
-    assert_eq!(encoded(&example(), Protocol::Resp3), expected);
+    assert_eq!(encode(&sample_reply(), Protocol::Resp3), expected);
 }
 
 #[test]
-fn the_library_reads_what_is_written() {
-    let mut resp2 = BytesMut::from(encoded(&example(), Protocol::Resp2).as_str());
+fn encoded_replies_are_decodable_by_redis_protocol_crate() {
+    let mut resp2 = BytesMut::from(encode(&sample_reply(), Protocol::Resp2).as_str());
     let (frame, _, _) = decode_bytes_mut(&mut resp2).expect("RESP2").expect("whole");
     assert!(matches!(frame, BytesFrame::Array(items) if items.len() == 6));
-    let mut resp3 = BytesMut::from(encoded(&example(), Protocol::Resp3).as_str());
+    let mut resp3 = BytesMut::from(encode(&sample_reply(), Protocol::Resp3).as_str());
     let frame = resp3::decode::complete::decode_bytes_mut(&mut resp3).expect("RESP3").expect("whole").0;
     assert!(matches!(frame, resp3::types::BytesFrame::Array { data, .. } if data.len() == 6));
     assert!(resp2.is_empty() && resp3.is_empty());

@@ -21,20 +21,20 @@ pub(super) struct Statement {
 pub(super) enum StatementKind {
     Local { slots: Vec<usize>, values: Vec<Expression> },
     LocalFunction { slot: usize, function: Arc<Function> },
-    Assign { targets: Vec<Target>, values: Vec<Expression> },
+    Assign { targets: Vec<AssignTarget>, values: Vec<Expression> },
     Call(Expression),
     Do(Block),
     While { condition: Expression, body: Block },
-    If { arms: Vec<(Expression, Block)>, otherwise: Block },
+    If { arms: Vec<(Expression, Block)>, else_block: Block },
     NumericFor { slot: usize, from: Expression, to: Expression, step: Option<Expression>, body: Block },
-    GenericFor { slots: Vec<usize>, over: Expression, iteration: Iteration, body: Block },
+    GenericFor { slots: Vec<usize>, table: Expression, iteration: IteratorKind, body: Block },
     Return(Vec<Expression>),
     Break,
 }
 
 /// How a loop goes through a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Iteration {
+pub(super) enum IteratorKind {
     /// The list, up to the first nil.
     Ipairs,
     /// The list, then the other fields.
@@ -42,7 +42,7 @@ pub(super) enum Iteration {
 }
 
 #[derive(Debug)]
-pub(super) enum Target {
+pub(super) enum AssignTarget {
     Variable(VariableRef),
     Field(Expression, Expression),
 }
@@ -69,7 +69,7 @@ pub(super) enum ExpressionKind {
     Nil,
     Boolean(bool),
     Number(f64),
-    Text(Bytes),
+    String(Bytes),
     Variable(VariableRef),
     Keys,
     Argv,
@@ -81,21 +81,21 @@ pub(super) enum ExpressionKind {
     Call(Box<Expression>, Vec<Expression>),
     /// It has one value, and cannot be assigned to.
     Parenthesized(Box<Expression>),
-    Unary(Unary, Box<Expression>),
-    Binary(Binary, Box<Expression>, Box<Expression>),
+    Unary(UnaryOp, Box<Expression>),
+    Binary(BinaryOp, Box<Expression>, Box<Expression>),
     And(Box<Expression>, Box<Expression>),
     Or(Box<Expression>, Box<Expression>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unary {
+pub(super) enum UnaryOp {
     Not,
-    Minus,
+    Negate,
     Length,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Binary {
+pub(super) enum BinaryOp {
     Add,
     Subtract,
     Multiply,
@@ -104,7 +104,7 @@ pub(super) enum Binary {
     Power,
     Concatenate,
     Equal,
-    Unequal,
+    NotEqual,
     Less,
     LessOrEqual,
     Greater,
@@ -114,8 +114,8 @@ pub(super) enum Binary {
 /// A function of a script. Its parameters are its first slots.
 #[derive(Debug)]
 pub(super) struct Function {
-    pub(super) parameters: usize,
-    pub(super) slots: usize,
+    pub(super) parameter_count: usize,
+    pub(super) slot_count: usize,
     /// The captured variables, as the function around it knows them.
     pub(super) captures: Vec<VariableRef>,
     pub(super) body: Block,

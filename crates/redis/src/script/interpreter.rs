@@ -1,9 +1,9 @@
 //! Runs a script: goes through its syntax tree, with bounds on steps, memory and depth.
 
-mod arithmetic;
 mod builtins;
 mod commands;
 mod expressions;
+mod operators;
 mod result;
 mod statements;
 
@@ -16,33 +16,33 @@ use super::{
     ast::Function,
     value::{Table, Value},
 };
-use crate::{Entry, Evaluated, Refused, Reply, command::distinct, keyspace::Keyspace};
+use crate::{CommandRejection, Entry, Evaluation, Reply, command::dedup_keys, keyspace::Keyspace};
 
 /// The most steps of a run. A step is a node of the tree, or something that costs as much.
 const STEPS_MAX: u32 = 100_000;
 /// The most bytes that a run allocates for strings, tables and its reply. Freed ones count, too.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
 /// More keys do not raise [`Budget::small`]. One request acquires no more locks.
-const SMALL_KEYS_MAX: usize = 64;
+const SMALL_BUDGET_KEYS_MAX: usize = 64;
 /// How deep functions, blocks and expressions may be nested while they run.
 const DEPTH_MAX: u32 = 120;
 /// What a value costs in a table or variable.
 const VALUE_BYTES: usize = size_of::<Value>();
 /// Comparing, searching or copying so many bytes is a step.
-const BYTES_A_STEP: usize = 256;
+const BYTES_PER_STEP: usize = 256;
 
 /// Why a run ends early.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum Abort {
     /// The script failed. This is the text of the reply, as in Redis.
     Error(String),
     /// The script does something that is not supported.
-    Refused(Refused),
+    Rejected(CommandRejection),
 }
 
-impl From<Refused> for Stop {
-    fn from(refused: Refused) -> Self {
-        Self::Refused(refused)
+impl From<CommandRejection> for Abort {
+    fn from(rejection: CommandRejection) -> Self {
+        Self::Rejected(rejection)
     }
 }
 
@@ -70,14 +70,14 @@ impl Budget {
     /// Enough for the scripts of lock libraries over so many keys: 1 % of the full budget, and 0.1 % for each key.
     #[must_use]
     pub fn small(keys: usize) -> Self {
-        let per_mille = 10 + keys.min(SMALL_KEYS_MAX);
+        let per_mille = 10 + keys.min(SMALL_BUDGET_KEYS_MAX);
         Self { steps: STEPS_MAX / 1_000 * per_mille as u32, memory_bytes: MEMORY_BYTES_MAX / 1_000 * per_mille }
     }
 
     /// Whether a script was refused because it used up its budget.
     #[must_use]
-    pub fn was_exceeded(refused: &Refused) -> bool {
-        matches!(refused.kind, "steps" | "memory")
+    pub fn was_exceeded(rejection: &CommandRejection) -> bool {
+        matches!(rejection.kind, "steps" | "memory")
     }
 }
 
@@ -89,7 +89,7 @@ impl Default for Budget {
 
 /// A script, with its keys and arguments.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Program<'a> {
+pub(super) struct Invocation<'a> {
     pub(super) sha1: Sha1,
     pub(super) main: &'a Function,
     pub(super) keys: &'a [Bytes],
@@ -98,7 +98,7 @@ pub(super) struct Program<'a> {
 
 /// The end of a run, with its keyspace.
 #[derive(Debug)]
-pub(crate) struct FinishedRun<'a> {
+pub(crate) struct RunOutcome<'a> {
     pub(crate) keyspace: Keyspace<'a>,
     pub(crate) budget: Budget,
     /// An error is one of the script itself, as the text of the reply.
@@ -113,87 +113,91 @@ struct Frame {
 }
 
 /// The index of `KEYS` among the tables of a run.
-const KEYS_TABLE: usize = 0;
+const KEYS_TABLE_INDEX: usize = 0;
 /// The index of `ARGV` among the tables of a run.
-const ARGV_TABLE: usize = 1;
+const ARGV_TABLE_INDEX: usize = 1;
 
 /// Runs a script for keys in these states. The result has indices in `program.keys`.
-pub(super) fn run(program: Program<'_>, entries: &[Entry], budget: Budget) -> Result<Evaluated, Refused> {
-    let (unique, mentions) = distinct(program.keys);
+pub(super) fn run(
+    invocation: Invocation<'_>,
+    entries: &[Entry],
+    budget: Budget,
+) -> Result<Evaluation, CommandRejection> {
+    let (unique, arg_key_indices) = dedup_keys(invocation.keys);
     // A key that is named twice has the index of its first mention.
-    let mut first_mentions = vec![0; unique.len()];
-    for (mention, key) in mentions.iter().enumerate().rev() {
-        first_mentions[*key] = mention;
+    let mut first_positions = vec![0; unique.len()];
+    for (position, key) in arg_key_indices.iter().enumerate().rev() {
+        first_positions[*key] = position;
     }
     let entry_of = |first: &usize| entries[*first].clone();
-    let unique_entries: Vec<Entry> = first_mentions.iter().map(entry_of).collect();
+    let unique_entries: Vec<Entry> = first_positions.iter().map(entry_of).collect();
     let key_indices = unique.iter().cloned().zip(0..).collect();
     let keyspace = Keyspace::new(&unique, &unique_entries);
-    let ended = run_in(keyspace, key_indices, program, budget)?;
-    let mut evaluated = match ended.result {
-        Ok(reply) => ended.keyspace.finish(reply)?,
-        Err(error) => ended.keyspace.fail(error),
+    let outcome = run_in_keyspace(keyspace, key_indices, invocation, budget)?;
+    let mut evaluation = match outcome.result {
+        Ok(reply) => outcome.keyspace.finish(reply)?,
+        Err(error) => outcome.keyspace.finish_with_error(error),
     };
-    evaluated.renumber_keys(&first_mentions);
-    Ok(evaluated)
+    evaluation.renumber_keys(&first_positions);
+    Ok(evaluation)
 }
 
 /// Runs a script over a keyspace that earlier commands may have changed. `key_indices`: where its keys are in there.
-pub(super) fn run_in<'a>(
+pub(super) fn run_in_keyspace<'a>(
     keyspace: Keyspace<'a>,
     key_indices: HashMap<Bytes, usize>,
-    Program { sha1, main, keys, args }: Program<'_>,
+    Invocation { sha1, main, keys, args }: Invocation<'_>,
     budget: Budget,
-) -> Result<FinishedRun<'a>, Refused> {
-    let list = |words: &[Bytes]| Table::new(words.iter().map(|word| Value::text(word.clone())).collect());
+) -> Result<RunOutcome<'a>, CommandRejection> {
+    let list = |words: &[Bytes]| Table::new(words.iter().map(|word| Value::client_string(word.clone())).collect());
     let tables = vec![list(keys), list(args)];
     let mut interpreter = Interpreter { sha1, keyspace, key_indices, cells: Vec::new(), tables, budget, depth: 0 };
     let result = match interpreter.run_main(main) {
         Ok(reply) => Ok(reply),
-        Err(Stop::Error(error)) => Err(error),
-        Err(Stop::Refused(refused)) => return Err(refused),
+        Err(Abort::Error(error)) => Err(error),
+        Err(Abort::Rejected(rejection)) => return Err(rejection),
     };
-    Ok(FinishedRun { keyspace: interpreter.keyspace, budget: interpreter.budget, result })
+    Ok(RunOutcome { keyspace: interpreter.keyspace, budget: interpreter.budget, result })
 }
 
 impl Interpreter<'_> {
-    fn run_main(&mut self, script: &Function) -> Result<Reply, Stop> {
+    fn run_main(&mut self, script: &Function) -> Result<Reply, Abort> {
         let results = self.run_function(script, Vec::new(), Vec::new())?;
         let first = results.into_iter().next().unwrap_or(Value::Nil);
-        self.reply(&first)
+        self.value_to_reply(&first)
     }
 
     /// Counts steps. Refuses the script beyond the bound.
-    fn step(&mut self, steps: u32) -> Result<(), Stop> {
+    fn charge_steps(&mut self, steps: u32) -> Result<(), Abort> {
         match self.budget.steps.checked_sub(steps) {
             Some(left) => {
                 self.budget.steps = left;
                 Ok(())
             }
-            None => Err(self.refused("steps", format_args!("it exceeds the limit of {STEPS_MAX} steps"))),
+            None => Err(self.rejection("steps", format_args!("it exceeds the limit of {STEPS_MAX} steps"))),
         }
     }
 
     /// Counts the steps that it takes to look at so many bytes.
-    fn step_bytes(&mut self, bytes: usize) -> Result<(), Stop> {
-        self.step(u32::try_from(bytes / BYTES_A_STEP).unwrap_or(u32::MAX))
+    fn charge_steps_for_bytes(&mut self, bytes: usize) -> Result<(), Abort> {
+        self.charge_steps(u32::try_from(bytes / BYTES_PER_STEP).unwrap_or(u32::MAX))
     }
 
     /// Counts memory, before it is allocated. Refuses the script beyond the bound.
-    fn take_memory(&mut self, bytes: usize) -> Result<(), Stop> {
+    fn charge_memory(&mut self, bytes: usize) -> Result<(), Abort> {
         match self.budget.memory_bytes.checked_sub(bytes) {
             Some(left) => {
                 self.budget.memory_bytes = left;
                 Ok(())
             }
-            None => Err(self.refused("memory", format_args!("it allocates more than {MEMORY_BYTES_MAX} bytes"))),
+            None => Err(self.rejection("memory", format_args!("it allocates more than {MEMORY_BYTES_MAX} bytes"))),
         }
     }
 
     /// Runs a part of the script one level deeper on the stack.
-    fn deeper<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
+    fn run_nested<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Abort>) -> Result<T, Abort> {
         if self.depth == DEPTH_MAX {
-            return Err(self.refused("depth", format_args!("it exceeds the maximum depth of {DEPTH_MAX} levels")));
+            return Err(self.rejection("depth", format_args!("it exceeds the maximum depth of {DEPTH_MAX} levels")));
         }
         self.depth += 1;
         let result = run(self);
@@ -201,34 +205,37 @@ impl Interpreter<'_> {
         result
     }
 
-    fn new_table(&mut self, table: Table) -> Result<Value, Stop> {
-        self.take_memory(size_of::<Table>() + table.size() * VALUE_BYTES)?;
+    fn new_table(&mut self, table: Table) -> Result<Value, Abort> {
+        self.charge_memory(size_of::<Table>() + table.entry_count() * VALUE_BYTES)?;
         self.tables.push(table);
         Ok(Value::Table(self.tables.len() - 1))
     }
 
-    fn new_cell(&mut self, value: Value) -> Result<usize, Stop> {
-        self.take_memory(VALUE_BYTES)?;
+    fn new_cell(&mut self, value: Value) -> Result<usize, Abort> {
+        self.charge_memory(VALUE_BYTES)?;
         self.cells.push(value);
         Ok(self.cells.len() - 1)
     }
 
-    fn refused(&self, kind: &'static str, why: impl std::fmt::Display) -> Stop {
-        Stop::Refused(Refused { kind, message: format!("ERR script {} was not executed: {why}", self.sha1) })
+    fn rejection(&self, kind: &'static str, reason: impl std::fmt::Display) -> Abort {
+        Abort::Rejected(CommandRejection {
+            kind,
+            message: format!("ERR script {} was not executed: {reason}", self.sha1),
+        })
     }
 
     /// A refusal, because this line does something outside the subset.
-    fn not_understood(&self, line: u32, what: impl std::fmt::Display) -> Stop {
-        Stop::Refused(super::not_understood(self.sha1, line, what))
+    fn unsupported(&self, line: u32, what: impl std::fmt::Display) -> Abort {
+        Abort::Rejected(super::unsupported(self.sha1, line, what))
     }
 
     /// An error of the script itself, as Redis words it.
-    fn error(&self, line: u32, text: impl std::fmt::Display) -> Stop {
-        self.error_reply(line, &format!("ERR user_script:{line}: {text}"))
+    fn runtime_error(&self, line: u32, text: impl std::fmt::Display) -> Abort {
+        self.script_error(line, &format!("ERR user_script:{line}: {text}"))
     }
 
     /// An error reply that ends the script, as Redis words it.
-    fn error_reply(&self, line: u32, message: &str) -> Stop {
-        Stop::Error(format!("{message} script: {}, on @user_script:{line}.", self.sha1))
+    fn script_error(&self, line: u32, message: &str) -> Abort {
+        Abort::Error(format!("{message} script: {}, on @user_script:{line}.", self.sha1))
     }
 }

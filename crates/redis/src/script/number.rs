@@ -1,16 +1,16 @@
 //! Reads the numbers of scripts, and writes them as C's `%g` does.
 
 /// Significant digits of a number that becomes text in a script.
-pub(super) const DIGITS_IN_TEXT: usize = 14;
+pub(super) const STRING_PRECISION: usize = 14;
 /// Significant digits of a number that is an argument of a command.
-pub(super) const DIGITS_IN_ARGUMENT: usize = 17;
+pub(super) const ARGUMENT_PRECISION: usize = 17;
 
 /// The longest text that is read as a number, in bytes. More digits would only cost time.
-const TEXT_BYTES_MAX: usize = 512;
+const NUMERAL_BYTES_MAX: usize = 512;
 
 /// The number that a text stands for. Blanks around it do not count.
 pub(super) fn parse(text: &[u8]) -> Option<f64> {
-    if text.len() > TEXT_BYTES_MAX {
+    if text.len() > NUMERAL_BYTES_MAX {
         return None;
     }
     let text = std::str::from_utf8(text).ok()?.trim_matches([' ', '\t', '\n', '\r', '\u{b}', '\u{c}']);
@@ -37,7 +37,7 @@ pub(super) fn parse(text: &[u8]) -> Option<f64> {
 }
 
 /// Writes a number with so many significant digits, in fixed or exponential notation, without zeros at the end.
-pub(super) fn text(number: f64, digits: usize) -> String {
+pub(super) fn to_string(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() { "-nan".into() } else { "nan".into() };
     }
@@ -50,22 +50,22 @@ pub(super) fn text(number: f64, digits: usize) -> String {
     let precision = i32::try_from(digits).unwrap_or(i32::MAX);
     if (-4..precision).contains(&exponent) {
         let decimals = usize::try_from(precision - 1 - exponent).unwrap_or_default();
-        return without_zeros(&format!("{number:.decimals$}")).to_owned();
+        return trim_trailing_zeros(&format!("{number:.decimals$}")).to_owned();
     }
     let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{}e{sign}{:02}", without_zeros(mantissa), exponent.unsigned_abs())
+    format!("{}e{sign}{:02}", trim_trailing_zeros(mantissa), exponent.unsigned_abs())
 }
 
-fn without_zeros(text: &str) -> &str {
+fn trim_trailing_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{parse, text};
+    use super::{parse, to_string};
 
     #[test]
-    fn numbers_become_text_as_in_c() {
+    fn numbers_are_formatted_like_printf_g() {
         let texts = [
             (30000.0, "30000"),
             (0.1, "0.1"),
@@ -77,19 +77,19 @@ mod tests {
             (0.0, "0"),
         ];
         for (number, expected) in texts {
-            assert_eq!(text(number, 14), expected);
+            assert_eq!(to_string(number, 14), expected);
         }
-        assert_eq!(text(1e15, 17), "1000000000000000");
-        assert_eq!(text(f64::INFINITY, 14), "inf");
+        assert_eq!(to_string(1e15, 17), "1000000000000000");
+        assert_eq!(to_string(f64::INFINITY, 14), "inf");
     }
 
     #[test]
-    fn text_becomes_a_number_only_where_all_of_it_is_one() {
+    fn parse_requires_whole_string_to_be_numeric() {
         assert_eq!(parse(b" 12 "), Some(12.0));
         assert_eq!(parse(b"-0x10"), Some(-16.0));
         assert_eq!(parse(b"1e3"), Some(1000.0));
-        for no in [&b""[..], b"x", b"1x", b"inf", b"nan", b"--1", b"0x", b"1 2", b"\xff"] {
-            assert_eq!(parse(no), None, "{no:?}");
+        for invalid in [&b""[..], b"x", b"1x", b"inf", b"nan", b"--1", b"0x", b"1 2", b"\xff"] {
+            assert_eq!(parse(invalid), None, "{invalid:?}");
         }
         assert_eq!(parse(&[b'0'; 513]), None);
     }

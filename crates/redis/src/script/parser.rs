@@ -1,13 +1,15 @@
 //! Parses statements. Depth is bounded, and all names are resolved.
 
 mod expression;
-mod names;
+mod scopes;
 
-use names::Names;
+use scopes::Scopes;
 
 use super::{
-    ast::{Block, Expression, ExpressionKind, Function, Iteration, Statement, StatementKind, Target, VariableRef},
-    token::{ParseError, Token, tokens},
+    ast::{
+        AssignTarget, Block, Expression, ExpressionKind, Function, IteratorKind, Statement, StatementKind, VariableRef,
+    },
+    lexer::{ParseError, Token, tokenize},
 };
 
 /// How deep blocks and expressions may be inside each other.
@@ -15,82 +17,86 @@ const NESTING_MAX: u32 = 40;
 
 /// Parses a script, which is the body of a function without parameters.
 pub(super) fn parse(body: &[u8]) -> Result<Function, ParseError> {
-    let mut parser = Parser { tokens: tokens(body)?, at: 0, nesting: 0, names: Names::default() };
-    parser.names.begin_function();
-    let body = parser.block()?;
+    let mut parser = Parser { tokens: tokenize(body)?, position: 0, nesting: 0, scopes: Scopes::default() };
+    parser.scopes.begin_function();
+    let body = parser.parse_block()?;
     parser.expect_end()?;
-    let (slots, captures) = parser.names.end_function();
-    Ok(Function { parameters: 0, slots, captures, body })
+    let (slot_count, captures) = parser.scopes.end_function();
+    Ok(Function { parameter_count: 0, slot_count, captures, body })
 }
 
 struct Parser {
     tokens: Vec<(Token, u32)>,
-    at: usize,
+    position: usize,
     nesting: u32,
-    names: Names,
+    scopes: Scopes,
 }
 
 impl Parser {
-    fn token(&self) -> &Token {
-        self.tokens.get(self.at).map_or(&Token::End, |(token, _)| token)
+    fn peek(&self) -> &Token {
+        self.tokens.get(self.position).map_or(&Token::End, |(token, _)| token)
     }
 
-    fn line(&self) -> u32 {
-        self.tokens.get(self.at).or(self.tokens.last()).map_or(1, |(_, line)| *line)
+    fn current_line(&self) -> u32 {
+        self.tokens.get(self.position).or(self.tokens.last()).map_or(1, |(_, line)| *line)
     }
 
-    fn next(&mut self) -> Token {
-        let token = self.token().clone();
-        self.at += 1;
+    fn advance(&mut self) -> Token {
+        let token = self.peek().clone();
+        self.position += 1;
         token
     }
 
-    fn is(&self, fixed: &str) -> bool {
-        matches!(self.token(), Token::Fixed(found) if *found == fixed)
+    fn is_at(&self, fixed: &str) -> bool {
+        matches!(self.peek(), Token::Reserved(found) if *found == fixed)
     }
 
-    fn takes(&mut self, fixed: &str) -> bool {
-        let found = self.is(fixed);
-        self.at += usize::from(found);
+    fn eat(&mut self, fixed: &str) -> bool {
+        let found = self.is_at(fixed);
+        self.position += usize::from(found);
         found
     }
 
     fn expect(&mut self, fixed: &str) -> Result<(), ParseError> {
-        if self.takes(fixed) { Ok(()) } else { self.error(format!("expected '{fixed}', found {}", self.shown())) }
+        if self.eat(fixed) {
+            Ok(())
+        } else {
+            self.error(format!("expected '{fixed}', found {}", self.describe_token()))
+        }
     }
 
     fn expect_end(&self) -> Result<(), ParseError> {
-        if *self.token() == Token::End { Ok(()) } else { self.error(self.shown()) }
+        if *self.peek() == Token::End { Ok(()) } else { self.error(self.describe_token()) }
     }
 
     fn error<T>(&self, what: impl Into<String>) -> Result<T, ParseError> {
-        Err(ParseError { line: self.line(), what: what.into() })
+        Err(ParseError { line: self.current_line(), message: what.into() })
     }
 
     /// The next token, as messages show it.
-    fn shown(&self) -> String {
-        match self.token() {
-            Token::Fixed(fixed) => format!("'{fixed}'"),
-            Token::Name(name) => format!("'{}'", crate::text::shown(name.as_bytes())),
-            Token::Text(text) => format!("the string '{}'", crate::text::shown(text)),
+    fn describe_token(&self) -> String {
+        match self.peek() {
+            Token::Reserved(fixed) => format!("'{fixed}'"),
+            Token::Name(name) => format!("'{}'", crate::text::printable(name.as_bytes())),
+            Token::String(text) => format!("the string '{}'", crate::text::printable(text)),
             Token::Number(number) => format!("the number {number}"),
             Token::End => "end of script".into(),
         }
     }
 
-    fn name(&mut self) -> Result<String, ParseError> {
-        match self.token() {
-            Token::Name(_) => match self.next() {
+    fn expect_name(&mut self) -> Result<String, ParseError> {
+        match self.peek() {
+            Token::Name(_) => match self.advance() {
                 Token::Name(name) => Ok(name),
                 _ => self.error("a name"),
             },
-            Token::Fixed("...") => self.error("'...': variadic functions"),
-            _ => self.error(format!("expected a name, found {}", self.shown())),
+            Token::Reserved("...") => self.error("'...': variadic functions"),
+            _ => self.error(format!("expected a name, found {}", self.describe_token())),
         }
     }
 
     /// Runs a part of the parser one level deeper.
-    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
+    fn parse_nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
         if self.nesting == NESTING_MAX {
             return self.error(format!("more than {NESTING_MAX} levels of nesting"));
         }
@@ -101,179 +107,184 @@ impl Parser {
     }
 
     /// Parses statements up to a word that ends a block, in a scope of their own.
-    fn block(&mut self) -> Result<Block, ParseError> {
-        let scope = self.names.begin_scope();
-        let block = self.nested(Self::statements);
-        self.names.end_scope(scope);
+    fn parse_block(&mut self) -> Result<Block, ParseError> {
+        let scope = self.scopes.begin_scope();
+        let block = self.parse_nested(Self::parse_statements);
+        self.scopes.end_scope(scope);
         block
     }
 
-    fn statements(&mut self) -> Result<Block, ParseError> {
+    fn parse_statements(&mut self) -> Result<Block, ParseError> {
         let mut statements = Vec::new();
-        while !self.at_block_end() {
-            if self.takes(";") {
+        while !self.is_at_block_end() {
+            if self.eat(";") {
                 continue;
             }
-            let line = self.line();
-            let kind = self.statement()?;
+            let line = self.current_line();
+            let kind = self.parse_statement()?;
             let is_last = matches!(kind, StatementKind::Return(_));
             statements.push(Statement { line, kind });
             if is_last {
-                self.takes(";");
-                if !self.at_block_end() {
-                    return self.error(format!("{} after 'return'", self.shown()));
+                self.eat(";");
+                if !self.is_at_block_end() {
+                    return self.error(format!("{} after 'return'", self.describe_token()));
                 }
             }
         }
         Ok(Block { statements })
     }
 
-    fn at_block_end(&self) -> bool {
-        matches!(self.token(), Token::End | Token::Fixed("end" | "else" | "elseif" | "until"))
+    fn is_at_block_end(&self) -> bool {
+        matches!(self.peek(), Token::End | Token::Reserved("end" | "else" | "elseif" | "until"))
     }
 
-    fn statement(&mut self) -> Result<StatementKind, ParseError> {
-        let Token::Fixed(word) = *self.token() else { return self.assignment_or_call() };
+    fn parse_statement(&mut self) -> Result<StatementKind, ParseError> {
+        let Token::Reserved(word) = *self.peek() else { return self.parse_assignment_or_call() };
         match word {
-            "local" | "if" | "while" | "for" | "do" | "return" | "break" => self.at += 1,
+            "local" | "if" | "while" | "for" | "do" | "return" | "break" => self.position += 1,
             "repeat" => return self.error("'repeat'"),
             "function" => return self.error("global function definition (use 'local function')"),
-            _ => return self.assignment_or_call(),
+            _ => return self.parse_assignment_or_call(),
         }
         match word {
-            "local" if self.takes("function") => self.local_function(),
-            "local" => self.local(),
-            "if" => self.condition(),
+            "local" if self.eat("function") => self.parse_local_function(),
+            "local" => self.parse_local(),
+            "if" => self.parse_if(),
             "while" => {
-                let condition = self.expression()?;
+                let condition = self.parse_expression()?;
                 self.expect("do")?;
-                Ok(StatementKind::While { condition, body: self.block_with_end()? })
+                Ok(StatementKind::While { condition, body: self.parse_block_and_end()? })
             }
-            "for" => self.loop_over(),
-            "do" => self.block_with_end().map(StatementKind::Do),
-            "return" if self.at_block_end() || self.is(";") => Ok(StatementKind::Return(Vec::new())),
-            "return" => self.expressions().map(StatementKind::Return),
+            "for" => self.parse_for(),
+            "do" => self.parse_block_and_end().map(StatementKind::Do),
+            "return" if self.is_at_block_end() || self.is_at(";") => Ok(StatementKind::Return(Vec::new())),
+            "return" => self.parse_expression_list().map(StatementKind::Return),
             _ => Ok(StatementKind::Break),
         }
     }
 
-    fn block_with_end(&mut self) -> Result<Block, ParseError> {
-        let block = self.block()?;
+    fn parse_block_and_end(&mut self) -> Result<Block, ParseError> {
+        let block = self.parse_block()?;
         self.expect("end")?;
         Ok(block)
     }
 
-    fn local_function(&mut self) -> Result<StatementKind, ParseError> {
-        let name = self.name()?;
+    fn parse_local_function(&mut self) -> Result<StatementKind, ParseError> {
+        let name = self.expect_name()?;
         // It is declared before its body, so that it can call itself.
         let slot = self.declare(name)?;
-        let function = self.function_body()?;
+        let function = self.parse_function_body()?;
         Ok(StatementKind::LocalFunction { slot, function })
     }
 
-    fn local(&mut self) -> Result<StatementKind, ParseError> {
-        let mut names = vec![self.name()?];
-        while self.takes(",") {
-            names.push(self.name()?);
+    fn parse_local(&mut self) -> Result<StatementKind, ParseError> {
+        let mut names = vec![self.expect_name()?];
+        while self.eat(",") {
+            names.push(self.expect_name()?);
         }
-        let values = if self.takes("=") { self.expressions()? } else { Vec::new() };
+        let values = if self.eat("=") { self.parse_expression_list()? } else { Vec::new() };
         // Declared after the values, which do not know these names yet.
         let slots = names.into_iter().map(|name| self.declare(name)).collect::<Result<_, _>>()?;
         Ok(StatementKind::Local { slots, values })
     }
 
     fn declare(&mut self, name: String) -> Result<usize, ParseError> {
-        self.names.declare(name).or_else(|what| self.error(what))
+        self.scopes.declare(name).or_else(|what| self.error(what))
     }
 
-    fn condition(&mut self) -> Result<StatementKind, ParseError> {
+    fn parse_if(&mut self) -> Result<StatementKind, ParseError> {
         let mut arms = Vec::new();
         loop {
-            let condition = self.expression()?;
+            let condition = self.parse_expression()?;
             self.expect("then")?;
-            arms.push((condition, self.block()?));
-            if !self.takes("elseif") {
+            arms.push((condition, self.parse_block()?));
+            if !self.eat("elseif") {
                 break;
             }
         }
-        let otherwise = if self.takes("else") { self.block()? } else { Block::default() };
+        let else_block = if self.eat("else") { self.parse_block()? } else { Block::default() };
         self.expect("end")?;
-        Ok(StatementKind::If { arms, otherwise })
+        Ok(StatementKind::If { arms, else_block })
     }
 
-    fn loop_over(&mut self) -> Result<StatementKind, ParseError> {
-        let mut names = vec![self.name()?];
-        if self.takes("=") {
-            let from = self.expression()?;
+    fn parse_for(&mut self) -> Result<StatementKind, ParseError> {
+        let mut names = vec![self.expect_name()?];
+        if self.eat("=") {
+            let from = self.parse_expression()?;
             self.expect(",")?;
-            let to = self.expression()?;
-            let step = if self.takes(",") { Some(self.expression()?) } else { None };
-            let (slots, body) = self.loop_body(names)?;
+            let to = self.parse_expression()?;
+            let step = if self.eat(",") { Some(self.parse_expression()?) } else { None };
+            let (slots, body) = self.parse_loop_body(names)?;
             let slot = slots.first().copied().unwrap_or_default();
             return Ok(StatementKind::NumericFor { slot, from, to, step, body });
         }
-        while self.takes(",") {
-            names.push(self.name()?);
+        while self.eat(",") {
+            names.push(self.expect_name()?);
         }
         self.expect("in")?;
-        let iteration = match self.token() {
-            Token::Name(name) if name == "ipairs" && self.names.find(name).is_none() => Iteration::Ipairs,
-            Token::Name(name) if name == "pairs" && self.names.find(name).is_none() => Iteration::Pairs,
-            _ => return self.error(format!("expected 'ipairs' or 'pairs', found {}", self.shown())),
+        let iteration = match self.peek() {
+            Token::Name(name) if name == "ipairs" && self.scopes.declaring_function(name).is_none() => {
+                IteratorKind::Ipairs
+            }
+            Token::Name(name) if name == "pairs" && self.scopes.declaring_function(name).is_none() => {
+                IteratorKind::Pairs
+            }
+            _ => return self.error(format!("expected 'ipairs' or 'pairs', found {}", self.describe_token())),
         };
-        self.at += 1;
+        self.position += 1;
         self.expect("(")?;
-        let over = self.expression()?;
+        let table = self.parse_expression()?;
         self.expect(")")?;
-        let (slots, body) = self.loop_body(names)?;
-        Ok(StatementKind::GenericFor { slots, over, iteration, body })
+        let (slots, body) = self.parse_loop_body(names)?;
+        Ok(StatementKind::GenericFor { slots, table, iteration, body })
     }
 
-    fn loop_body(&mut self, names: Vec<String>) -> Result<(Vec<usize>, Block), ParseError> {
+    fn parse_loop_body(&mut self, names: Vec<String>) -> Result<(Vec<usize>, Block), ParseError> {
         self.expect("do")?;
-        let scope = self.names.begin_scope();
+        let scope = self.scopes.begin_scope();
         let slots = names.into_iter().map(|name| self.declare(name)).collect::<Result<_, _>>()?;
-        let body = self.block_with_end()?;
-        self.names.end_scope(scope);
+        let body = self.parse_block_and_end()?;
+        self.scopes.end_scope(scope);
         Ok((slots, body))
     }
 
-    fn assignment_or_call(&mut self) -> Result<StatementKind, ParseError> {
-        let first = self.assigned_or_called()?;
-        if !self.is("=") && !self.is(",") {
+    fn parse_assignment_or_call(&mut self) -> Result<StatementKind, ParseError> {
+        let first = self.parse_target_or_call()?;
+        if !self.is_at("=") && !self.is_at(",") {
             return match first.kind {
                 ExpressionKind::Call(..) => Ok(StatementKind::Call(first)),
-                _ => self.error(format!("expected an assignment or a function call, found {}", self.shown())),
+                _ => self.error(format!("expected an assignment or a function call, found {}", self.describe_token())),
             };
         }
-        let mut targets = vec![self.target(first)?];
-        while self.takes(",") {
-            let next = self.assigned_or_called()?;
-            targets.push(self.target(next)?);
+        let mut targets = vec![self.to_assign_target(first)?];
+        while self.eat(",") {
+            let next = self.parse_target_or_call()?;
+            targets.push(self.to_assign_target(next)?);
         }
         self.expect("=")?;
-        Ok(StatementKind::Assign { targets, values: self.expressions()? })
+        Ok(StatementKind::Assign { targets, values: self.parse_expression_list()? })
     }
 
-    fn assigned_or_called(&mut self) -> Result<Expression, ParseError> {
-        if let Token::Name(name) = self.token()
-            && self.names.find(name).is_none()
-            && matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("=" | ","), _)))
+    fn parse_target_or_call(&mut self) -> Result<Expression, ParseError> {
+        if let Token::Name(name) = self.peek()
+            && self.scopes.declaring_function(name).is_none()
+            && matches!(self.tokens.get(self.position + 1), Some((Token::Reserved("=" | ","), _)))
         {
-            return self.error(format!("assignment to global variable {} (declare it with 'local')", self.shown()));
+            return self
+                .error(format!("assignment to global variable {} (declare it with 'local')", self.describe_token()));
         }
-        self.suffixed()
+        self.parse_suffixed()
     }
 
-    fn target(&self, expression: Expression) -> Result<Target, ParseError> {
+    fn to_assign_target(&self, expression: Expression) -> Result<AssignTarget, ParseError> {
         match expression.kind {
-            ExpressionKind::Variable(place) => Ok(Target::Variable(place)),
-            ExpressionKind::Index(table, key) => Ok(Target::Field(*table, *key)),
+            ExpressionKind::Variable(variable) => Ok(AssignTarget::Variable(variable)),
+            ExpressionKind::Index(table, key) => Ok(AssignTarget::Field(*table, *key)),
             _ => self.error("an assignment to something other than a variable or field"),
         }
     }
 
-    fn variable(&mut self, name: &str) -> Option<VariableRef> {
-        self.names.resolve(name)
+    fn resolve_variable(&mut self, name: &str) -> Option<VariableRef> {
+        self.scopes.resolve(name)
     }
 }

@@ -1,10 +1,10 @@
 use bytes::Bytes;
 
 use super::Transaction;
-use crate::{Command, Effect, Entry, Evaluated, Holding, Refused, Reply, Request, Script, parse};
+use crate::{Command, CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply, Request, Script, parse};
 
 fn held(owner: &'static str) -> Entry {
-    Entry::Held(Holding { owner: Bytes::from_static(owner.as_bytes()), left_ms: 9000 })
+    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
 }
 
 /// A transaction of these commands. After `EVAL` comes its script, which gets all keys.
@@ -27,67 +27,73 @@ fn transaction(lines: &[&str]) -> Transaction {
     transaction
 }
 
-fn run(lines: &[&str], entries: &[Entry]) -> Result<Evaluated, Refused> {
+fn run(lines: &[&str], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
     transaction(lines).evaluate(entries, &[])
 }
 
-fn outcome(lines: &[&str], entries: &[Entry]) -> (Reply, Effect) {
-    let evaluated = run(lines, entries).expect("not refused");
-    (evaluated.reply, evaluated.effect)
+fn reply_and_effect(lines: &[&str], entries: &[Entry]) -> (Reply, Effect) {
+    let evaluation = run(lines, entries).expect("not refused");
+    (evaluation.reply, evaluation.effect)
 }
 
 fn array(replies: &[Reply]) -> Reply {
     Reply::Array(replies.to_vec())
 }
 
-fn acquire(keys: &[usize], ttl_ms: u64) -> Effect {
+fn acquire_effect(keys: &[usize], ttl_ms: u64) -> Effect {
     Effect::Acquire { keys: keys.to_vec(), value: Bytes::from_static(b"me"), ttl_ms: Some(ttl_ms) }
 }
 
 #[test]
-fn commands_see_what_those_before_them_did_and_come_to_one_effect() {
+fn commands_see_earlier_writes_and_merge_into_one_effect() {
     let recipe = ["SETNX k me", "PEXPIRE k 700", "PING", "GET k"];
     let (one, pong, me) = (Reply::Integer(1), Reply::Status("PONG".into()), Reply::text("me"));
-    assert_eq!(outcome(&recipe, &[Entry::Absent]), (array(&[one.clone(), one, pong, me]), acquire(&[0], 700)));
+    assert_eq!(
+        reply_and_effect(&recipe, &[Entry::Absent]),
+        (array(&[one.clone(), one, pong, me]), acquire_effect(&[0], 700))
+    );
     let two = ["SET a me NX PX 5", "SET b me NX PX 5"];
     assert_eq!(
-        outcome(&two, &[Entry::Absent, Entry::Absent]),
-        (array(&[Reply::ok(), Reply::ok()]), acquire(&[0, 1], 5))
+        reply_and_effect(&two, &[Entry::Absent, Entry::Absent]),
+        (array(&[Reply::ok(), Reply::ok()]), acquire_effect(&[0, 1], 5))
     );
-    assert_eq!(outcome(&two, &[held("you"), Entry::Absent]), (array(&[Reply::Nil, Reply::ok()]), acquire(&[1], 5)));
-    assert_eq!(outcome(&[], &[]), (array(&[]), Effect::None));
+    assert_eq!(
+        reply_and_effect(&two, &[held("you"), Entry::Absent]),
+        (array(&[Reply::Nil, Reply::ok()]), acquire_effect(&[1], 5))
+    );
+    assert_eq!(reply_and_effect(&[], &[]), (array(&[]), Effect::None));
 }
 
 #[test]
-fn scripts_take_part() {
+fn script_in_transaction_sees_earlier_writes() {
     let lines = [
         "SET k me NX PX 5",
         "EVAL if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('PEXPIRE', KEYS[1], 8) end return 1",
     ];
     let replies = array(&[Reply::ok(), Reply::Integer(1)]);
-    assert_eq!(outcome(&lines, &[Entry::Absent]), (replies, acquire(&[0], 8)));
+    assert_eq!(reply_and_effect(&lines, &[Entry::Absent]), (replies, acquire_effect(&[0], 8)));
 }
 
 #[test]
-fn an_error_of_one_command_leaves_nothing_of_the_others() {
+fn command_error_discards_whole_transaction() {
     for failing in ["EVAL return redis.error_reply('NO way')", "EVAL return redis.call('GET')"] {
-        let evaluated = run(&["SET k me NX PX 5", failing], &[Entry::Absent]).expect("not refused");
-        assert!(matches!(evaluated.reply, Reply::Error(_)), "{:?}", evaluated.reply);
-        assert_eq!(evaluated.effect, Effect::None);
+        let evaluation = run(&["SET k me NX PX 5", failing], &[Entry::Absent]).expect("not refused");
+        assert!(matches!(evaluation.reply, Reply::Error(_)), "{:?}", evaluation.reply);
+        assert_eq!(evaluation.effect, Effect::None);
     }
-    let wrong_type = outcome(&["GET a", "DEL b"], &[Entry::Foreign, held("me")]);
+    let wrong_type = reply_and_effect(&["GET a", "DEL b"], &[Entry::OtherMode, held("me")]);
     assert!(matches!(wrong_type, (Reply::Error(text), Effect::None) if text.starts_with("WRONGTYPE ")));
 }
 
 #[test]
-fn what_comes_to_two_effects_is_refused() {
-    let refused = run(&["SET a me NX PX 5", "DEL b"], &[Entry::Absent, held("me")]).expect_err("refused");
-    assert_eq!(refused.kind, "mixed_effects");
+fn mixed_effects_are_rejected() {
+    let rejection = run(&["SET a me NX PX 5", "DEL b"], &[Entry::Absent, held("me")]).expect_err("refused");
+    assert_eq!(rejection.kind, "mixed_effects");
 }
 
 #[test]
-fn a_key_whose_owner_the_client_has_compared_counts_as_checked() {
-    let release = |unchecked: &[usize]| Effect::Release { keys: vec![0], unchecked: unchecked.to_vec() };
+fn owner_compared_by_client_counts_as_checked() {
+    let release = |unchecked: &[usize]| Effect::Release { keys: vec![0], unchecked_keys: unchecked.to_vec() };
     let transaction = transaction(&["DEL k"]);
     let effect = |checked: &[usize]| transaction.evaluate(&[held("me")], checked).expect("not refused").effect;
     assert_eq!(effect(&[0]), release(&[]));
@@ -95,7 +101,7 @@ fn a_key_whose_owner_the_client_has_compared_counts_as_checked() {
 }
 
 #[test]
-fn scripts_share_their_bounds() {
+fn scripts_in_transaction_share_budget() {
     let busy = "EVAL for i = 1, 20000 do local x = i end return 1";
     assert!(run(&[busy], &[]).is_ok());
     assert_eq!(run(&[busy; 3], &[]).expect_err("refused").kind, "steps");

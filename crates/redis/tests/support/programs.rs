@@ -1,203 +1,204 @@
 //! Makes random programs of the subset from random bytes.
 
 /// Writes a program. Each byte is a choice. After the last byte, it always chooses the simplest.
-struct Programs<'a> {
+struct ProgramGenerator<'a> {
     bytes: std::slice::Iter<'a, u8>,
     out: String,
     variables: Vec<String>,
     depth: u32,
-    named: usize,
+    name_count: usize,
 }
 
 const DEPTH_MAX: u32 = 4;
 
 /// A program over two keys and two arguments.
-pub(crate) fn program(bytes: &[u8]) -> String {
-    let mut programs = Programs { bytes: bytes.iter(), out: String::new(), variables: Vec::new(), depth: 0, named: 0 };
-    programs.block(6);
-    programs.out.push_str("return ");
-    programs.expression();
-    programs.out
+pub(crate) fn generate_program(bytes: &[u8]) -> String {
+    let mut generator =
+        ProgramGenerator { bytes: bytes.iter(), out: String::new(), variables: Vec::new(), depth: 0, name_count: 0 };
+    generator.emit_block(6);
+    generator.out.push_str("return ");
+    generator.emit_expression();
+    generator.out
 }
 
-impl Programs<'_> {
+impl ProgramGenerator<'_> {
     fn choose(&mut self, choices: u8) -> u8 {
         self.bytes.next().map_or(0, |byte| byte % choices)
     }
 
-    fn put(&mut self, text: &str) {
+    fn emit(&mut self, text: &str) {
         self.out.push_str(text);
     }
 
     fn new_name(&mut self) -> String {
-        self.named += 1;
-        format!("v{}", self.named)
+        self.name_count += 1;
+        format!("v{}", self.name_count)
     }
 
-    fn block(&mut self, statements: u8) {
-        let known = self.variables.len();
+    fn emit_block(&mut self, statements: u8) {
+        let outer_variables = self.variables.len();
         for _ in 0..self.choose(statements) {
-            self.statement();
+            self.emit_statement();
         }
-        self.variables.truncate(known);
+        self.variables.truncate(outer_variables);
     }
 
-    fn statement(&mut self) {
+    fn emit_statement(&mut self) {
         if self.depth == DEPTH_MAX {
-            return self.local();
+            return self.emit_local();
         }
         self.depth += 1;
         match self.choose(9) {
-            0 | 1 => self.local(),
+            0 | 1 => self.emit_local(),
             2 | 3 => {
-                self.put("if ");
-                self.expression();
-                self.put(" then ");
-                self.block(3);
+                self.emit("if ");
+                self.emit_expression();
+                self.emit(" then ");
+                self.emit_block(3);
                 if self.choose(2) == 1 {
-                    self.put(" else ");
-                    self.block(3);
+                    self.emit(" else ");
+                    self.emit_block(3);
                 }
-                self.put(" end ");
+                self.emit(" end ");
             }
             4 => {
                 let (key, value) = (self.new_name(), self.new_name());
                 let over = ["KEYS", "ARGV", "{1, 2, 3}"][usize::from(self.choose(3))];
-                self.put(&format!("for {key}, {value} in ipairs({over}) do "));
-                let known = self.variables.len();
+                self.emit(&format!("for {key}, {value} in ipairs({over}) do "));
+                let outer_variables = self.variables.len();
                 self.variables.extend([key, value]);
-                self.block(3);
-                self.variables.truncate(known);
-                self.put(" end ");
+                self.emit_block(3);
+                self.variables.truncate(outer_variables);
+                self.emit(" end ");
             }
             5 => {
                 let number = self.new_name();
-                self.put(&format!("for {number} = 1, 3 do "));
+                self.emit(&format!("for {number} = 1, 3 do "));
                 self.variables.push(number);
-                self.block(3);
+                self.emit_block(3);
                 self.variables.pop();
-                self.put(" end ");
+                self.emit(" end ");
             }
             6 => {
-                self.call();
-                self.put(" ");
+                self.emit_call();
+                self.emit(" ");
             }
             7 if !self.variables.is_empty() => {
-                let variable = self.variable();
-                self.put(&format!("{variable} = "));
-                self.expression();
-                self.put(" ");
+                let variable = self.choose_variable();
+                self.emit(&format!("{variable} = "));
+                self.emit_expression();
+                self.emit(" ");
             }
             _ => {
-                self.put("if ");
-                self.expression();
-                self.put(" then return ");
-                self.expression();
-                self.put(" end ");
+                self.emit("if ");
+                self.emit_expression();
+                self.emit(" then return ");
+                self.emit_expression();
+                self.emit(" end ");
             }
         }
         self.depth -= 1;
     }
 
-    fn local(&mut self) {
+    fn emit_local(&mut self) {
         let name = self.new_name();
-        self.put(&format!("local {name} = "));
-        self.expression();
-        self.put(" ");
+        self.emit(&format!("local {name} = "));
+        self.emit_expression();
+        self.emit(" ");
         self.variables.push(name);
     }
 
-    fn variable(&mut self) -> String {
+    fn choose_variable(&mut self) -> String {
         let count = u8::try_from(self.variables.len()).unwrap_or(u8::MAX);
         let index = self.choose(count.max(1));
         self.variables.get(usize::from(index)).cloned().unwrap_or_else(|| "nil".into())
     }
 
-    fn key(&mut self) {
+    fn emit_key(&mut self) {
         let key = ["KEYS[1]", "KEYS[2]"][usize::from(self.choose(2))];
-        self.put(key);
+        self.emit(key);
     }
 
-    fn call(&mut self) {
+    fn emit_call(&mut self) {
         let function = if self.choose(4) == 3 { "redis.pcall" } else { "redis.call" };
-        self.put(function);
+        self.emit(function);
         match self.choose(12) {
             0 | 1 => {
-                self.put("('GET', ");
-                self.key();
+                self.emit("('GET', ");
+                self.emit_key();
             }
             2 => {
-                self.put("('SET', ");
-                self.key();
-                self.put(", ARGV[1], 'PX', ARGV[2]");
+                self.emit("('SET', ");
+                self.emit_key();
+                self.emit(", ARGV[1], 'PX', ARGV[2]");
             }
             3 => {
-                self.put("('SET', ");
-                self.key();
-                self.put(", ARGV[1], 'NX', 'PX', 60000");
+                self.emit("('SET', ");
+                self.emit_key();
+                self.emit(", ARGV[1], 'NX', 'PX', 60000");
             }
             4 => {
-                self.put("('DEL', ");
-                self.key();
+                self.emit("('DEL', ");
+                self.emit_key();
             }
             5 => {
-                self.put("('UNLINK', unpack(KEYS)");
+                self.emit("('UNLINK', unpack(KEYS)");
             }
             6 => {
-                self.put("('EXISTS', ");
-                self.key();
+                self.emit("('EXISTS', ");
+                self.emit_key();
             }
             7 => {
-                self.put("('PEXPIRE', ");
-                self.key();
-                self.put(", ");
-                self.expression();
+                self.emit("('PEXPIRE', ");
+                self.emit_key();
+                self.emit(", ");
+                self.emit_expression();
             }
             8 => {
-                self.put("('MGET', KEYS[2], ");
-                self.key();
+                self.emit("('MGET', KEYS[2], ");
+                self.emit_key();
             }
             9 => {
-                self.put("('MSETNX', KEYS[1], ARGV[1], KEYS[2], ARGV[1]");
+                self.emit("('MSETNX', KEYS[1], ARGV[1], KEYS[2], ARGV[1]");
             }
             10 => {
-                self.put("('GETRANGE', ");
-                self.key();
+                self.emit("('GETRANGE', ");
+                self.emit_key();
                 let range = [", 0, -1", ", 0, 0", ", 1, 5"][usize::from(self.choose(3))];
-                self.put(range);
+                self.emit(range);
             }
             _ => {
-                self.put("('STRLEN', ");
-                self.key();
+                self.emit("('STRLEN', ");
+                self.emit_key();
             }
         }
-        self.put(")");
+        self.emit(")");
     }
 
-    fn expression(&mut self) {
+    fn emit_expression(&mut self) {
         if self.depth == DEPTH_MAX {
-            return self.leaf();
+            return self.emit_leaf();
         }
         self.depth += 1;
         match self.choose(10) {
-            0 | 1 => self.leaf(),
-            2 | 3 => self.call(),
+            0 | 1 => self.emit_leaf(),
+            2 | 3 => self.emit_call(),
             4 | 5 => {
-                self.put("(");
-                self.expression();
+                self.emit("(");
+                self.emit_expression();
                 let operator =
                     [" == ", " ~= ", " and ", " or ", " .. ", " + ", " - ", " * ", " < ", " >= ", " / ", " % "]
                         [usize::from(self.choose(12))];
-                self.put(operator);
-                self.expression();
-                self.put(")");
+                self.emit(operator);
+                self.emit_expression();
+                self.emit(")");
             }
             6 => {
                 let before = ["not ", "- ", "tonumber(", "tostring(", "type(", "string.sub(", "math.floor("];
                 let before = before[usize::from(self.choose(7))];
-                self.put(before);
-                self.expression();
-                self.put(if before.contains("sub") {
+                self.emit(before);
+                self.emit_expression();
+                self.emit(if before.contains("sub") {
                     ", 1, 3)"
                 } else if before.contains('(') {
                     ")"
@@ -206,26 +207,26 @@ impl Programs<'_> {
                 });
             }
             7 => {
-                self.put("{");
+                self.emit("{");
                 for _ in 0..self.choose(4) {
-                    self.expression();
-                    self.put(", ");
+                    self.emit_expression();
+                    self.emit(", ");
                 }
-                self.put("}");
+                self.emit("}");
             }
             8 => {
-                self.put("#KEYS");
+                self.emit("#KEYS");
             }
             _ => {
-                self.put("(");
-                self.expression();
-                self.put(" == ARGV[1])");
+                self.emit("(");
+                self.emit_expression();
+                self.emit(" == ARGV[1])");
             }
         }
         self.depth -= 1;
     }
 
-    fn leaf(&mut self) {
+    fn emit_leaf(&mut self) {
         let leaf = match self.choose(11) {
             0 => "ARGV[1]",
             1 => "ARGV[2]",
@@ -237,13 +238,13 @@ impl Programs<'_> {
             7 => "30000",
             8 => "'me'",
             9 => "2.5",
-            _ => return self.put_variable(),
+            _ => return self.emit_variable(),
         };
-        self.put(leaf);
+        self.emit(leaf);
     }
 
-    fn put_variable(&mut self) {
-        let variable = self.variable();
-        self.put(&variable);
+    fn emit_variable(&mut self) {
+        let variable = self.choose_variable();
+        self.emit(&variable);
     }
 }

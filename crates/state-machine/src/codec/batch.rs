@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::tail;
-use super::value::{DecodeError, VERSION, after_version};
+use super::value::{DecodeError, VERSION, strip_version};
 use crate::{Batch, Command, LeaderStamp, LeaseId, LogTime, Operation};
 
 /// Greatest encoded size of one batch, in bytes. The proposer cuts batches well below it.
@@ -22,7 +22,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
 
 /// The lease that a command closes, if it does nothing else. Cheap for all others, which are longer.
 #[must_use]
-pub fn closed_by(command: &[u8]) -> Option<LeaseId> {
+pub fn lease_closed_by(command: &[u8]) -> Option<LeaseId> {
     // Version, whether there is a principal, a deadline, the operation and an id.
     const BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
     // A principal follows with its length.
@@ -38,12 +38,12 @@ pub fn closed_by(command: &[u8]) -> Option<LeaseId> {
 
 // A batch: version byte, at, stamping term, stamping node (u64 little endian each), number of commands (u32), then for
 // each command its length (u32) and its bytes as `encode_command` made them.
-const BATCH_HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 4;
+const BATCH_HEADER_BYTES: usize = 1 + 8 + 8 + 8 + 4;
 
 /// Puts commands that are already encoded into the bytes of one log entry.
 #[must_use]
 pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) -> Bytes {
-    let size = BATCH_HEAD_BYTES + commands.iter().map(|c| 4 + c.len()).sum::<usize>();
+    let size = BATCH_HEADER_BYTES + commands.iter().map(|c| 4 + c.len()).sum::<usize>();
     assert!(size <= BATCH_BYTES_MAX, "a batch of {size} bytes exceeds {BATCH_BYTES_MAX}");
     let mut out = Vec::with_capacity(size);
     out.push(VERSION);
@@ -60,24 +60,24 @@ pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) ->
 
 /// Decodes the bytes of one log entry.
 pub fn decode_batch(bytes: &[u8]) -> Result<Batch, DecodeError> {
-    let mut input = Input(after_version(bytes, BATCH_BYTES_MAX)?);
-    let at = LogTime(input.u64()?);
-    let stamped_by = LeaderStamp { term: input.u64()?, node: input.u64()? };
-    let count = input.u32()? as usize;
+    let mut input = ByteReader(strip_version(bytes, BATCH_BYTES_MAX)?);
+    let at = LogTime(input.read_u64()?);
+    let stamped_by = LeaderStamp { term: input.read_u64()?, node: input.read_u64()? };
+    let count = input.read_u32()? as usize;
     let mut commands = Vec::with_capacity(count.min(4096));
     for _ in 0..count {
-        let length = input.u32()? as usize;
+        let length = input.read_u32()? as usize;
         commands.push(decode_command(input.take(length)?)?);
     }
     if !input.0.is_empty() {
-        return Err(DecodeError::Trailing(input.0.len()));
+        return Err(DecodeError::TrailingBytes(input.0.len()));
     }
     Ok(Batch { at, stamped_by, commands })
 }
 
-struct Input<'a>(&'a [u8]);
+struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Input<'a> {
+impl<'a> ByteReader<'a> {
     fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         if self.0.len() < length {
             return Err(DecodeError::Malformed(format!("{length} bytes expected, {} left", self.0.len())));
@@ -87,12 +87,12 @@ impl<'a> Input<'a> {
         Ok(head)
     }
 
-    fn u64(&mut self) -> Result<u64, DecodeError> {
+    fn read_u64(&mut self) -> Result<u64, DecodeError> {
         let bytes = self.take(8)?;
         Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
     }
 
-    fn u32(&mut self) -> Result<u32, DecodeError> {
+    fn read_u32(&mut self) -> Result<u32, DecodeError> {
         let bytes = self.take(4)?;
         Ok(u32::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Empty)?))
     }

@@ -30,7 +30,7 @@ macro_rules! tail {
     ($type:ty { $($tag:literal => $field:ident since $level:expr,)* }) => {
         impl $crate::codec::tail::Tail for $type {
             fn write_tail(&self, _out: &mut Vec<u8>) {
-                const { assert!($crate::codec::tail::ascend(&[$($tag),*]), "tags must ascend from 1") };
+                const { assert!($crate::codec::tail::are_ascending(&[$($tag),*]), "tags must ascend from 1") };
                 $($crate::codec::tail::write_field(_out, $tag, &self.$field);)*
             }
 
@@ -68,11 +68,11 @@ macro_rules! tail {
 }
 pub(crate) use tail;
 
-pub(crate) const fn ascend(tags: &[u8]) -> bool {
+pub(crate) const fn are_ascending(tags: &[u8]) -> bool {
     match tags {
         [] => true,
         [first] => *first > 0,
-        [first, rest @ ..] => *first > 0 && *first < rest[0] && ascend(rest),
+        [first, rest @ ..] => *first > 0 && *first < rest[0] && are_ascending(rest),
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn read_field<T>(input: &mut &[u8], field: &mut T) -> Result<(), Deco
 where
     T: Default + PartialEq + DeserializeOwned,
 {
-    *field = value::take(input)?;
+    *field = value::decode_prefix(input)?;
     if is_default(field) { Err(DecodeError::Malformed("default value was not omitted".into())) } else { Ok(()) }
 }
 
@@ -103,12 +103,12 @@ pub(crate) fn encode<T: Serialize + Tail>(value: &T) -> Vec<u8> {
 
 /// Decodes what [`encode`] wrote.
 pub(crate) fn decode<T: DeserializeOwned + Tail>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut input = value::after_version(bytes, value::VALUE_BYTES_MAX + 1)?;
-    let mut value: T = value::take(&mut input)?;
+    let mut input = value::strip_version(bytes, value::VALUE_BYTES_MAX + 1)?;
+    let mut value: T = value::decode_prefix(&mut input)?;
     let mut last = 0;
     while let Some((&tag, rest)) = input.split_first() {
         if tag <= last {
-            return Err(DecodeError::Trailing(input.len()));
+            return Err(DecodeError::TrailingBytes(input.len()));
         }
         (last, input) = (tag, rest);
         value.read_field(tag, &mut input)?;
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-    struct Row {
+    struct TestRow {
         fixed: u8,
         #[serde(skip)]
         text: String,
@@ -131,11 +131,11 @@ mod tests {
         number: u64,
     }
 
-    tail!(Row { 1 => text since 5, 3 => number since 6, });
+    tail!(TestRow { 1 => text since 5, 3 => number since 6, });
 
     #[test]
-    fn only_fields_in_use_are_written_and_need_their_level() {
-        let row = |text: &str, number| Row { fixed: 9, text: text.into(), number };
+    fn only_non_default_fields_are_written_and_raise_tail_level() {
+        let row = |text: &str, number| TestRow { fixed: 9, text: text.into(), number };
         for (row, bytes, level) in [
             (row("", 0), &[2, 9][..], 0),
             (row("a", 0), &[2, 9, 1, 1, b'a'], 5),
@@ -148,11 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_that_this_build_would_not_write_is_refused() {
-        let error = |tail: &[u8]| decode::<Row>(&[&[2, 9], tail].concat()).unwrap_err();
+    fn non_canonical_or_unknown_tail_is_rejected() {
+        let error = |tail: &[u8]| decode::<TestRow>(&[&[2, 9], tail].concat()).unwrap_err();
         assert_eq!(error(&[2, 7]), DecodeError::UnknownField(2));
-        assert_eq!(error(&[3, 7, 3, 7]), DecodeError::Trailing(2), "twice");
-        assert_eq!(error(&[3, 7, 1, 1, b'a']), DecodeError::Trailing(3), "out of order");
+        assert_eq!(error(&[3, 7, 3, 7]), DecodeError::TrailingBytes(2), "twice");
+        assert_eq!(error(&[3, 7, 1, 1, b'a']), DecodeError::TrailingBytes(3), "out of order");
         assert!(matches!(error(&[3, 0]), DecodeError::Malformed(_)), "a default");
         assert!(matches!(error(&[1, 2, b'a']), DecodeError::Malformed(_)), "cut short");
     }

@@ -30,7 +30,7 @@ pub enum DecodeError {
     UnknownField(u8),
     /// Something follows the value.
     #[error("{0} trailing bytes after the value")]
-    Trailing(usize),
+    TrailingBytes(usize),
     /// Larger than any valid value.
     #[error("size of {found} bytes exceeds the limit of {max}")]
     TooLarge {
@@ -42,7 +42,7 @@ pub enum DecodeError {
 }
 
 /// Most rows and commands fit into so many bytes: room for them is made once.
-const USUAL_BYTES: usize = 192;
+const INITIAL_CAPACITY_BYTES: usize = 192;
 
 type Config = bincode::config::Configuration<
     bincode::config::LittleEndian,
@@ -60,7 +60,7 @@ const fn config() -> Config {
 /// When serialization fails, which for our own types means a bug.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_about(value, USUAL_BYTES)
+    encode_with_capacity(value, INITIAL_CAPACITY_BYTES)
 }
 
 /// The same, for a value that takes about so many bytes.
@@ -68,21 +68,21 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Panics
 /// As [`encode`].
 #[must_use]
-pub fn encode_about<T: Serialize>(value: &T, bytes: usize) -> Vec<u8> {
-    let mut out = Vec::with_capacity(bytes);
+pub fn encode_with_capacity<T: Serialize>(value: &T, capacity: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(capacity);
     out.push(VERSION);
     append(&mut out, value);
     out
 }
 
 pub(super) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
-    bincode::serde::encode_into_writer(value, Output(out), config()).expect("our own types serialize");
+    bincode::serde::encode_into_writer(value, VecWriter(out), config()).expect("our own types serialize");
 }
 
 /// Bytes that grow. bincode writes to a vector through `std::io::Write`, which checks for an error with each number.
-struct Output<'a>(&'a mut Vec<u8>);
+struct VecWriter<'a>(&'a mut Vec<u8>);
 
-impl Writer for Output<'_> {
+impl Writer for VecWriter<'_> {
     #[inline(always)]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.0.extend_from_slice(bytes);
@@ -92,13 +92,13 @@ impl Writer for Output<'_> {
 
 /// Decodes what [`encode`] wrote; refuses another version, damage and trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut rest = after_version(bytes, VALUE_BYTES_MAX + 1)?;
-    let value = take(&mut rest)?;
-    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(rest.len())) }
+    let mut rest = strip_version(bytes, VALUE_BYTES_MAX + 1)?;
+    let value = decode_prefix(&mut rest)?;
+    if rest.is_empty() { Ok(value) } else { Err(DecodeError::TrailingBytes(rest.len())) }
 }
 
 /// Checks the version byte and the size, and returns what follows that byte.
-pub(super) fn after_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeError> {
+pub(super) fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeError> {
     match bytes.split_first() {
         _ if bytes.len() > max => Err(DecodeError::TooLarge { found: bytes.len(), max }),
         None => Err(DecodeError::Empty),
@@ -109,7 +109,7 @@ pub(super) fn after_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeErr
 
 /// Decodes one value from the front of `input`.
 #[inline]
-pub(super) fn take<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, DecodeError> {
+pub(super) fn decode_prefix<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, DecodeError> {
     let (value, used) =
         bincode::serde::decode_from_slice(input, config()).map_err(|e| DecodeError::Malformed(e.to_string()))?;
     *input = &input[used..];

@@ -1,7 +1,7 @@
 //! Containers that know nothing of locks.
 
+pub(crate) mod interner;
 pub(crate) mod slots;
 pub(crate) mod small_map;
 pub(crate) mod table;
-pub(crate) mod texts;
-pub(crate) mod tokens;
+pub(crate) mod token_list;

@@ -5,9 +5,9 @@
 pub(crate) struct SlotId(u32);
 
 /// Slots whose memory is freed together.
-const CHUNK: u32 = 512;
+const SLOTS_PER_CHUNK: u32 = 512;
 /// No slot.
-const NONE: u32 = u32::MAX;
+const NO_SLOT: u32 = u32::MAX;
 
 #[derive(Debug)]
 enum Slot<T> {
@@ -17,114 +17,115 @@ enum Slot<T> {
 }
 
 #[derive(Debug)]
-struct Chunk<T> {
-    /// Grows to [`CHUNK`].
+struct SlotChunk<T> {
+    /// Grows to [`SLOTS_PER_CHUNK`].
     slots: Vec<Slot<T>>,
     /// The first free slot.
-    free: u32,
+    first_free: u32,
     used: u32,
 }
 
-impl<T> Default for Chunk<T> {
+impl<T> Default for SlotChunk<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), free: NONE, used: 0 }
+        Self { slots: Vec::new(), first_free: NO_SLOT, used: 0 }
     }
 }
 
 /// See the documentation of this module.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
-    chunks: Vec<Chunk<T>>,
+    chunks: Vec<SlotChunk<T>>,
     /// Chunks with free slots. The last one is filled first.
-    roomy: Vec<u32>,
+    non_full_chunks: Vec<u32>,
 }
 
 impl<T> Default for Slots<T> {
     fn default() -> Self {
-        Self { chunks: Vec::new(), roomy: Vec::new() }
+        Self { chunks: Vec::new(), non_full_chunks: Vec::new() }
     }
 }
 
-const MISSING: &str = "the slot of a live row is free";
+const FREE_SLOT_MESSAGE: &str = "the slot of a live row is free";
 
 impl<T> Slots<T> {
     pub(crate) fn get(&self, SlotId(slot): SlotId) -> &T {
-        match &self.chunks[(slot / CHUNK) as usize].slots[(slot % CHUNK) as usize] {
+        match &self.chunks[(slot / SLOTS_PER_CHUNK) as usize].slots[(slot % SLOTS_PER_CHUNK) as usize] {
             Slot::Used(row) => row,
-            Slot::Free(_) => unreachable!("{MISSING}"),
+            Slot::Free(_) => unreachable!("{FREE_SLOT_MESSAGE}"),
         }
     }
 
     /// The row that lies there now, which may be another one than before.
-    pub(crate) fn peek(&self, SlotId(slot): SlotId) -> Option<&T> {
-        match self.chunks.get((slot / CHUNK) as usize)?.slots.get((slot % CHUNK) as usize)? {
+    pub(crate) fn try_get(&self, SlotId(slot): SlotId) -> Option<&T> {
+        match self.chunks.get((slot / SLOTS_PER_CHUNK) as usize)?.slots.get((slot % SLOTS_PER_CHUNK) as usize)? {
             Slot::Used(row) => Some(row),
             Slot::Free(_) => None,
         }
     }
 
     pub(crate) fn get_mut(&mut self, SlotId(slot): SlotId) -> &mut T {
-        match &mut self.chunks[(slot / CHUNK) as usize].slots[(slot % CHUNK) as usize] {
+        match &mut self.chunks[(slot / SLOTS_PER_CHUNK) as usize].slots[(slot % SLOTS_PER_CHUNK) as usize] {
             Slot::Used(row) => row,
-            Slot::Free(_) => unreachable!("{MISSING}"),
+            Slot::Free(_) => unreachable!("{FREE_SLOT_MESSAGE}"),
         }
     }
 
     /// Puts a row into a free slot.
     pub(crate) fn insert(&mut self, row: T) -> SlotId {
-        let at = match self.roomy.last() {
-            Some(at) => *at,
+        let chunk_index = match self.non_full_chunks.last() {
+            Some(chunk_index) => *chunk_index,
             None => {
-                let at = u32::try_from(self.chunks.len()).expect("a table has fewer than 2^32 rows");
-                self.chunks.push(Chunk::default());
-                self.roomy.push(at);
-                at
+                let chunk_index = u32::try_from(self.chunks.len()).expect("a table has fewer than 2^32 rows");
+                self.chunks.push(SlotChunk::default());
+                self.non_full_chunks.push(chunk_index);
+                chunk_index
             }
         };
-        let chunk = &mut self.chunks[at as usize];
+        let chunk = &mut self.chunks[chunk_index as usize];
         chunk.used += 1;
-        if chunk.used == CHUNK {
-            self.roomy.pop();
+        if chunk.used == SLOTS_PER_CHUNK {
+            self.non_full_chunks.pop();
         }
-        let slot = chunk.free;
-        if slot == NONE {
+        let slot = chunk.first_free;
+        if slot == NO_SLOT {
             chunk.slots.push(Slot::Used(row));
-            return SlotId(at * CHUNK + chunk.slots.len() as u32 - 1);
+            return SlotId(chunk_index * SLOTS_PER_CHUNK + chunk.slots.len() as u32 - 1);
         }
-        let place = &mut chunk.slots[slot as usize];
-        let Slot::Free(next) = *place else { unreachable!("a free slot holds nothing") };
-        chunk.free = next;
-        *place = Slot::Used(row);
-        SlotId(at * CHUNK + slot)
+        let entry = &mut chunk.slots[slot as usize];
+        let Slot::Free(next) = *entry else { unreachable!("a free slot holds nothing") };
+        chunk.first_free = next;
+        *entry = Slot::Used(row);
+        SlotId(chunk_index * SLOTS_PER_CHUNK + slot)
     }
 
     /// Removes a row.
     pub(crate) fn remove(&mut self, SlotId(slot): SlotId) -> T {
-        let at = slot / CHUNK;
-        let chunk = &mut self.chunks[at as usize];
-        let Slot::Used(row) = std::mem::replace(&mut chunk.slots[(slot % CHUNK) as usize], Slot::Free(chunk.free))
+        let chunk_index = slot / SLOTS_PER_CHUNK;
+        let chunk = &mut self.chunks[chunk_index as usize];
+        let Slot::Used(row) =
+            std::mem::replace(&mut chunk.slots[(slot % SLOTS_PER_CHUNK) as usize], Slot::Free(chunk.first_free))
         else {
-            unreachable!("{MISSING}")
+            unreachable!("{FREE_SLOT_MESSAGE}")
         };
-        chunk.free = slot % CHUNK;
-        let was_full = chunk.used == CHUNK;
+        chunk.first_free = slot % SLOTS_PER_CHUNK;
+        let was_full = chunk.used == SLOTS_PER_CHUNK;
         chunk.used -= 1;
         if was_full {
-            if let Some(last) = self.roomy.last().copied() {
-                self.give_back(last);
+            if let Some(last) = self.non_full_chunks.last().copied() {
+                self.free_chunk_if_empty(last);
             }
-            self.roomy.push(at);
-        } else if self.roomy.last() != Some(&at) {
-            self.give_back(at);
+            self.non_full_chunks.push(chunk_index);
+        } else if self.non_full_chunks.last() != Some(&chunk_index) {
+            self.free_chunk_if_empty(chunk_index);
         }
         row
     }
 
     /// Frees the memory of a chunk without rows. The chunk that is filled next keeps its memory.
-    fn give_back(&mut self, chunk: u32) {
+    fn free_chunk_if_empty(&mut self, chunk: u32) {
         let chunk = &mut self.chunks[chunk as usize];
         if chunk.used == 0 {
-            *chunk = Chunk::default();
+            *chunk = SlotChunk::default();
         }
     }
 
@@ -138,12 +139,12 @@ impl<T> Slots<T> {
 
     /// The same without removing them.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        (0..self.chunks.len()).filter_map(move |part| self.part(part)).flatten()
+        (0..self.chunks.len()).filter_map(move |chunk_index| self.iter_chunk(chunk_index)).flatten()
     }
 
     /// The rows of one chunk. None: there are fewer chunks.
-    pub(crate) fn part(&self, part: usize) -> Option<impl Iterator<Item = &T>> {
-        let slots = &self.chunks.get(part)?.slots;
+    pub(crate) fn iter_chunk(&self, chunk_index: usize) -> Option<impl Iterator<Item = &T>> {
+        let slots = &self.chunks.get(chunk_index)?.slots;
         Some(slots.iter().filter_map(|slot| match slot {
             Slot::Used(row) => Some(row),
             Slot::Free(_) => None,
@@ -156,18 +157,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_used_again_and_memory_goes_back() {
+    fn slots_are_reused_and_empty_chunks_are_freed() {
         let mut slots = Slots::default();
-        let numbers: Vec<SlotId> = (0..10 * CHUNK).map(|row| slots.insert(row)).collect();
+        let numbers: Vec<SlotId> = (0..10 * SLOTS_PER_CHUNK).map(|row| slots.insert(row)).collect();
         assert!(numbers.iter().zip(0..).all(|(slot, row)| *slots.get(*slot) == row));
         for (row, slot) in (0..).zip(&numbers) {
             assert_eq!(slots.remove(*slot), row);
         }
-        let held: usize = slots.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();
-        assert!(held <= 2 * CHUNK as usize, "{held} slots are kept for nothing");
-        for row in 0..10 * CHUNK {
+        let capacity: usize = slots.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();
+        assert!(capacity <= 2 * SLOTS_PER_CHUNK as usize, "{capacity} slots are kept for nothing");
+        for row in 0..10 * SLOTS_PER_CHUNK {
             slots.insert(row);
         }
-        assert_eq!((slots.chunks.len(), slots.iter().count()), (10, 10 * CHUNK as usize), "no slot is forgotten");
+        assert_eq!(
+            (slots.chunks.len(), slots.iter().count()),
+            (10, 10 * SLOTS_PER_CHUNK as usize),
+            "no slot is forgotten"
+        );
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 /// The most members of a list. To move so many is faster than to find one in a tree.
-const LISTED_MAX: usize = 256;
+const LIST_LEN_MAX: usize = 256;
 /// From this length on, a list grows by a quarter at a time.
-const DOUBLED_MAX: usize = 16;
+const SLOW_GROWTH_LEN_MIN: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum SmallMap<K, V = ()> {
@@ -22,20 +22,20 @@ impl<K, V> Default for SmallMap<K, V> {
 
 impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     /// Adds a new member.
-    pub(crate) fn add(&mut self, key: K, value: V) {
+    pub(crate) fn insert_new(&mut self, key: K, value: V) {
         match self {
             // They mostly come in order.
-            Self::List(list) if list.len() < LISTED_MAX => {
-                let at = if list.last().is_none_or(|(last, _)| *last < key) {
+            Self::List(list) if list.len() < LIST_LEN_MAX => {
+                let index = if list.last().is_none_or(|(last, _)| *last < key) {
                     list.len()
                 } else {
                     list.partition_point(|(other, _)| *other < key)
                 };
                 // Doubling would leave a third of the memory unused, and there are two lists for each ended hold.
-                if list.len() == list.capacity() && list.len() >= DOUBLED_MAX {
+                if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_LEN_MIN {
                     list.reserve_exact(list.len() / 4);
                 }
-                list.insert(at, (key, value));
+                list.insert(index, (key, value));
             }
             Self::List(list) => {
                 let mut tree: BTreeMap<K, V> = std::mem::take(list).into_iter().collect();
@@ -48,7 +48,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
 
     pub(crate) fn get(&self, key: K) -> Option<V> {
         match self {
-            Self::List(list) => place(list, key).map(|at| list[at].1),
+            Self::List(list) => find_index(list, key).map(|index| list[index].1),
             Self::Tree(tree) => tree.get(&key).copied(),
         }
     }
@@ -57,8 +57,8 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     pub(crate) fn remove(&mut self, key: K) -> bool {
         match self {
             Self::List(list) => {
-                let Some(at) = place(list, key) else { return false };
-                list.remove(at);
+                let Some(index) = find_index(list, key) else { return false };
+                list.remove(index);
                 // A list that once had many members can have few for a long time.
                 if list.len() < list.capacity() / 8 {
                     list.shrink_to(list.capacity() / 4);
@@ -66,11 +66,11 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
                 true
             }
             Self::Tree(tree) => {
-                let was_there = tree.remove(&key).is_some();
-                if tree.len() < LISTED_MAX / 4 {
+                let removed = tree.remove(&key).is_some();
+                if tree.len() < LIST_LEN_MAX / 4 {
                     *self = Self::List(std::mem::take(tree).into_iter().collect());
                 }
-                was_there
+                removed
             }
         }
     }
@@ -83,7 +83,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 
     /// The least key.
-    pub(crate) fn first(&self) -> Option<K> {
+    pub(crate) fn first_key(&self) -> Option<K> {
         match self {
             Self::List(list) => list.first().map(|(key, _)| *key),
             Self::Tree(tree) => tree.first_key_value().map(|(key, _)| *key),
@@ -91,7 +91,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 
     /// The values from one key up to another, which is not included, in order.
-    pub(crate) fn between(&self, from: K, to: K) -> impl Iterator<Item = V> {
+    pub(crate) fn values_in_range(&self, from: K, to: K) -> impl Iterator<Item = V> {
         let (list, tree) = match self {
             Self::List(list) => {
                 let first = list.partition_point(|(key, _)| *key < from);
@@ -103,7 +103,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     }
 }
 
-fn place<K: Ord, V>(list: &[(K, V)], key: K) -> Option<usize> {
+fn find_index<K: Ord, V>(list: &[(K, V)], key: K) -> Option<usize> {
     list.binary_search_by(|(other, _)| other.cmp(&key)).ok()
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_smallhowever_many_there_are() {
+    fn small_map_matches_btree_map_as_it_grows_and_shrinks() {
         let mut small = SmallMap::default();
         let mut map = BTreeMap::new();
         let mut number = 3_u64;
@@ -124,19 +124,19 @@ mod tests {
                 assert!(small.remove(key));
             } else {
                 assert!(!small.remove(key));
-                small.add(key, step);
+                small.insert_new(key, step);
                 map.insert(key, step);
             }
             if step % 4_000 == 3_999 {
-                while let Some(key) = small.first() {
+                while let Some(key) = small.first_key() {
                     assert!(small.remove(key) && map.remove(&key).is_some());
                 }
             }
-            assert_eq!((small.first(), small.is_empty()), (map.keys().next().copied(), map.is_empty()));
+            assert_eq!((small.first_key(), small.is_empty()), (map.keys().next().copied(), map.is_empty()));
             assert_eq!(small.get(key), map.get(&key).copied());
             let is_small = matches!(&small, SmallMap::List(list) if list.capacity() <= 16 * list.len().max(1));
-            assert!(is_small || map.len() >= LISTED_MAX / 4, "step {step}: {} members", map.len());
-            assert!(small.between(90, 400).eq(map.range(90..400).map(|(_, value)| *value)), "step {step}");
+            assert!(is_small || map.len() >= LIST_LEN_MAX / 4, "step {step}: {} members", map.len());
+            assert!(small.values_in_range(90, 400).eq(map.range(90..400).map(|(_, value)| *value)), "step {step}");
         }
     }
 }

@@ -24,16 +24,16 @@ type Seed = (u64, SharedSeed);
 static SEED: OnceLock<Seed> = OnceLock::new();
 
 /// The seed of tests and simulations.
-const NO_SECRET: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344];
+const DEFAULT_SEED: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344];
 
-fn seed_of([first, factors]: [u64; 2]) -> Seed {
+fn expand_seed([first, factors]: [u64; 2]) -> Seed {
     (first, SharedSeed::from_u64(factors))
 }
 
 /// Sets the seed of all hashes in this process, which should be secret. It has no effect once there are tables. Tests
 /// need no secret, so they leave it out. Nothing that a state machine answers or writes depends on it.
-pub fn seed_tables(seed: [u64; 2]) {
-    let _known = SEED.set(seed_of(seed));
+pub fn set_hash_seed(seed: [u64; 2]) {
+    let _already_set = SEED.set(expand_seed(seed));
 }
 
 /// The key of a row.
@@ -43,7 +43,7 @@ impl<K: Clone + Ord + Hash + fmt::Debug> Key for K {}
 
 /// The hash of a key, with the seed of this process.
 pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
-    let (first, factors) = SEED.get_or_init(|| seed_of(NO_SECRET));
+    let (first, factors) = SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
     let mut hasher = FoldHasher::with_seed(*first, factors);
     key.hash(&mut hasher);
     hasher.finish() as u32
@@ -52,11 +52,11 @@ pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
 #[derive(Debug, Clone, Copy)]
 struct IndexEntry {
     hash: u32,
-    at: SlotId,
+    slot: SlotId,
 }
 
 /// The hash for the index, which finds a place by its low bits and tells neighbours apart by its high bits.
-fn spread(hash: u32) -> u64 {
+fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
@@ -95,29 +95,29 @@ impl<K: Key, V> Table<K, V> {
         K: Borrow<Q>,
     {
         let hash = hash(key);
-        let is = |entry: &IndexEntry| entry.hash == hash && self.rows.get(entry.at).key.borrow() == key;
-        self.index.find(spread(hash), is).map(|entry| entry.at)
+        let matches_key = |entry: &IndexEntry| entry.hash == hash && self.rows.get(entry.slot).key.borrow() == key;
+        self.index.find(widen_hash(hash), matches_key).map(|entry| entry.slot)
     }
 
     /// The same for a key that is likely to lie at `guess`.
-    pub(crate) fn find_near<Q: Hash + Eq + ?Sized>(&self, guess: SlotId, key: &Q) -> Option<SlotId>
+    pub(crate) fn find_with_hint<Q: Hash + Eq + ?Sized>(&self, hint: SlotId, key: &Q) -> Option<SlotId>
     where
         K: Borrow<Q>,
     {
-        let is_there = self.rows.peek(guess).is_some_and(|row| row.key.borrow() == key);
-        if is_there { Some(guess) } else { self.find(key) }
+        let is_hit = self.rows.try_get(hint).is_some_and(|row| row.key.borrow() == key);
+        if is_hit { Some(hint) } else { self.find(key) }
     }
 
-    pub(crate) fn at(&self, at: SlotId) -> &V {
-        &self.rows.get(at).value
+    pub(crate) fn value_at(&self, slot: SlotId) -> &V {
+        &self.rows.get(slot).value
     }
 
-    pub(crate) fn row(&self, at: SlotId) -> &Row<K, V> {
-        self.rows.get(at)
+    pub(crate) fn row(&self, slot: SlotId) -> &Row<K, V> {
+        self.rows.get(slot)
     }
 
-    pub(crate) fn row_mut(&mut self, at: SlotId) -> &mut Row<K, V> {
-        self.rows.get_mut(at)
+    pub(crate) fn row_mut(&mut self, slot: SlotId) -> &mut Row<K, V> {
+        self.rows.get_mut(slot)
     }
 
     pub(crate) fn contains_key(&self, key: &K) -> bool {
@@ -125,58 +125,58 @@ impl<K: Key, V> Table<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.find(key).map(|at| self.at(at))
+        self.find(key).map(|slot| self.value_at(slot))
     }
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.find(key).map(|at| &mut self.row_mut(at).value)
+        self.find(key).map(|slot| &mut self.row_mut(slot).value)
     }
 
     /// The row of this key. If there is none, one is added with the value that `first` returns.
-    pub(crate) fn find_or_add(&mut self, key: &K, first: impl FnOnce() -> V) -> SlotId {
+    pub(crate) fn find_or_insert_with(&mut self, key: &K, default: impl FnOnce() -> V) -> SlotId {
         let hash = hash(key);
         let Self { index, rows } = self;
-        let is = |entry: &IndexEntry| entry.hash == hash && rows.get(entry.at).key == *key;
-        match index.entry(spread(hash), is, |entry| spread(entry.hash)) {
-            Entry::Occupied(entry) => entry.get().at,
+        let matches_key = |entry: &IndexEntry| entry.hash == hash && rows.get(entry.slot).key == *key;
+        match index.entry(widen_hash(hash), matches_key, |entry| widen_hash(entry.hash)) {
+            Entry::Occupied(entry) => entry.get().slot,
             Entry::Vacant(entry) => {
-                let at = rows.insert(Row { key: key.clone(), value: first() });
-                entry.insert(IndexEntry { hash, at });
-                at
+                let slot = rows.insert(Row { key: key.clone(), value: default() });
+                entry.insert(IndexEntry { hash, slot });
+                slot
             }
         }
     }
 
     /// Adds a row with a new key.
-    pub(crate) fn add(&mut self, key: K, value: V) -> SlotId {
+    pub(crate) fn insert_new(&mut self, key: K, value: V) -> SlotId {
         debug_assert!(!self.contains_key(&key), "{key:?} is new");
         let hash = hash(&key);
-        let at = self.rows.insert(Row { key, value });
-        self.index.insert_unique(spread(hash), IndexEntry { hash, at }, |entry| spread(entry.hash));
-        at
+        let slot = self.rows.insert(Row { key, value });
+        self.index.insert_unique(widen_hash(hash), IndexEntry { hash, slot }, |entry| widen_hash(entry.hash));
+        slot
     }
 
     /// Inserts a value, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
-            Some(at) => Some(std::mem::replace(&mut self.row_mut(at).value, value)),
+            Some(slot) => Some(std::mem::replace(&mut self.row_mut(slot).value, value)),
             None => {
-                self.add(key, value);
+                self.insert_new(key, value);
                 None
             }
         }
     }
 
     /// Removes a row.
-    pub(crate) fn take(&mut self, at: SlotId) -> Row<K, V> {
-        let row = self.rows.remove(at);
-        let entry = self.index.find_entry(spread(hash(&row.key)), |entry| entry.at == at);
+    pub(crate) fn remove_at(&mut self, slot: SlotId) -> Row<K, V> {
+        let row = self.rows.remove(slot);
+        let entry = self.index.find_entry(widen_hash(hash(&row.key)), |entry| entry.slot == slot);
         entry.expect("a row is in the index").remove();
         row
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        self.find(key).map(|at| self.take(at).value)
+        self.find(key).map(|slot| self.remove_at(slot).value)
     }
 
     /// All rows in the order of their keys.
@@ -194,13 +194,13 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// All rows in no order, for what does not depend on one.
-    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn iter_unordered(&self) -> impl Iterator<Item = (&K, &V)> {
         self.rows.iter().map(|row| (&row.key, &row.value))
     }
 
     /// Some hundred rows in no order. None: there are fewer parts.
-    pub(crate) fn part(&self, part: usize) -> Option<impl Iterator<Item = (&K, &V)>> {
-        self.rows.part(part).map(|rows| rows.map(|row| (&row.key, &row.value)))
+    pub(crate) fn iter_chunk(&self, chunk_index: usize) -> Option<impl Iterator<Item = (&K, &V)>> {
+        self.rows.iter_chunk(chunk_index).map(|rows| rows.map(|row| (&row.key, &row.value)))
     }
 
     /// All keys in order.
@@ -216,7 +216,7 @@ mod tests {
 
     /// Clients choose the ids of sessions, and the instance in request ids.
     #[test]
-    fn chosen_ids_do_not_collide() {
+    fn client_chosen_ids_rarely_collide() {
         const IDS: u128 = 10_000;
         let distinct = |hashes: Vec<u32>| hashes.into_iter().collect::<std::collections::BTreeSet<_>>().len();
         for shift in [0, 1, 16, 32, 48, 64, 96, 112] {
@@ -225,15 +225,15 @@ mod tests {
             assert!(leases >= 9_990, "{leases} hashes of 10,000 lease ids, multiples of 2^{shift}");
         }
         for shift in [0, 16, 32, 48] {
-            let of =
+            let ids =
                 |n: u64| [RequestId { client: n << shift, counter: 0 }, RequestId { client: 0, counter: n << shift }];
-            let requests = distinct((1..=IDS as u64).flat_map(of).map(|id| hash(&id)).collect());
+            let requests = distinct((1..=IDS as u64).flat_map(ids).map(|id| hash(&id)).collect());
             assert!(requests >= 19_980, "{requests} hashes of 20,000 request ids, multiples of 2^{shift}");
         }
     }
 
     #[test]
-    fn rows_are_found_and_go_as_in_a_map() {
+    fn table_matches_btree_map_under_random_operations() {
         let mut table = Table::default();
         let mut map = std::collections::BTreeMap::new();
         let mut number = 1_u64;
@@ -244,8 +244,11 @@ mod tests {
                 0 => assert_eq!(table.insert(key, step), map.insert(key, step)),
                 1 => assert_eq!(table.remove(&key), map.remove(&key)),
                 _ => {
-                    let at = table.find_or_add(&key, || step);
-                    assert_eq!((table.row(at).key, table.at(at)), (key, map.entry(key).or_insert(step) as &u64));
+                    let slot = table.find_or_insert_with(&key, || step);
+                    assert_eq!(
+                        (table.row(slot).key, table.value_at(slot)),
+                        (key, map.entry(key).or_insert(step) as &u64)
+                    );
                 }
             }
             assert_eq!((table.len(), table.get(&key)), (map.len(), map.get(&key)));

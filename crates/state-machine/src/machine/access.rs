@@ -1,12 +1,12 @@
 //! Changes who may do what.
 
-use super::state::{Caller, StateMachine};
-use crate::tables::access::bytes_of;
-use crate::tables::owners::CallerNumber;
+use super::state::{ClientIdentity, StateMachine};
+use crate::tables::access::entry_bytes;
+use crate::tables::owners::PrincipalId;
 use crate::validate::{self, invalid, limit_reached};
 use crate::{
-    ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Denied, LossReason, Outcome, Refusal, Role,
-    TokenHash,
+    ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, DenialReason, LossReason, Outcome, Rejection,
+    Role, TokenHash,
 };
 
 impl StateMachine {
@@ -18,61 +18,61 @@ impl StateMachine {
     /// The principal that has this token.
     #[must_use]
     pub fn access_entry(&self, token: &TokenHash) -> Option<&AccessEntry> {
-        self.tables.access().get(self.tables.access().with_token(token)?)
+        self.tables.access().get(self.tables.access().find_by_token(token)?)
     }
 
     /// How many leases and sessions belong to nobody, because an unnamed caller took them.
     #[must_use]
-    pub fn leases_of_nobody(&self) -> usize {
+    pub fn anonymous_lease_count(&self) -> usize {
         self.tables.leases().len() - self.tables.owners().leases.len()
     }
 
     /// How often access has changed. What was checked before the last change has to be checked again.
     #[must_use]
-    pub fn access_changes(&self) -> u64 {
-        self.tables.access().changes()
+    pub fn access_version(&self) -> u64 {
+        self.tables.access().version()
     }
 
-    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Refusal> {
-        if self.caller != Caller::Secret {
-            return Err(Denied::SecretNeeded.into());
+    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Rejection> {
+        if self.identity != ClientIdentity::Secret {
+            return Err(DenialReason::SecretNeeded.into());
         }
         match change {
             ChangeAccess::Grant { name, token, role, namespaces } => {
-                self.enter_caller(name, *token, *role, namespaces, false)?;
+                self.register_principal(name, *token, *role, namespaces, false)?;
             }
-            ChangeAccess::Configured { name, token, namespaces } => self.enter_password(name, *token, namespaces)?,
+            ChangeAccess::Configured { name, token, namespaces } => self.register_password(name, *token, namespaces)?,
             ChangeAccess::Rotate { name, token } => {
-                let (number, tokens) = self.living_caller(name)?;
+                let (principal_id, tokens) = self.active_principal(name)?;
                 if tokens.first() != Some(token) {
                     self.check_new_token(token)?;
                     if tokens.len() > 1 {
                         let problem = format!("{name} already has two tokens: revoke the older one with `--finish`");
                         return Err(invalid("name", problem));
                     }
-                    self.tables.change_caller(number, |entry| entry.tokens.insert(0, *token));
+                    self.tables.update_principal(principal_id, |entry| entry.tokens.insert(0, *token));
                 }
             }
             ChangeAccess::DropOld { name } => {
-                let (number, tokens) = self.living_caller(name)?;
+                let (principal_id, tokens) = self.active_principal(name)?;
                 if tokens.len() > 1 {
-                    self.tables.change_caller(number, |entry| entry.tokens.truncate(1));
+                    self.tables.update_principal(principal_id, |entry| entry.tokens.truncate(1));
                 }
             }
             ChangeAccess::Revoke { name } => {
-                let number = self.known_caller(name)?;
-                let entry = self.tables.access().at(number);
+                let principal_id = self.principal_id(name)?;
+                let entry = self.tables.access().expect_entry(principal_id);
                 if !entry.configured {
-                    self.tables.remove_caller(number);
+                    self.tables.remove_principal(principal_id);
                 } else if !entry.tokens.is_empty() {
                     // The nodes will name the password again when they start.
-                    self.tables.change_caller(number, |entry| entry.tokens.clear());
+                    self.tables.update_principal(principal_id, |entry| entry.tokens.clear());
                 }
-                self.end_waits_of(number);
+                self.cancel_waits_of(principal_id);
             }
             ChangeAccess::Require { on } => {
-                if *on != self.access_required() {
-                    self.tables.require_access(*on);
+                if *on != self.is_token_required() {
+                    self.tables.set_token_required(*on);
                 }
             }
         }
@@ -80,33 +80,34 @@ impl StateMachine {
     }
 
     /// Ends what a caller waits for that has lost its rights, so that it holds nobody back. What is too much for this
-    /// entry keeps its place, and gets nothing: see [`Self::may_still_take`].
-    fn end_waits_of(&mut self, caller: CallerNumber) {
-        let waiters = self.tables.owners().waiters_of(caller, self.side_effects_left);
-        self.count_side_effects(waiters.len());
+    /// entry keeps its place, and gets nothing: see [`Self::is_waiter_authorized`].
+    fn cancel_waits_of(&mut self, principal_id: PrincipalId) {
+        let waiters = self.tables.owners().waiters_of(principal_id, self.side_effects_left);
+        self.consume_side_effect_budget(waiters.len());
         for waiter in waiters {
             self.end_waiter(waiter, LossReason::Cancelled, false);
         }
     }
 
-    fn enter_caller(
+    fn register_principal(
         &mut self,
         name: &str,
         token: TokenHash,
         role: Role,
         namespaces: &[String],
         configured: bool,
-    ) -> Result<(), Refusal> {
-        validate::caller(name, namespaces)?;
-        if let Some(number) = self.tables.access().with_name(name) {
-            let known = self.tables.access().at(number);
-            let problem = if known.tokens.contains(&token) && known.role == role && known.namespaces == namespaces {
-                return Ok(());
-            } else if known.tokens.is_empty() {
-                format!("{name} is the name of a revoked password: choose another name")
-            } else {
-                format!("principal {name} already exists: revoke it first, or rotate its token")
-            };
+    ) -> Result<(), Rejection> {
+        validate::principal(name, namespaces)?;
+        if let Some(principal_id) = self.tables.access().find_by_name(name) {
+            let existing = self.tables.access().expect_entry(principal_id);
+            let problem =
+                if existing.tokens.contains(&token) && existing.role == role && existing.namespaces == namespaces {
+                    return Ok(());
+                } else if existing.tokens.is_empty() {
+                    format!("{name} is the name of a revoked password: choose another name")
+                } else {
+                    format!("principal {name} already exists: revoke it first, or rotate its token")
+                };
             return Err(invalid("name", problem));
         }
         self.check_new_token(&token)?;
@@ -114,54 +115,55 @@ impl StateMachine {
         if self.tables.access().len() >= max {
             return Err(limit_reached("access_entries_max", max as u64));
         }
-        self.check_room_for_access(bytes_of(name, namespaces))?;
+        self.check_access_capacity(entry_bytes(name, namespaces))?;
         let (name, namespaces, since) = (name.to_owned(), namespaces.to_vec(), self.now());
-        self.tables.add_caller(AccessEntry { name, role, namespaces, tokens: vec![token], configured, since });
+        self.tables.add_principal(AccessEntry { name, role, namespaces, tokens: vec![token], configured, since });
         Ok(())
     }
 
     /// Several doors and nodes may have one password, each for other namespaces.
-    fn enter_password(&mut self, name: &str, token: TokenHash, namespaces: &[String]) -> Result<(), Refusal> {
+    fn register_password(&mut self, name: &str, token: TokenHash, namespaces: &[String]) -> Result<(), Rejection> {
         let access = self.tables.access();
-        let Some(number) = access.with_name(name).or_else(|| access.with_token(&token)) else {
-            return self.enter_caller(name, token, Role::Use, namespaces, true);
+        let Some(principal_id) = access.find_by_name(name).or_else(|| access.find_by_token(&token)) else {
+            return self.register_principal(name, token, Role::Use, namespaces, true);
         };
-        let known = access.at(number);
-        let new: Vec<String> = namespaces.iter().filter(|one| !known.namespaces.contains(one)).cloned().collect();
-        if !known.configured || !known.tokens.contains(&token) || new.is_empty() {
+        let existing = access.expect_entry(principal_id);
+        let new: Vec<String> =
+            namespaces.iter().filter(|pattern| !existing.namespaces.contains(pattern)).cloned().collect();
+        if !existing.configured || !existing.tokens.contains(&token) || new.is_empty() {
             return Ok(());
         }
-        validate::caller(name, namespaces)?;
-        if known.namespaces.len() + new.len() > ACCESS_PATTERNS_MAX {
+        validate::principal(name, namespaces)?;
+        if existing.namespaces.len() + new.len() > ACCESS_PATTERNS_MAX {
             return Err(limit_reached("access_patterns_max", ACCESS_PATTERNS_MAX as u64));
         }
-        self.check_room_for_access(bytes_of("", &new))?;
-        self.tables.change_caller(number, |entry| entry.namespaces.extend(new));
+        self.check_access_capacity(entry_bytes("", &new))?;
+        self.tables.update_principal(principal_id, |entry| entry.namespaces.extend(new));
         Ok(())
     }
 
-    fn check_room_for_access(&self, bytes: usize) -> Result<(), Refusal> {
-        let has_room = self.tables.access().bytes() + bytes <= ACCESS_BYTES_MAX;
-        if has_room { Ok(()) } else { Err(limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64)) }
+    fn check_access_capacity(&self, bytes: usize) -> Result<(), Rejection> {
+        let fits = self.tables.access().bytes() + bytes <= ACCESS_BYTES_MAX;
+        if fits { Ok(()) } else { Err(limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64)) }
     }
 
-    pub(crate) fn known_caller(&self, name: &str) -> Result<CallerNumber, Refusal> {
-        let found = self.tables.access().with_name(name);
+    pub(crate) fn principal_id(&self, name: &str) -> Result<PrincipalId, Rejection> {
+        let found = self.tables.access().find_by_name(name);
         found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: see `leasehold access ls`")))
     }
 
     /// A caller that is not revoked, and its tokens.
-    fn living_caller(&self, name: &str) -> Result<(CallerNumber, &[TokenHash]), Refusal> {
-        let number = self.known_caller(name)?;
-        match self.tables.access().at(number).tokens.as_slice() {
+    fn active_principal(&self, name: &str) -> Result<(PrincipalId, &[TokenHash]), Rejection> {
+        let principal_id = self.principal_id(name)?;
+        match self.tables.access().expect_entry(principal_id).tokens.as_slice() {
             [] => Err(invalid("name", format!("{name} is a revoked password"))),
-            tokens => Ok((number, tokens)),
+            tokens => Ok((principal_id, tokens)),
         }
     }
 
-    fn check_new_token(&self, token: &TokenHash) -> Result<(), Refusal> {
-        let Some(number) = self.tables.access().with_token(token) else { return Ok(()) };
-        let owner = &self.tables.access().at(number).name;
+    fn check_new_token(&self, token: &TokenHash) -> Result<(), Rejection> {
+        let Some(principal_id) = self.tables.access().find_by_token(token) else { return Ok(()) };
+        let owner = &self.tables.access().expect_entry(principal_id).name;
         Err(invalid("token", format!("is already in use by principal {owner}")))
     }
 }

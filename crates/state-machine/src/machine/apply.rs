@@ -6,8 +6,8 @@
 
 use super::state::StateMachine;
 use crate::{
-    Batch, Command, DEADLOCK_SEARCHES_MAX, EntryId, Event, EventKind, HELD_BYTES_PER_ENTRY_MAX, Operation, Outcome,
-    Refusal,
+    Batch, Command, DEADLOCK_STEPS_PER_ENTRY_MAX, EntryId, Event, EventKind, HOLDER_LIST_BYTES_PER_ENTRY_MAX,
+    Operation, Outcome, Rejection,
 };
 
 /// The results of one entry.
@@ -23,11 +23,11 @@ impl Effects {
     /// How many waits were granted or ended without a grant. Calls of earlier entries may be waiting for these.
     /// Too low if a command of this entry was answered with an older grant.
     #[must_use]
-    pub fn ended_waits(&self) -> usize {
+    pub fn ended_wait_count(&self) -> usize {
         let granted = self.events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count();
-        let answered = self.outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Granted(_))).count();
+        let granted_outcomes = self.outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Granted(_))).count();
         let ended = self.events.iter().filter(|event| matches!(event.kind, EventKind::WaitEnded { .. })).count();
-        granted.saturating_sub(answered) + ended
+        granted.saturating_sub(granted_outcomes) + ended
     }
 }
 
@@ -38,22 +38,22 @@ impl StateMachine {
     /// When the entry does not follow the last applied one, or an invariant of the tables is broken.
     pub fn apply(&mut self, entry: EntryId, batch: &Batch) -> Effects {
         self.applying = true;
-        self.advance(entry);
+        self.set_applied(entry);
         if batch.stamped_by == entry.leader {
             self.tables.header_mut().now = self.tables.header().now.max(batch.at);
         }
-        self.search_steps_left = DEADLOCK_SEARCHES_MAX;
-        self.held_bytes_left = HELD_BYTES_PER_ENTRY_MAX;
+        self.deadlock_steps_left = DEADLOCK_STEPS_PER_ENTRY_MAX;
+        self.holder_list_bytes_left = HOLDER_LIST_BYTES_PER_ENTRY_MAX;
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
-        self.raise_counters_first(&batch.commands);
+        self.apply_leading_raise_counters(&batch.commands);
         self.expire_due(&batch.commands);
-        self.hand_over();
+        self.grant_freed_locks();
         // Most commands cause one or two events.
         self.events.reserve(2 * batch.commands.len());
-        let outcomes = batch.commands.iter().map(|command| self.run(command)).collect();
+        let outcomes = batch.commands.iter().map(|command| self.apply_command(command)).collect();
         // Afterwards `earliest_deadline` tells the leader whether more is due.
         self.tables.first_due(self.now());
-        self.tables.settle_many();
+        self.tables.hash_dirty_rows_if_needed();
         self.applying = false;
         self.newest_event = self.events.last().map_or(self.newest_event, |event| event.revision);
         Effects { outcomes, events: std::mem::take(&mut self.events) }
@@ -61,29 +61,29 @@ impl StateMachine {
 
     /// Applies an entry without log time and commands, such as the first one of a new leader.
     pub fn apply_blank(&mut self, entry: EntryId) {
-        self.advance(entry);
+        self.set_applied(entry);
     }
 
     /// Applies an entry that changes the membership. Only the consensus crate reads `encoded`.
     pub fn apply_membership(&mut self, entry: EntryId, encoded: Vec<u8>) {
-        self.advance(entry);
+        self.set_applied(entry);
         self.tables.header_mut().membership = Some((entry, encoded));
     }
 
-    fn advance(&mut self, entry: EntryId) {
+    fn set_applied(&mut self, entry: EntryId) {
         let last = self.tables.header().applied;
         assert!(last.is_none_or(|last| last.index < entry.index), "entry {entry:?} follows {last:?}");
         self.tables.header_mut().applied = Some(entry);
     }
 
-    fn run(&mut self, command: &Command) -> Outcome {
-        let outcome = self.admit(command).and_then(|()| match &command.operation {
-            Operation::Found(found) => Ok(self.found(found)),
+    fn apply_command(&mut self, command: &Command) -> Outcome {
+        let outcome = self.check_command(command).and_then(|()| match &command.operation {
+            Operation::Found(bootstrap) => Ok(self.bootstrap(bootstrap)),
             Operation::Acquire(acquire) => self.acquire(acquire),
             Operation::CancelAcquire(cancel) => self.cancel(cancel),
             Operation::Release(release) => self.release(release),
             Operation::Renew(renew) => self.renew(renew, &[]),
-            Operation::RenewSeen(renew) => self.renew_seen(renew),
+            Operation::RenewSeen(renew) => self.renew_conditionally(renew),
             Operation::CloseLease(close) => Ok(self.close_lease(close)),
             Operation::Tick => Ok(Outcome::Done),
             Operation::SetLimits(set) => self.set_limits(set),
@@ -93,45 +93,45 @@ impl StateMachine {
             Operation::ForceRelease(force) => self.force_release(force),
             Operation::AbandonAcquire(abandon) => self.abandon(*abandon),
             Operation::ChangeLimits(change) => self.change_limits(change),
-            Operation::Refound(refound) => Ok(self.refound(refound)),
-            Operation::Open => self.open(),
+            Operation::Refound(restore) => Ok(self.restore_cluster(restore)),
+            Operation::Open => self.end_grace_period(),
             Operation::ChangeAccess(change) => self.change_access(change),
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(end),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
-            Operation::ShortenQuiet(shorten) => Ok(self.shorten_quiet(shorten.until)),
+            Operation::ShortenQuiet(shorten) => Ok(self.shorten_grace_period(shorten.until)),
         });
-        self.hand_over();
+        self.grant_freed_locks();
         outcome.unwrap_or_else(Outcome::Refused)
     }
 
     /// Checks what holds for every command.
-    fn admit(&mut self, command: &Command) -> Result<(), Refusal> {
-        let founds = matches!(command.operation, Operation::Found(_) | Operation::Refound(_));
-        let is_founded = self.tables.header().cluster.is_some();
-        if !is_founded && !founds {
-            return Err(Refusal::NotFounded);
+    fn check_command(&mut self, command: &Command) -> Result<(), Rejection> {
+        let is_bootstrap = matches!(command.operation, Operation::Found(_) | Operation::Refound(_));
+        let is_bootstrapped = self.tables.header().cluster.is_some();
+        if !is_bootstrapped && !is_bootstrap {
+            return Err(Rejection::NotFounded);
         }
         let now = self.now();
         if let Some(not_after) = command.not_after
             && now > not_after
         {
-            return Err(Refusal::TooLate { not_after, now });
+            return Err(Rejection::TooLate { not_after, now });
         }
         let (needed, level) = (command.operation.level(), self.level());
         // Before the founding no level is in force.
-        if needed > level && is_founded {
-            return Err(Refusal::Level { needed, level });
+        if needed > level && is_bootstrapped {
+            return Err(Rejection::Level { needed, level });
         }
-        self.check_caller(command)
+        self.authorize(command)
     }
 
     /// Raises the counters if an entry begins with that. This comes before all else that the entry does: even an expiry
     /// can hand a lock to a waiter, under a new token.
-    fn raise_counters_first(&mut self, commands: &[Command]) {
+    fn apply_leading_raise_counters(&mut self, commands: &[Command]) {
         if let Some(first) = commands.first()
             && let Operation::RaiseCounters(raise) = &first.operation
-            && self.admit(first).is_ok()
+            && self.check_command(first).is_ok()
         {
             self.raise_counters(*raise);
         }

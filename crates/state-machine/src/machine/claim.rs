@@ -1,15 +1,17 @@
 //! What an acquire asks for, and whether another send asks for the same.
 
-use super::state::{Caller, StateMachine};
+use super::state::{ClientIdentity, StateMachine};
 use crate::codec::tail::Tail as _;
+use crate::tables::change_tracker::{BodyHash, salted_body_hash};
 use crate::tables::details::Details;
 use crate::tables::keys::LockKey;
-use crate::tables::ledger::{BodyHash, salted_hash};
-use crate::tables::rows::{Claim, Request, Wanted};
-use crate::{Acquire, LEVEL_HOLD_ORDER, LEVEL_PRINCIPALS, LEVEL_SHARED_DETAILS, LeaseRequest, LockRequest, codec};
+use crate::tables::rows::{Claim, Request, RequestedLock};
+use crate::{
+    Acquire, LEVEL_GRANT_PRINCIPALS, LEVEL_HOLD_ORDER, LEVEL_SHARED_DETAILS, LeaseRequest, LockRequest, codec,
+};
 
 impl StateMachine {
-    pub(super) fn claim(&mut self, acquire: &Acquire, wanted: Box<[Wanted]>) -> Claim {
+    pub(super) fn build_claim(&mut self, acquire: &Acquire, locks: Box<[RequestedLock]>) -> Claim {
         let mut owner = None;
         let mut actor = acquire.actor.as_deref();
         match acquire.lease {
@@ -22,11 +24,13 @@ impl StateMachine {
             }
             _ => {}
         }
-        let principal = match self.caller {
-            Caller::Known(number) if self.level() >= LEVEL_PRINCIPALS => self.tables.access().at(number).name.clone(),
+        let principal = match self.identity {
+            ClientIdentity::Principal(principal_id) if self.level() >= LEVEL_GRANT_PRINCIPALS => {
+                self.tables.access().expect_entry(principal_id).name.clone()
+            }
             _ => String::new(),
         };
-        let is_bulky = wanted.len() > 1 && !(acquire.metadata.is_empty() && acquire.value.is_empty());
+        let is_worth_sharing = locks.len() > 1 && !(acquire.metadata.is_empty() && acquire.value.is_empty());
         let details = Details {
             metadata: acquire.metadata.clone(),
             actor: actor.map(Into::into),
@@ -34,14 +38,14 @@ impl StateMachine {
             version: 0,
             value: acquire.value.as_ref().into(),
             principal,
-            is_shared: is_bulky && self.level() >= LEVEL_SHARED_DETAILS,
+            is_shared: is_worth_sharing && self.level() >= LEVEL_SHARED_DETAILS,
         };
         Claim {
             request: acquire.request,
             namespace: self.tables.intern_namespace(&acquire.namespace),
-            wanted,
+            locks,
             lease: acquire.lease,
-            owner: owner.unwrap_or_else(|| self.tables.share_owner(&acquire.owner)),
+            owner: owner.unwrap_or_else(|| self.tables.intern_owner(&acquire.owner)),
             extras: details.into(),
         }
     }
@@ -50,39 +54,41 @@ impl StateMachine {
     ///
     /// For a hold the ttl may differ, too, and so may the texts for people: nodes take the address of the client for the
     /// owner, and each may see another one.
-    pub(super) fn body_of(&self, acquire: &Acquire) -> BodyHash {
+    pub(super) fn body_hash(&self, acquire: &Acquire) -> BodyHash {
         let Acquire { namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value, .. } = acquire;
         if let LeaseRequest::Hold { .. } = lease {
-            return self.body_of_hold(acquire, self.level() >= LEVEL_HOLD_ORDER);
+            return self.hold_body_hash(acquire, self.level() >= LEVEL_HOLD_ORDER);
         }
         let body = codec::encode(&(namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value));
-        self.hash_body(body, acquire)
+        self.hash_encoded_body(body, acquire)
     }
 
-    fn body_of_hold(&self, acquire: &Acquire, sorts_locks: bool) -> BodyHash {
+    fn hold_body_hash(&self, acquire: &Acquire, sort_locks: bool) -> BodyHash {
         let Acquire { namespace, locks, actor, lock_delay_ms, value, .. } = acquire;
         let mut locks: Vec<&LockRequest> = locks.iter().collect();
-        if sorts_locks {
+        if sort_locks {
             locks.sort_unstable();
         }
-        self.hash_body(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), acquire)
+        self.hash_encoded_body(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), acquire)
     }
 
     /// All added fields belong to the body.
-    fn hash_body(&self, mut body: Vec<u8>, acquire: &Acquire) -> BodyHash {
+    fn hash_encoded_body(&self, mut body: Vec<u8>, acquire: &Acquire) -> BodyHash {
         acquire.write_tail(&mut body);
-        salted_hash(body, self.salt())
+        salted_body_hash(body, self.body_hash_salt())
     }
 
     /// Whether an acquire with this hash is the known request. A hold that began below [`LEVEL_HOLD_ORDER`] was hashed
     /// with its locks in the order of the request.
-    pub(super) fn is_same_body(&self, known: &Request, acquire: &Acquire, body: BodyHash) -> bool {
+    pub(super) fn body_matches(&self, existing: &Request, acquire: &Acquire, body: BodyHash) -> bool {
         let is_hold = matches!(acquire.lease, LeaseRequest::Hold { .. });
-        known.body.is_none_or(|known| known == body || (is_hold && known == self.body_of_hold(acquire, false)))
+        existing
+            .body_hash
+            .is_none_or(|existing| existing == body || (is_hold && existing == self.hold_body_hash(acquire, false)))
     }
 }
 
-pub(super) fn wanted(acquire: &Acquire) -> Box<[Wanted]> {
+pub(super) fn requested_locks(acquire: &Acquire) -> Box<[RequestedLock]> {
     let key = |name: &str| LockKey::new(&acquire.namespace, name);
-    acquire.locks.iter().map(|lock| Wanted { lock: key(&lock.name), mode: lock.mode }).collect()
+    acquire.locks.iter().map(|lock| RequestedLock { lock: key(&lock.name), mode: lock.mode }).collect()
 }

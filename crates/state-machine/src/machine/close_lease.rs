@@ -1,18 +1,18 @@
 use super::state::StateMachine;
-use crate::{CloseLease, Closed, LeaseId, LossReason, Outcome};
+use crate::{CloseLease, CloseLeaseOutcome, LeaseId, LossReason, Outcome};
 
 impl StateMachine {
     /// How many grants and waits would end with a lease.
     #[must_use]
-    pub fn ends_with(&self, lease: LeaseId) -> usize {
-        self.tables.hanging_on(lease)
+    pub fn close_lease_cost(&self, lease: LeaseId) -> usize {
+        self.tables.extra_dependent_count(lease)
     }
 
     /// Ends a lease with all that hangs on it. The answer says whether there was such a lease.
     pub(super) fn close_lease(&mut self, close: &CloseLease) -> Outcome {
-        self.touch_lease(close.lease);
+        self.expire_lease_if_due(close.lease);
         let closed = self.tables.leases().contains_key(&close.lease);
         let grants_ended = self.end_lease(close.lease, LossReason::LeaseClosed);
-        Outcome::Closed(Closed { closed, grants_ended })
+        Outcome::Closed(CloseLeaseOutcome { closed, grants_ended })
     }
 }

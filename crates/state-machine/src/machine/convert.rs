@@ -1,23 +1,23 @@
 //! Converts a grant from shared to exclusive or back, without letting go of the lock.
 
-use super::named::NamedGrant;
+use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
+use crate::tables::change_tracker::BodyHash;
 use crate::tables::keys::LockKey;
-use crate::tables::ledger::BodyHash;
-use crate::tables::rows::{RememberedRefusal, Wanted};
+use crate::tables::rows::{RecordedRejection, RequestedLock};
 use crate::validate::invalid;
-use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Refusal, Wait};
+use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Rejection, Wait};
 
 impl StateMachine {
     /// A downgrade succeeds at once. An upgrade waits only for the other holders, ahead of the queue.
     pub(super) fn convert(
         &mut self,
         acquire: &Acquire,
-        wanted: Box<[Wanted]>,
+        requested: Box<[RequestedLock]>,
         token: FencingToken,
-        body: BodyHash,
-    ) -> Result<Outcome, Refusal> {
-        let Wanted { lock: key, mode } = wanted[0].clone();
+        body_hash: BodyHash,
+    ) -> Result<Outcome, Rejection> {
+        let RequestedLock { lock: key, mode } = requested[0].clone();
         self.check_held(&key, token)?;
         let grant = self.tables.grants().get(&token).expect("a held token has a grant");
         match (grant.mode, mode) {
@@ -36,36 +36,36 @@ impl StateMachine {
             let actor = grant.extras.actor().unwrap_or("none");
             return Err(invalid("actor", format!("must be omitted or match the grant's actor ({actor})")));
         }
-        self.touch_locks(&wanted);
-        self.check_room_for(acquire.request)?;
+        self.expire_due_on_locks(&requested);
+        self.check_request_capacity(acquire.request)?;
         // What has just ended may have let another upgrade of this token in.
         self.check_held(&key, token)?;
         let lock = self.tables.locks().get(&key).expect("a lock that is held exists");
         if mode == Mode::Shared || lock.admits_upgrade() {
-            let claim = self.claim(acquire, wanted);
-            self.refresh_mark(acquire.request.client, acquire.lowest_unanswered);
-            return Ok(Outcome::Granted(self.replace_grant(token, &claim, acquire.attempt, Some(body))));
+            let claim = self.build_claim(acquire, requested);
+            self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
+            return Ok(Outcome::Granted(self.replace_grant(token, &claim, acquire.attempt, Some(body_hash))));
         }
         if acquire.wait == Wait::Try {
-            return Ok(self.refuse_as_held(acquire, &wanted, body));
+            return Ok(self.deny_try_lock(acquire, &requested, body_hash));
         }
-        if let Some(deadlock) = self.second_upgrade(acquire, &wanted[0], token) {
-            return self.remember_refusal(acquire, Some(body), RememberedRefusal::Deadlock(deadlock));
+        if let Some(deadlock) = self.upgrade_deadlock(acquire, &requested[0], token) {
+            return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Deadlock(deadlock));
         }
-        let claim = self.claim(acquire, wanted);
-        self.start_wait(acquire, claim, body)
+        let claim = self.build_claim(acquire, requested);
+        self.start_wait(acquire, claim, body_hash)
     }
 
-    fn check_held(&mut self, lock: &LockKey, token: FencingToken) -> Result<(), Refusal> {
-        match self.named_grant(lock.namespace(), lock.name(), token)? {
-            NamedGrant::Held => Ok(()),
-            NamedGrant::Gone(reason) => Err(Refusal::NotHeld { token, name: lock.name().to_owned(), reason }),
+    fn check_held(&mut self, lock: &LockKey, token: FencingToken) -> Result<(), Rejection> {
+        match self.resolve_grant(lock.namespace(), lock.name(), token)? {
+            GrantStatus::Held => Ok(()),
+            GrantStatus::Ended(reason) => Err(Rejection::NotHeld { token, name: lock.name().to_owned(), reason }),
         }
     }
 
     /// Two shared holders that both wait to hold alone wait for each other, whether or not they name actors.
-    fn second_upgrade(&self, acquire: &Acquire, wanted: &Wanted, token: FencingToken) -> Option<Deadlock> {
-        let first = self.tables.locks().get(&wanted.lock)?.upgrade()?;
+    fn upgrade_deadlock(&self, acquire: &Acquire, requested: &RequestedLock, token: FencingToken) -> Option<Deadlock> {
+        let first = self.tables.locks().get(&requested.lock)?.pending_upgrade()?;
         let first = &self.tables.waiters().get(&first)?.claim;
         let step = |token: FencingToken, actor: Option<&str>| {
             let grant = self.tables.grants().get(&token)?;
@@ -73,7 +73,7 @@ impl StateMachine {
             let (owner, name) = (grant.owner.to_string(), self.tables.lock_of(grant).name().to_owned());
             Some(DeadlockStep { lease: self.tables.lease_of(grant).key, actor, owner, name })
         };
-        let cycle = vec![step(token, acquire.actor.as_deref())?, step(first.converts()?, first.extras.actor())?];
+        let cycle = vec![step(token, acquire.actor.as_deref())?, step(first.converted_token()?, first.extras.actor())?];
         Some(Deadlock { cycle, more: 0 })
     }
 }

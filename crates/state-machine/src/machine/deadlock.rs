@@ -17,40 +17,40 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::tables::all::{Actor, Tables};
 use crate::tables::keys::{LockKey, WaiterId};
-use crate::tables::rows::ACROSS_HOLDS;
-use crate::tables::rows::{Claim, Grant, Waiter, Wanted};
+use crate::tables::rows::HOLD_ACTOR_SCOPE;
+use crate::tables::rows::{Claim, Grant, RequestedLock, Waiter};
+use crate::tables::schema::{Actor, Tables};
 use crate::{
-    DEADLOCK_CYCLE_MAX, DEADLOCK_SEARCH_MAX, DEADLOCK_SEARCH_MIN, Deadlock, DeadlockStep, FencingToken,
-    LEVEL_SHORT_ENTRIES, LeaseId, Mode,
+    DEADLOCK_CYCLE_MAX, DEADLOCK_STEPS_PER_SEARCH_MAX, DEADLOCK_STEPS_PER_SEARCH_MIN, Deadlock, DeadlockStep,
+    FencingToken, LEVEL_REDUCED_ENTRY_WORK, LeaseId, Mode,
 };
 
 /// How many grants of a session are examined to avoid a search.
 const GRANTS_EXAMINED_MAX: usize = 16;
 
 /// An [`Actor`] borrowed from the tables, because a search may visit very many.
-type Task<'a> = (LeaseId, &'a str);
+type ActorRef<'a> = (LeaseId, &'a str);
 
 /// The request with which an actor waits, and the lock that it waits for.
-type Wait<'a> = (&'a Claim, &'a LockKey);
+type WaitEdge<'a> = (&'a Claim, &'a LockKey);
 
 /// How the search reached an actor.
-struct Reached<'a> {
+struct Visit<'a> {
     /// The actor that waits for it.
-    from: Task<'a>,
-    wait: Wait<'a>,
+    parent: ActorRef<'a>,
+    wait: WaitEdge<'a>,
     depth: usize,
 }
 
 /// A search that begins with a request which is about to wait.
-struct Search<'a> {
+struct CycleSearch<'a> {
     tables: &'a Tables,
-    root: Task<'a>,
+    root: ActorRef<'a>,
     /// For an upgrade: its lock, whose waiters it would go ahead of.
-    passes: Option<&'a LockKey>,
-    reached: BTreeMap<Task<'a>, Reached<'a>>,
-    next: VecDeque<Task<'a>>,
+    upgraded_lock: Option<&'a LockKey>,
+    visited: BTreeMap<ActorRef<'a>, Visit<'a>>,
+    frontier: VecDeque<ActorRef<'a>>,
     /// How many locks, holders and waiters it may examine.
     steps_max: usize,
     steps: usize,
@@ -59,18 +59,18 @@ struct Search<'a> {
 impl Tables {
     /// The shortest cycle that this claim would close if it waited. Of several, the order of locks, holders and queues
     /// decides. `steps_left` is how many locks, holders and waiters the searches of this entry may still examine.
-    pub(super) fn deadlock(&self, claim: &Claim, steps_left: &mut usize) -> Option<Deadlock> {
-        let root = self.task_of(claim)?;
-        if claim.converts().is_none() && !self.is_waited_for(root, claim) {
+    pub(super) fn find_deadlock(&self, claim: &Claim, steps_left: &mut usize) -> Option<Deadlock> {
+        let root = self.actor_ref_of(claim)?;
+        if claim.converted_token().is_none() && !self.is_waited_for(root, claim) {
             return None;
         }
-        let mut search = Search {
+        let mut search = CycleSearch {
             tables: self,
             root,
-            passes: claim.converts().map(|_| &claim.wanted[0].lock),
-            reached: BTreeMap::new(),
-            next: VecDeque::new(),
-            steps_max: DEADLOCK_SEARCH_MAX.min(*steps_left).max(DEADLOCK_SEARCH_MIN),
+            upgraded_lock: claim.converted_token().map(|_| &claim.locks[0].lock),
+            visited: BTreeMap::new(),
+            frontier: VecDeque::new(),
+            steps_max: DEADLOCK_STEPS_PER_SEARCH_MAX.min(*steps_left).max(DEADLOCK_STEPS_PER_SEARCH_MIN),
             steps: 0,
         };
         let found = search.run(claim);
@@ -80,45 +80,45 @@ impl Tables {
 
     /// Whether any request waits for this actor, because of a lock that it holds or another wait of it. This claim is
     /// one of them if it wants a lock that the actor holds. If there is none, the actor is in no cycle.
-    fn is_waited_for(&self, (session, name): Task<'_>, claim: &Claim) -> bool {
-        let Some(used) = self.actors().get(&(session, name.into())) else { return false };
-        let Some(lease) = self.leases().get(&session).filter(|_| used.waits.is_empty()) else { return true };
+    fn is_waited_for(&self, (session, name): ActorRef<'_>, claim: &Claim) -> bool {
+        let Some(usage) = self.actors().get(&(session, name.into())) else { return false };
+        let Some(lease) = self.leases().get(&session).filter(|_| usage.waits.is_empty()) else { return true };
         let grants = lease.grants.as_slice();
         // Below this level a search that finds nothing uses up steps as well. The searches after it depend on that.
-        if self.header().level < LEVEL_SHORT_ENTRIES || grants.len() > GRANTS_EXAMINED_MAX {
+        if self.header().level < LEVEL_REDUCED_ENTRY_WORK || grants.len() > GRANTS_EXAMINED_MAX {
             return true;
         }
-        let of_task = |grant: &&Grant| grant.extras.actor() == Some(name);
-        grants.iter().filter_map(|token| self.grants().get(token)).filter(of_task).any(|grant| {
+        let belongs_to_actor = |grant: &&Grant| grant.extras.actor() == Some(name);
+        grants.iter().filter_map(|token| self.grants().get(token)).filter(belongs_to_actor).any(|grant| {
             let lock = self.lock_of(grant);
-            let awaited = self.locks().at(grant.places.lock).waiter_count() > 0;
-            awaited || claim.wanted.iter().any(|wanted| wanted.lock == *lock)
+            let is_contended = self.locks().lock_at(grant.slots.lock).waiter_count() > 0;
+            is_contended || claim.locks.iter().any(|requested| requested.lock == *lock)
         })
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> CycleSearch<'a> {
     fn run(&mut self, claim: &'a Claim) -> Option<Deadlock> {
         let root = self.root;
         if let Some(last) = self.expand(root, claim, None, 1) {
-            return Some(Deadlock { cycle: vec![self.step(root, last)], more: 0 });
+            return Some(Deadlock { cycle: vec![self.describe_step(root, last)], more: 0 });
         }
-        if self.passes.is_some() {
+        if self.upgraded_lock.is_some() {
             // All waiters of the lock wait for an upgrade from now on, so the other waits of its actor count too.
-            self.next.push_back(root);
+            self.frontier.push_back(root);
         }
-        while let Some(actor) = self.next.pop_front() {
-            let depth = self.reached.get(&actor).map_or(0, |reached| reached.depth) + 1;
+        while let Some(actor) = self.frontier.pop_front() {
+            let depth = self.visited.get(&actor).map_or(0, |visit| visit.depth) + 1;
             if depth > DEADLOCK_CYCLE_MAX || self.steps > self.steps_max {
                 return None;
             }
             let tables = self.tables;
-            let known: Actor = (actor.0, actor.1.into());
-            let waits = tables.actors().get(&known).map(|found| &found.waits).into_iter().flatten();
+            let actor_key: Actor = (actor.0, actor.1.into());
+            let waits = tables.actors().get(&actor_key).map(|found| &found.waits).into_iter().flatten();
             for waiter in waits {
-                let Some(found) = tables.waiting(*waiter) else { continue };
+                let Some(found) = tables.live_waiter(*waiter) else { continue };
                 if let Some(last) = self.expand(actor, &found.claim, Some(*waiter), depth) {
-                    return Some(self.cycle(actor, last));
+                    return Some(self.build_cycle(actor, last));
                 }
             }
         }
@@ -126,29 +126,38 @@ impl<'a> Search<'a> {
     }
 
     /// Examines all that one request waits for. Some: the actor with which the search began is among it.
-    fn expand(&mut self, from: Task<'a>, claim: &'a Claim, waiter: Option<WaiterId>, depth: usize) -> Option<Wait<'a>> {
+    fn expand(
+        &mut self,
+        parent: ActorRef<'a>,
+        claim: &'a Claim,
+        waiter: Option<WaiterId>,
+        depth: usize,
+    ) -> Option<WaitEdge<'a>> {
         let tables = self.tables;
-        for Wanted { lock: key, mode } in &claim.wanted {
+        for RequestedLock { lock: key, mode } in &claim.locks {
             // A lock without a holder counts too, because a request may wait for many of them.
             self.steps += 1;
             let Some(lock) = tables.locks().get(key) else { continue };
             let wait = (claim, key);
-            if waiter.is_some() && self.passes == Some(key) {
+            if waiter.is_some() && self.upgraded_lock == Some(key) {
                 return Some(wait);
             }
-            let own = claim.converts();
-            let holders = lock.holders().iter().filter(|token| Some(**token) != own);
-            let holders = holders.map(|token| tables.holding_task(*token, *mode));
+            let converted_token = claim.converted_token();
+            let holders = lock.holders().iter().filter(|token| Some(**token) != converted_token);
+            let holders = holders.map(|token| tables.blocking_holder_actor(*token, *mode));
             // A request that does not wait yet comes last in the queue, or first if it is an upgrade.
             let ahead: Box<dyn Iterator<Item = (WaiterId, Mode)>> = match waiter {
-                Some(waiter) => Box::new(lock.ahead_of(waiter)),
-                None if own.is_some() => Box::new(std::iter::empty()),
-                None => Box::new(lock.queue()),
+                Some(waiter) => Box::new(lock.waiters_ahead_of(waiter)),
+                None if converted_token.is_some() => Box::new(std::iter::empty()),
+                None => Box::new(lock.waiters()),
             };
             // An earlier wait of the same actor, which it has given up by now. Nothing else tells so of a hold.
             let root = self.root;
-            let is_own = move |task: &Task<'a>| waiter.is_none() && *task == root && root.0 == ACROSS_HOLDS;
-            let ahead = ahead.map(|(other, held)| tables.waiting_task(other, held, *mode).filter(|task| !is_own(task)));
+            let is_own_earlier_wait =
+                move |candidate: &ActorRef<'a>| waiter.is_none() && *candidate == root && root.0 == HOLD_ACTOR_SCOPE;
+            let ahead = ahead.map(|(other, held)| {
+                tables.blocking_waiter_actor(other, held, *mode).filter(|candidate| !is_own_earlier_wait(candidate))
+            });
             for actor in holders.chain(ahead) {
                 // Those that are no obstacle count too, because there can be very many.
                 self.steps += 1;
@@ -156,10 +165,10 @@ impl<'a> Search<'a> {
                     return Some(wait);
                 }
                 if let Some(actor) = actor
-                    && let Entry::Vacant(new) = self.reached.entry(actor)
+                    && let Entry::Vacant(new) = self.visited.entry(actor)
                 {
-                    new.insert(Reached { from, wait, depth });
-                    self.next.push_back(actor);
+                    new.insert(Visit { parent, wait, depth });
+                    self.frontier.push_back(actor);
                 }
                 if self.steps > self.steps_max {
                     return None;
@@ -170,19 +179,19 @@ impl<'a> Search<'a> {
     }
 
     /// The cycle from the root to `end`, whose wait closes it.
-    fn cycle(&self, end: Task<'a>, last: Wait<'a>) -> Deadlock {
-        let mut cycle = vec![self.step(end, last)];
+    fn build_cycle(&self, end: ActorRef<'a>, last: WaitEdge<'a>) -> Deadlock {
+        let mut cycle = vec![self.describe_step(end, last)];
         let mut actor = end;
         while actor != self.root {
-            let reached = self.reached.get(&actor).expect("every actor but the first was reached from another");
-            cycle.push(self.step(reached.from, reached.wait));
-            actor = reached.from;
+            let visit = self.visited.get(&actor).expect("every actor but the first was reached from another");
+            cycle.push(self.describe_step(visit.parent, visit.wait));
+            actor = visit.parent;
         }
         cycle.reverse();
         Deadlock { cycle, more: 0 }
     }
 
-    fn step(&self, (lease, actor): Task<'_>, (claim, lock): Wait<'_>) -> DeadlockStep {
+    fn describe_step(&self, (lease, actor): ActorRef<'_>, (claim, lock): WaitEdge<'_>) -> DeadlockStep {
         let (actor, owner) = (actor.to_owned(), self.tables.owner_of(claim).to_string());
         DeadlockStep { lease, actor, owner, name: lock.name().to_owned() }
     }
@@ -190,29 +199,29 @@ impl<'a> Search<'a> {
 
 impl Tables {
     /// The actor of a grant that blocks a request in this mode.
-    fn holding_task(&self, token: FencingToken, mode: Mode) -> Option<Task<'_>> {
+    fn blocking_holder_actor(&self, token: FencingToken, mode: Mode) -> Option<ActorRef<'_>> {
         let grant = self.grants().get(&token)?;
-        if grant.mode.compatible(mode) {
+        if grant.mode.is_compatible_with(mode) {
             return None;
         }
         let lease = self.lease_of(grant);
         let actor = grant.extras.actor().filter(|_| !self.is_due(lease.value.deadline))?;
-        Some((lease.value.of_actors(lease.key), actor))
+        Some((lease.value.actor_scope(lease.key), actor))
     }
 
     /// A waiter, unless its wait is over and no entry has ended it yet.
-    fn waiting(&self, waiter: WaiterId) -> Option<&Waiter> {
+    fn live_waiter(&self, waiter: WaiterId) -> Option<&Waiter> {
         self.waiters().get(&waiter).filter(|found| !self.is_due(found.deadline))
     }
 
     /// The actor of a waiter ahead that blocks a request in this mode.
-    fn waiting_task(&self, waiter: WaiterId, ahead: Mode, mode: Mode) -> Option<Task<'_>> {
-        if ahead.compatible(mode) {
+    fn blocking_waiter_actor(&self, waiter: WaiterId, ahead: Mode, mode: Mode) -> Option<ActorRef<'_>> {
+        if ahead.is_compatible_with(mode) {
             return None;
         }
-        let claim = &self.waiting(waiter)?.claim;
+        let claim = &self.live_waiter(waiter)?.claim;
         let is_due = |lease| self.leases().get(&lease).is_none_or(|lease| self.is_due(lease.deadline));
         // One without a lease has only its own deadline.
-        if self.lease_of_claim(claim).is_some_and(is_due) { None } else { self.task_of(claim) }
+        if self.lease_of_claim(claim).is_some_and(is_due) { None } else { self.actor_ref_of(claim) }
     }
 }

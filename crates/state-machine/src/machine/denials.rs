@@ -1,10 +1,10 @@
 //! Denies commands before they reach the log, and describes denials for the audit log. `apply` uses none of this.
 
-use super::callers::Act;
-use super::state::{Caller, StateMachine};
+use super::authorization::OwnerAction;
+use super::state::{ClientIdentity, StateMachine};
 use crate::tables::keys::LockKey;
 use crate::tables::rows::RequestState;
-use crate::{Denial, Denied, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
+use crate::{Denial, DenialReason, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
 
 /// A namespace and a lock in it.
 type Target<'a> = (Option<&'a str>, Option<&'a str>);
@@ -13,29 +13,37 @@ impl StateMachine {
     /// Whether a node should submit an operation for a client. This denies everything that `apply` would deny, and also
     /// requests that cannot concern anything the client owns. Those would take up room in the log, and their outcomes
     /// would reveal which leases of other clients are alive.
-    pub fn check_submission(&self, principal: Option<&Principal>, operation: &Operation) -> Result<(), Denied> {
-        if principal.is_none() && !self.access_required() {
+    pub fn check_submission(&self, principal: Option<&Principal>, operation: &Operation) -> Result<(), DenialReason> {
+        if principal.is_none() && !self.is_token_required() {
             return Ok(());
         }
-        let caller = self.identify(principal)?;
-        if let (Caller::Known(number), Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_)) =
-            (caller, operation)
+        let identity = self.identify(principal)?;
+        if let (
+            ClientIdentity::Principal(principal_id),
+            Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_),
+        ) = (identity, operation)
         {
-            self.check_use_anywhere(number)?;
+            self.check_use_in_any_namespace(principal_id)?;
         }
-        self.check_operation(caller, operation)?;
-        let keeps =
-            |lease| self.tables.leases().contains_key(&lease) && self.check_lease(caller, lease, Act::Keep).is_ok();
-        let concerns_a_lease = match (caller, operation) {
-            (Caller::Unnamed, Operation::Release(release)) => {
+        self.check_operation(identity, operation)?;
+        let may_renew_or_release = |lease| {
+            self.tables.leases().contains_key(&lease)
+                && self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease).is_ok()
+        };
+        let targets_own_lease = match (identity, operation) {
+            (ClientIdentity::Unauthenticated, Operation::Release(release)) => {
                 release.locks.iter().any(|held| self.tables.grants().contains_key(&held.token))
             }
-            (Caller::Unnamed, Operation::CloseLease(close)) => keeps(close.lease),
-            (Caller::Unnamed, Operation::Renew(renew)) => renew.leases.iter().any(|one| keeps(one.lease)),
-            (Caller::Unnamed, Operation::RenewSeen(seen)) => seen.renew.leases.iter().any(|one| keeps(one.lease)),
+            (ClientIdentity::Unauthenticated, Operation::CloseLease(close)) => may_renew_or_release(close.lease),
+            (ClientIdentity::Unauthenticated, Operation::Renew(renew)) => {
+                renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
+            }
+            (ClientIdentity::Unauthenticated, Operation::RenewSeen(seen)) => {
+                seen.renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
+            }
             _ => true,
         };
-        if concerns_a_lease { Ok(()) } else { Err(Denied::Unnamed) }
+        if targets_own_lease { Ok(()) } else { Err(DenialReason::Unnamed) }
     }
 
     /// The name of a principal in the audit log.
@@ -49,46 +57,59 @@ impl StateMachine {
 
     /// Describes a denied request for a namespace or a lock.
     #[must_use]
-    pub fn denial(&self, principal: Option<&Principal>, why: Denied, (namespace, lock): Target<'_>) -> Denial {
+    pub fn denial(&self, principal: Option<&Principal>, reason: DenialReason, (namespace, lock): Target<'_>) -> Denial {
         let principal = principal.map(|principal| self.principal_name(principal).to_owned());
-        Denial { why, principal, namespace: namespace.map(str::to_owned), lock: lock.map(str::to_owned) }
+        Denial { reason, principal, namespace: namespace.map(str::to_owned), lock: lock.map(str::to_owned) }
     }
 
     /// Describes a denied request for a lease.
     #[must_use]
-    pub fn lease_denial(&self, principal: Option<&Principal>, why: Denied, lease: LeaseId) -> Denial {
-        self.denial(principal, why, self.lease_target(lease))
+    pub fn lease_denial(&self, principal: Option<&Principal>, reason: DenialReason, lease: LeaseId) -> Denial {
+        self.denial(principal, reason, self.lease_target(lease))
     }
 
     /// Describes a denied operation.
     #[must_use]
-    pub fn operation_denial(&self, principal: Option<&Principal>, why: Denied, operation: &Operation) -> Denial {
+    pub fn operation_denial(
+        &self,
+        principal: Option<&Principal>,
+        reason: DenialReason,
+        operation: &Operation,
+    ) -> Denial {
         // A client can send any name with a fencing token, so the lock of the grant counts.
-        let foreign = |token: FencingToken| {
-            self.check_grant(self.identify(principal).ok()?, token, Act::Keep).err()?;
-            self.tables.grants().get(&token).map(|grant| target(self.tables.lock_of(grant)))
+        let foreign_grant_target = |token: FencingToken| {
+            self.check_grant_owner(self.identify(principal).ok()?, token, OwnerAction::RenewOrRelease).err()?;
+            self.tables.grants().get(&token).map(|grant| lock_target(self.tables.lock_of(grant)))
         };
         let target = match operation {
             Operation::Acquire(acquire) => {
-                let converted = if let LeaseRequest::Convert { token } = acquire.lease { foreign(token) } else { None };
+                let converted = if let LeaseRequest::Convert { token } = acquire.lease {
+                    foreign_grant_target(token)
+                } else {
+                    None
+                };
                 converted.unwrap_or((Some(&acquire.namespace), acquire.locks.first().map(|lock| &*lock.name)))
             }
             Operation::Hold(hold) => {
                 (Some(&*hold.acquire.namespace), hold.acquire.locks.first().map(|lock| &*lock.name))
             }
             Operation::Release(release) => {
-                let named = (Some(&*release.namespace), release.locks.first().map(|lock| &*lock.name));
-                release.locks.iter().find_map(|held| foreign(held.token)).unwrap_or(named)
+                let requested = (Some(&*release.namespace), release.locks.first().map(|lock| &*lock.name));
+                release.locks.iter().find_map(|held| foreign_grant_target(held.token)).unwrap_or(requested)
             }
-            Operation::SetValue(set) => foreign(set.token).unwrap_or((Some(&set.namespace), Some(&set.name))),
+            Operation::SetValue(set) => {
+                foreign_grant_target(set.token).unwrap_or((Some(&set.namespace), Some(&set.name)))
+            }
             Operation::OpenSession(open) => (Some(&*open.namespace), None),
             Operation::CloseLease(close) => self.lease_target(close.lease),
-            Operation::Renew(renew) => renew.leases.first().map_or((None, None), |one| self.lease_target(one.lease)),
+            Operation::Renew(renew) => {
+                renew.leases.first().map_or((None, None), |renewal| self.lease_target(renewal.lease))
+            }
             Operation::CancelAcquire(cancel) => self.request_target(cancel.request),
             Operation::EndHold(end) => self.request_target(end.request),
             _ => (None, None),
         };
-        self.denial(principal, why, target)
+        self.denial(principal, reason, target)
     }
 
     fn lease_target(&self, lease: LeaseId) -> Target<'_> {
@@ -98,16 +119,16 @@ impl StateMachine {
     }
 
     fn request_target(&self, request: RequestId) -> Target<'_> {
-        let lock = match self.tables.requests().get(&request).map(|known| &known.state) {
+        let lock = match self.tables.requests().get(&request).map(|record| &record.state) {
             Some(RequestState::Waiting { waiter, .. }) => {
-                self.tables.waiters().get(waiter).map(|waiter| &waiter.claim.wanted[0].lock)
+                self.tables.waiters().get(waiter).map(|waiter| &waiter.claim.locks[0].lock)
             }
             _ => self.live_grants(request).next().map(|(_, grant)| self.tables.lock_of(grant)),
         };
-        lock.map_or((None, None), target)
+        lock.map_or((None, None), lock_target)
     }
 }
 
-fn target(lock: &LockKey) -> Target<'_> {
+fn lock_target(lock: &LockKey) -> Target<'_> {
     (Some(lock.namespace()), Some(lock.name()))
 }

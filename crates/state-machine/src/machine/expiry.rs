@@ -10,7 +10,7 @@
 //! harms no caller. Only those that already wait for its lock have to wait for its turn.
 
 use super::state::StateMachine;
-use crate::tables::deadlines::Item;
+use crate::tables::deadlines::ExpiryItem;
 use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::rows::RequestState;
 use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
@@ -19,23 +19,23 @@ impl StateMachine {
     /// Ends due items in the order of deadline and id, as many as an entry with these commands may. A lease counts with
     /// all that hangs on it, and the last one may exceed the bound. Nothing is granted yet.
     pub(super) fn expire_due(&mut self, commands: &[Command]) {
-        let mut left = self.bounds.expiries_max(commands, self.level());
-        while left > 0 {
+        let mut budget = self.bounds.expiries_max(commands, self.level());
+        while budget > 0 {
             let Some(item) = self.tables.first_due(self.now()) else { return };
-            left -= 1;
+            budget -= 1;
             match item {
-                Item::Lease(high, low) => {
+                ExpiryItem::Lease(high, low) => {
                     let lease = LeaseId(u128::from(high) << 64 | u128::from(low));
-                    left = left.saturating_sub(self.tables.hanging_on(lease));
+                    budget = budget.saturating_sub(self.tables.extra_dependent_count(lease));
                     self.end_lease(lease, LossReason::Expired);
                 }
-                Item::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
-                Item::Request(request) => {
+                ExpiryItem::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
+                ExpiryItem::Request(request) => {
                     let request = self.tables.requests().find(&request).expect("a request with a deadline is known");
                     self.tables.remove_request(request);
                 }
-                Item::Instance(client) => self.tables.remove_instance(client),
-                Item::Delay(number) => {
+                ExpiryItem::Instance(client) => self.tables.remove_instance(client),
+                ExpiryItem::Delay(number) => {
                     let lock = self.tables.delays_by_number().get(&number).expect("a lock-delay has a lock").clone();
                     self.end_delay(&lock);
                 }
@@ -44,30 +44,30 @@ impl StateMachine {
     }
 
     /// Whether nothing can be due, so that nothing has to be touched.
-    pub(super) fn nothing_due(&self) -> bool {
+    pub(super) fn is_nothing_due(&self) -> bool {
         self.tables.deadlines().earliest().is_none_or(|earliest| !self.tables.is_due(earliest))
     }
 
     /// Ends a lease that is due although its turn has not come.
-    pub(super) fn touch_lease(&mut self, lease: LeaseId) {
-        if !self.nothing_due()
+    pub(super) fn expire_lease_if_due(&mut self, lease: LeaseId) {
+        if !self.is_nothing_due()
             && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
         {
-            self.count_side_effects(1 + self.tables.hanging_on(lease));
+            self.consume_side_effect_budget(1 + self.tables.extra_dependent_count(lease));
             self.end_lease(lease, LossReason::Expired);
         }
     }
 
-    pub(super) fn touch_grant(&mut self, token: FencingToken) {
-        if self.nothing_due() {
+    pub(super) fn expire_grant_if_due(&mut self, token: FencingToken) {
+        if self.is_nothing_due() {
             return;
         }
         if let Some(grant) = self.tables.grants().get(&token) {
-            self.touch_lease(self.tables.lease_of(grant).key);
+            self.expire_lease_if_due(self.tables.lease_of(grant).key);
         }
     }
 
-    pub(super) fn touch_delay(&mut self, lock: &LockKey) {
+    pub(super) fn expire_delay_if_due(&mut self, lock: &LockKey) {
         if self.tables.delays().get(lock).is_some_and(|delay| self.tables.is_due(delay.until)) {
             self.end_delay(lock);
         }
@@ -75,19 +75,19 @@ impl StateMachine {
 
     fn end_delay(&mut self, lock: &LockKey) {
         self.tables.remove_delay(lock);
-        self.freed.insert(lock.clone());
+        self.freed_locks.insert(lock.clone());
     }
 
     /// Ends a waiter that is due, or whose lease is due. Returns whether it still waits.
-    pub(super) fn touch_waiter(&mut self, waiter: WaiterId) -> bool {
+    pub(super) fn check_waiter_alive(&mut self, waiter: WaiterId) -> bool {
         let claim = self.tables.waiters().get(&waiter).map(|waiter| &waiter.claim);
         if let Some(lease) = claim.and_then(|claim| self.tables.lease_of_claim(claim)) {
-            self.touch_lease(lease);
+            self.expire_lease_if_due(lease);
         }
         match self.tables.waiters().get(&waiter) {
             None => false,
             Some(found) if self.tables.is_due(found.deadline) => {
-                self.count_side_effects(1);
+                self.consume_side_effect_budget(1);
                 self.end_waiter(waiter, LossReason::Expired, true);
                 false
             }
@@ -96,26 +96,26 @@ impl StateMachine {
     }
 
     /// Touches a request, its wait or its grants, and the mark of its client instance.
-    pub(super) fn touch_request(&mut self, id: RequestId) {
-        if self.nothing_due() {
+    pub(super) fn expire_request_if_due(&mut self, id: RequestId) {
+        if self.is_nothing_due() {
             return;
         }
         if self.tables.instances().get(&id.client).is_some_and(|instance| self.tables.is_due(instance.until)) {
             self.tables.remove_instance(id.client);
         }
-        let Some(at) = self.tables.requests().find(&id) else { return };
-        match &self.tables.requests().row(at).value.state {
+        let Some(slot) = self.tables.requests().find(&id) else { return };
+        match &self.tables.requests().row(slot).value.state {
             RequestState::Waiting { waiter, .. } => {
-                self.touch_waiter(*waiter);
+                self.check_waiter_alive(*waiter);
             }
             RequestState::Granted { .. } => {
-                if let Some(lease) = self.lease_of(id) {
-                    self.touch_lease(lease);
+                if let Some(lease) = self.granted_lease_of(id) {
+                    self.expire_lease_if_due(lease);
                 }
             }
-            RequestState::Held { until } | RequestState::Refused { until, .. } | RequestState::Ended { until, .. } => {
+            RequestState::Held { until } | RequestState::Rejected { until, .. } | RequestState::Ended { until, .. } => {
                 if self.tables.is_due(*until) {
-                    self.tables.remove_request(at);
+                    self.tables.remove_request(slot);
                 }
             }
         }
@@ -126,6 +126,6 @@ impl StateMachine {
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         let earliest = self.tables.deadlines().earliest();
-        earliest.into_iter().chain(self.quiet_until().filter(|until| self.now() <= *until)).min()
+        earliest.into_iter().chain(self.grace_period_end().filter(|until| self.now() <= *until)).min()
     }
 }

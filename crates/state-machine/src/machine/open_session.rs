@@ -1,35 +1,35 @@
 use super::state::StateMachine;
-use crate::containers::tokens::Tokens;
-use crate::tables::ledger::{Stamp, salted_hash};
-use crate::tables::rows::{HolderContact, Lease, Session};
-use crate::{EventKind, LogTime, OpenSession, Opened, Outcome, Refusal, codec};
+use crate::containers::token_list::TokenList;
+use crate::tables::change_tracker::{DirtyState, salted_body_hash};
+use crate::tables::rows::{Lease, RenewalState, Session};
+use crate::{EventKind, LogTime, OpenSession, OpenSessionOutcome, Outcome, Rejection, codec};
 use crate::{validate, validate::invalid, validate::limit_reached};
 
 impl StateMachine {
     /// Opens a session. A repeated command is told the time that is left, and renews nothing. The id of an ended
     /// session cannot be opened again, as far as the end is remembered.
-    pub(super) fn open_session(&mut self, open: &OpenSession) -> Result<Outcome, Refusal> {
+    pub(super) fn open_session(&mut self, open: &OpenSession) -> Result<Outcome, Rejection> {
         let session = open.session;
         if !session.is_session() {
             return Err(invalid("session", "ids whose first 64 bits are zero are reserved"));
         }
-        self.touch_lease(session);
-        let body = salted_hash(codec::encode(open), self.salt());
+        self.expire_lease_if_due(session);
+        let body_hash = salted_body_hash(codec::encode(open), self.body_hash_salt());
         if let Some(lease) = self.tables.leases().get(&session) {
             return match &lease.session {
-                Some(known) if known.body == body => {
-                    Ok(Outcome::Opened(Opened { left_ms: self.now().ms_until(lease.deadline) }))
+                Some(existing) if existing.body_hash == body_hash => {
+                    Ok(Outcome::Opened(OpenSessionOutcome { left_ms: self.now().ms_until(lease.deadline) }))
                 }
-                _ => Err(Refusal::BodyMismatch),
+                _ => Err(Rejection::BodyMismatch),
             };
         }
-        if let Some(reason) = self.lease_end(session) {
-            return Err(Refusal::NoSession { session, reason: Some(reason) });
+        if let Some(reason) = self.lease_end_reason(session) {
+            return Err(Rejection::NoSession { session, reason: Some(reason) });
         }
         let limits = self.tables.limits(&open.namespace);
         validate::open_session(open, &limits)?;
-        self.check_open()?;
-        if self.tables.leases_in(&open.namespace) >= limits.leases_max {
+        self.check_not_in_grace_period()?;
+        if self.tables.lease_count_in(&open.namespace) >= limits.leases_max {
             return Err(limit_reached("leases_max", limits.leases_max));
         }
         if self.tables.leases().len() >= self.bounds.leases_max {
@@ -38,28 +38,28 @@ impl StateMachine {
         let now = self.now();
         let namespace = self.tables.intern_namespace(&open.namespace);
         let lease = Lease {
-            namespace: self.tables.find_or_add_namespace(&namespace),
+            namespace: self.tables.find_or_insert_namespace(&namespace),
             ttl_ms: open.ttl_ms,
             deadline: now.plus_ms(open.ttl_ms),
-            contact: HolderContact::ANSWERED,
-            forced: 0,
+            renewal_state: RenewalState::CONFIRMED,
+            forced_releases: 0,
             session: Some(Box::new(Session {
                 owner: open.owner.as_str().into(),
                 metadata: open.metadata.as_str().into(),
                 since: now,
-                body,
+                body_hash,
                 waits: std::collections::BTreeSet::new(),
-                awaited: 0,
+                queued_lock_count: 0,
             })),
-            grants: Tokens::None,
+            grants: TokenList::None,
             indexed_deadline: LogTime(0),
-            stamp: Stamp::default(),
+            dirty_state: DirtyState::default(),
         };
         self.tables.insert_lease(session, lease);
-        if let Some(caller) = self.taker() {
-            self.tables.put_lease_owner(session, caller);
+        if let Some(principal_id) = self.acquiring_principal() {
+            self.tables.set_lease_owner(session, principal_id);
         }
         self.emit(namespace, EventKind::SessionOpened { lease: session, owner: open.owner.as_str().into() });
-        Ok(Outcome::Opened(Opened { left_ms: open.ttl_ms }))
+        Ok(Outcome::Opened(OpenSessionOutcome { left_ms: open.ttl_ms }))
     }
 }

@@ -1,9 +1,9 @@
 //! The state as rows for checkpoints and snapshots, and back.
 
 use super::state::StateMachine;
-use crate::tables::all::Tables;
-use crate::tables::keys::request_group;
-use crate::tables::ledger::TakenRows;
+use crate::tables::change_tracker::ChangedRows;
+use crate::tables::keys::request_page;
+use crate::tables::schema::Tables;
 use crate::{EntryId, HEADER_KEY, RestoreError, Revision};
 
 /// One changed row of the tables, for the checkpoint.
@@ -33,23 +33,23 @@ impl Changes {
     /// How many changed requests share their page of the checkpoint with no other changed row. These are expensive to
     /// write. The requests of holds are scattered like this, because their ids are random.
     #[must_use]
-    pub fn scattered_requests(&self) -> usize {
-        let same_page = |one: &RowChange, next: &RowChange| request_group(&one.key) == request_group(&next.key);
-        self.rows.chunk_by(same_page).filter(|rows| rows.len() == 1 && request_group(&rows[0].key).is_some()).count()
+    pub fn scattered_request_count(&self) -> usize {
+        let same_page = |one: &RowChange, next: &RowChange| request_page(&one.key) == request_page(&next.key);
+        self.rows.chunk_by(same_page).filter(|rows| rows.len() == 1 && request_page(&rows[0].key).is_some()).count()
     }
 }
 
 /// Rows that were taken from the tables and are not sorted yet.
 #[derive(Debug)]
-pub struct Taken {
+pub struct UnsortedChanges {
     header: Vec<u8>,
-    rows: TakenRows,
+    rows: ChangedRows,
     applied: Option<EntryId>,
     newest_event: Revision,
     stored_bytes: u64,
 }
 
-impl Taken {
+impl UnsortedChanges {
     /// In key order, the header first.
     #[must_use]
     pub fn into_changes(self) -> Changes {
@@ -64,13 +64,13 @@ impl Taken {
 impl StateMachine {
     /// Takes the rows that changed since the last call, in key order, the header first.
     pub fn take_changes(&mut self) -> Changes {
-        self.take().into_changes()
+        self.take_unsorted_changes().into_changes()
     }
 
     /// The same, but the rows are sorted later, when no caller has to wait for the tables.
-    pub fn take(&mut self) -> Taken {
-        let rows = self.tables.take_rows();
-        Taken {
+    pub fn take_unsorted_changes(&mut self) -> UnsortedChanges {
+        let rows = self.tables.take_changed_rows();
+        UnsortedChanges {
             header: self.tables.header_row(),
             rows,
             applied: self.applied(),
@@ -82,8 +82,8 @@ impl StateMachine {
     /// How many rows changed since the last [`Self::take_changes`], without the header and without those that came and
     /// went in between. This is cheap.
     #[must_use]
-    pub fn changed_rows(&self) -> usize {
-        self.tables.changed_rows()
+    pub fn changed_row_count(&self) -> usize {
+        self.tables.changed_row_count()
     }
 
     /// About how many bytes the rows take in a checkpoint or a snapshot. This is cheap. It leaves out what changed since
@@ -106,8 +106,8 @@ impl StateMachine {
     /// Builds the tables from rows in key order, and checks their hash. Afterwards no change waits for the checkpoint.
     pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
         let tables = Tables::from_rows(rows)?;
-        let all_of = |entry: EntryId| Revision { index: entry.index, ordinal: u32::MAX };
-        let newest_event = tables.header().applied.map(all_of).unwrap_or_default();
+        let last_revision_of = |entry: EntryId| Revision { index: entry.index, ordinal: u32::MAX };
+        let newest_event = tables.header().applied.map(last_revision_of).unwrap_or_default();
         Ok(Self { tables, newest_event, ..Self::default() })
     }
 

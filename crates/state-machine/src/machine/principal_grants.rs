@@ -10,9 +10,14 @@ impl StateMachine {
     /// The tokens of a principal's grants in this part, unordered. None: the last part was read, or there is no such
     /// principal.
     #[must_use]
-    pub fn tokens_of_in_part(&self, principal: &str, part: usize) -> Option<Vec<FencingToken>> {
-        let caller = self.known_caller(principal).ok()?;
-        let owned = self.tables.owners().leases.part(part)?.filter(|(_, owner)| owner.caller == caller);
+    pub fn principal_tokens_in_chunk(&self, principal: &str, chunk_index: usize) -> Option<Vec<FencingToken>> {
+        let principal_id = self.principal_id(principal).ok()?;
+        let owned = self
+            .tables
+            .owners()
+            .leases
+            .iter_chunk(chunk_index)?
+            .filter(|(_, owner)| owner.principal_id == principal_id);
         let leases = owned.filter_map(|(lease, _)| self.tables.leases().get(lease));
         Some(leases.flat_map(|lease| lease.grants.as_slice()).copied().collect())
     }

@@ -1,29 +1,30 @@
-use super::named::NamedGrant;
+use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
 use crate::validate;
-use crate::{EventKind, Outcome, Refusal, SetValue, ValueSet};
+use crate::{EventKind, Outcome, Rejection, SetValue, SetValueOutcome};
 
 impl StateMachine {
     /// Replaces the value of a grant if the command names the version in force. A repeated command finds its own value
     /// one version later, and succeeds.
-    pub(super) fn set_value(&mut self, set: &SetValue) -> Result<Outcome, Refusal> {
+    pub(super) fn set_value(&mut self, set: &SetValue) -> Result<Outcome, Rejection> {
         validate::existing_lock(&set.namespace, &set.name)?;
         validate::value(&set.value, &self.tables.limits(&set.namespace))?;
-        if let NamedGrant::Gone(reason) = self.named_grant(&set.namespace, &set.name, set.token)? {
-            return Ok(Outcome::ValueSet(ValueSet::NotHeld { reason }));
+        if let GrantStatus::Ended(reason) = self.resolve_grant(&set.namespace, &set.name, set.token)? {
+            return Ok(Outcome::ValueSet(SetValueOutcome::NotHeld { reason }));
         }
         let grant = self.tables.grants().get(&set.token).expect("a held token has a grant");
         let (version, lease) = (grant.extras.version, self.tables.lease_of(grant).key);
         let next = set.version.saturating_add(1);
         if version != set.version {
-            let again = version == next && grant.extras.value == set.value;
-            let outcome = if again { ValueSet::Set { version } } else { ValueSet::Conflict { version } };
+            let is_resend = version == next && grant.extras.value == set.value;
+            let outcome =
+                if is_resend { SetValueOutcome::Set { version } } else { SetValueOutcome::Conflict { version } };
             return Ok(Outcome::ValueSet(outcome));
         }
         self.tables.set_value(set.token, next, &set.value);
         let (name, value) = (set.name.clone(), set.value.clone());
         let namespace = self.tables.intern_namespace(&set.namespace);
         self.emit(namespace, EventKind::ValueSet { name, token: set.token, lease, version: next, value });
-        Ok(Outcome::ValueSet(ValueSet::Set { version: next }))
+        Ok(Outcome::ValueSet(SetValueOutcome::Set { version: next }))
     }
 }

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::bounds::Bounds;
-use crate::tables::all::Tables;
 use crate::tables::keys::LockKey;
-use crate::tables::owners::CallerNumber;
-use crate::{ClusterId, EntryId, Event, EventKind, LogTime, Revision, Tally};
+use crate::tables::owners::PrincipalId;
+use crate::tables::schema::Tables;
+use crate::{ApplyStats, ClusterId, EntryId, Event, EventKind, LogTime, Revision};
 
 /// Who calls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Caller {
+pub(super) enum ClientIdentity {
     /// Somebody without a name, who needs none. It may do everything but change access.
     #[default]
-    Anybody,
+    Anonymous,
     /// Somebody without a name, while everybody needs a token.
-    Unnamed,
+    Unauthenticated,
     Secret,
-    Known(CallerNumber),
+    Principal(PrincipalId),
 }
 
 /// The replicated tables.
@@ -27,21 +27,21 @@ pub struct StateMachine {
     pub(super) tables: Tables,
     pub(super) bounds: Bounds,
     /// Locks that a waiter may be able to take now.
-    pub(super) freed: BTreeSet<LockKey>,
+    pub(super) freed_locks: BTreeSet<LockKey>,
     /// How many more side effects this entry may have: see [`crate::SIDE_EFFECTS_PER_ENTRY_MAX`].
     pub(super) side_effects_left: usize,
-    /// How many more steps the deadlock searches of this entry may take: see [`crate::DEADLOCK_SEARCHES_MAX`].
-    pub(super) search_steps_left: usize,
-    /// How many more bytes the refusals of this entry may say of holders: see [`crate::HELD_BYTES_PER_ENTRY_MAX`].
-    pub(super) held_bytes_left: usize,
+    /// How many more steps the deadlock searches of this entry may take: see [`crate::DEADLOCK_STEPS_PER_ENTRY_MAX`].
+    pub(super) deadlock_steps_left: usize,
+    /// How many more bytes the refusals of this entry may say of holders: see [`crate::HOLDER_LIST_BYTES_PER_ENTRY_MAX`].
+    pub(super) holder_list_bytes_left: usize,
     /// Who sent the command that runs.
-    pub(super) caller: Caller,
+    pub(super) identity: ClientIdentity,
     /// Events of the entry that is being applied.
     pub(super) events: Vec<Event>,
     /// An entry is being applied. This stays true if that panics.
     pub(super) applying: bool,
     /// For metrics. Nothing else depends on it.
-    pub(super) tally: Tally,
+    pub(super) stats: ApplyStats,
     /// See [`Self::newest_event`]. This is no part of the tables, because a node that was sent a snapshot knows less.
     pub(super) newest_event: Revision,
 }
@@ -64,19 +64,19 @@ impl StateMachine {
     /// False once an entry has panicked while it was applied. The tables are then in a state that no other node has, so
     /// they must not be kept or sent.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         !self.applying
     }
 
-    /// Whether the entries from here on count in [`Self::tally`].
-    pub fn set_counting(&mut self, counting: bool) {
-        self.tally.counting = counting;
+    /// Whether the entries from here on count in [`Self::stats`].
+    pub fn set_stats_enabled(&mut self, enabled: bool) {
+        self.stats.enabled = enabled;
     }
 
     /// What was counted since this state was made.
     #[must_use]
-    pub fn tally(&self) -> &Tally {
-        &self.tally
+    pub fn stats(&self) -> &ApplyStats {
+        &self.stats
     }
 
     /// The last applied entry.
@@ -123,11 +123,11 @@ impl StateMachine {
 
     /// The same without changing anything. What it computes is not kept.
     #[must_use]
-    pub fn look_at_hash(&self) -> u128 {
-        self.tables.look_at_hash()
+    pub fn peek_state_hash(&self) -> u128 {
+        self.tables.peek_state_hash()
     }
 
-    pub(super) fn count_side_effects(&mut self, count: usize) {
+    pub(super) fn consume_side_effect_budget(&mut self, count: usize) {
         self.side_effects_left = self.side_effects_left.saturating_sub(count);
     }
 

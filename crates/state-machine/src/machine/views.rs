@@ -9,18 +9,19 @@ use super::state::StateMachine;
 use crate::containers::table::Row;
 use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::queue::Lock;
-use crate::tables::rows::{self, Loss, RequestState, Waiter, Wanted};
+use crate::tables::rows::{self, LossRecord, RequestState, RequestedLock, Waiter};
 use crate::{
-    Attempt, Ended, FencingToken, HolderView, Holding, LISTED_MAX, LeaseId, Limits, LockView, LossReason, LossView,
-    Mode, Occupant, Queued, RequestId, RequestView, SessionGrantView, SessionView, Sizes, TokenView, WaiterView,
+    Attempt, EndedOutcome, ExclusiveHolder, FencingToken, HolderSummary, HolderView, LISTED_MAX, LeaseId, Limits,
+    LockView, LossReason, LossView, Mode, QueueOutcome, RequestId, RequestView, SessionGrantView, SessionView,
+    TableSizes, TokenView, WaiterView,
 };
 
 impl StateMachine {
     /// How much there is in the tables.
     #[must_use]
-    pub fn sizes(&self) -> Sizes {
+    pub fn sizes(&self) -> TableSizes {
         let tables = &self.tables;
-        Sizes {
+        TableSizes {
             grants: tables.grants().len(),
             waits: tables.waiters().len(),
             locks: tables.locks().len(),
@@ -31,8 +32,8 @@ impl StateMachine {
 
     /// The requests that wait, of some clients, with the attempt that counts.
     #[must_use]
-    pub fn waits_of(&self, is_asked_for: impl Fn(u64) -> bool) -> Vec<(RequestId, Attempt)> {
-        let requests = self.tables.requests().of_clients(is_asked_for);
+    pub fn waiting_requests_of(&self, client_filter: impl Fn(u64) -> bool) -> Vec<(RequestId, Attempt)> {
+        let requests = self.tables.requests().iter_for_clients(client_filter);
         let waiting = requests.filter(|row| matches!(row.value.state, RequestState::Waiting { .. }));
         let mut waiting: Vec<_> = waiting.map(|row| (row.key, row.value.attempt)).collect();
         waiting.sort_unstable();
@@ -49,41 +50,44 @@ impl StateMachine {
     /// loss.
     #[must_use]
     pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
-        self.lock_head(namespace, name, usize::MAX)
+        self.lock_truncated(namespace, name, usize::MAX)
     }
 
     /// The same with at most `listed_max` holders and as many waiters.
     #[must_use]
-    pub fn lock_head(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
+    pub fn lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);
         let lock = self.tables.locks().get(&key);
-        (lock.is_some() || self.tables.losses().of_lock(&key).is_some()).then(|| self.lock_view(&key, lock, listed_max))
+        (lock.is_some() || self.tables.losses().get_by_lock(&key).is_some())
+            .then(|| self.lock_view(&key, lock, listed_max))
     }
 
     /// Who has a lock.
     #[must_use]
-    pub fn occupant(&self, namespace: &str, name: &str) -> Occupant {
+    pub fn holder_summary(&self, namespace: &str, name: &str) -> HolderSummary {
         let key = LockKey::new(namespace, name);
-        let Some(lock) = self.tables.locks().get(&key) else { return Occupant::Nobody };
+        let Some(lock) = self.tables.locks().get(&key) else { return HolderSummary::Free };
         match lock.holders() {
-            [] if lock.is_delayed() => Occupant::Delayed { left_ms: self.delay_left_ms(&key) },
-            [] => Occupant::Nobody,
-            [token] => self.holding(*token).map_or(Occupant::Several { holders: 1 }, Occupant::One),
-            holders => Occupant::Several { holders: holders.len() },
+            [] if lock.is_delayed() => HolderSummary::Delayed { left_ms: self.delay_left_ms(&key) },
+            [] => HolderSummary::Free,
+            [token] => self
+                .exclusive_holder(*token)
+                .map_or(HolderSummary::NonExclusive { holders: 1 }, HolderSummary::Exclusive),
+            holders => HolderSummary::NonExclusive { holders: holders.len() },
         }
     }
 
-    fn holding(&self, token: FencingToken) -> Option<Holding> {
+    fn exclusive_holder(&self, token: FencingToken) -> Option<ExclusiveHolder> {
         let grant = self.tables.grants().get(&token).filter(|grant| grant.mode == Mode::Exclusive)?;
         let Row { key: id, value: lease } = self.tables.lease_of(grant);
-        Some(Holding {
+        Some(ExclusiveHolder {
             token,
             owner: grant.owner.to_string(),
             lease: *id,
-            session: lease.session.is_some(),
-            lease_grants: lease.grants.as_slice().len(),
+            is_session: lease.session.is_some(),
+            lease_grant_count: lease.grants.as_slice().len(),
             left_ms: self.now().ms_until(lease.deadline),
-            renewals: lease.contact.renewals(),
+            renewal_count: lease.renewal_state.renewal_count(),
         })
     }
 
@@ -116,17 +120,17 @@ impl StateMachine {
         self.tables.leases().get(&lease).map(|lease| self.now().ms_until(lease.deadline))
     }
 
-    /// How often a lease was renewed, for [`crate::RenewSeen`]. Below [`crate::LEVEL_RENEWALS`], only the first one is
+    /// How often a lease was renewed, for [`crate::RenewSeen`]. Below [`crate::LEVEL_RENEWAL_COUNTS`], only the first one is
     /// counted. 0 if there is no such lease.
     #[must_use]
-    pub fn renewals(&self, lease: LeaseId) -> u32 {
-        self.tables.leases().get(&lease).map_or(0, |lease| lease.contact.renewals())
+    pub fn renewal_count(&self, lease: LeaseId) -> u32 {
+        self.tables.leases().get(&lease).map_or(0, |lease| lease.renewal_state.renewal_count())
     }
 
     /// Why a lease or session ended, where remembered.
     #[must_use]
-    pub fn lease_end(&self, lease: LeaseId) -> Option<LossReason> {
-        self.tables.lease_end(lease, self.bounds.losses_max)
+    pub fn lease_end_reason(&self, lease: LeaseId) -> Option<LossReason> {
+        self.tables.lease_end_reason(lease, self.bounds.end_records_max)
     }
 
     /// Whether a token is current.
@@ -134,17 +138,17 @@ impl StateMachine {
     pub fn check_token(&self, namespace: &str, name: &str, token: FencingToken) -> TokenView {
         let lock = LockKey::new(namespace, name);
         if token.0 == 0 || token.0 >= self.tables.header().next_token {
-            return TokenView::Foreign;
+            return TokenView::Invalid;
         }
         if let Some(grant) = self.tables.grants().get(&token) {
             let left_ms = self.now().ms_until(self.tables.lease_of(grant).value.deadline);
             let current = *self.tables.lock_of(grant) == lock;
-            return if current { TokenView::Current { mode: grant.mode, left_ms } } else { TokenView::Foreign };
+            return if current { TokenView::Current { mode: grant.mode, left_ms } } else { TokenView::Invalid };
         }
-        match self.tables.losses().of_token(token) {
-            Some((lost, _)) if *lost != lock => TokenView::Foreign,
-            Some((_, loss)) => TokenView::Past { loss: Some(self.loss_view(loss)) },
-            None => TokenView::Past { loss: None },
+        match self.tables.losses().get_by_token(token) {
+            Some((lost, _)) if *lost != lock => TokenView::Invalid,
+            Some((_, loss)) => TokenView::Ended { loss: Some(self.loss_view(loss)) },
+            None => TokenView::Ended { loss: None },
         }
     }
 
@@ -152,7 +156,7 @@ impl StateMachine {
     #[must_use]
     pub fn session(&self, session: LeaseId) -> Option<SessionView> {
         let lease = self.tables.leases().get(&session)?;
-        let own = lease.session.as_ref()?;
+        let session_row = lease.session.as_ref()?;
         let grant = |token: &FencingToken| {
             let grant = self.tables.grants().get(token)?;
             let name = self.tables.lock_of(grant).name().to_owned();
@@ -162,15 +166,15 @@ impl StateMachine {
         Some(SessionView {
             session,
             namespace: self.tables.namespace_of(lease).to_string(),
-            owner: own.owner.to_string(),
-            metadata: own.metadata.to_string(),
+            owner: session_row.owner.to_string(),
+            metadata: session_row.metadata.to_string(),
             ttl_ms: lease.ttl_ms,
             left_ms: self.now().ms_until(lease.deadline),
-            open_ms: own.since.ms_until(self.now()),
+            open_ms: session_row.since.ms_until(self.now()),
             grants: lease.grants.as_slice().iter().take(LISTED_MAX).filter_map(grant).collect(),
             grant_count: lease.grants.as_slice().len(),
-            waits: own.waits.len() + upgrades.count(),
-            forced: lease.forced.into(),
+            waits: session_row.waits.len() + upgrades.count(),
+            forced: lease.forced_releases.into(),
         })
     }
 
@@ -186,26 +190,26 @@ impl StateMachine {
     /// What became of a request. A request that was refused has had no effect, so it is unknown here.
     #[must_use]
     pub fn request(&self, request: RequestId) -> RequestView {
-        let Some(known) = self.tables.requests().get(&request) else { return RequestView::Unknown };
-        let attempt = known.attempt;
-        match known.state {
+        let Some(record) = self.tables.requests().get(&request) else { return RequestView::Unknown };
+        let attempt = record.attempt;
+        match record.state {
             RequestState::Waiting { .. } => RequestView::Waiting { attempt },
-            RequestState::Granted { .. } => match self.granted_now(request) {
+            RequestState::Granted { .. } => match self.current_grant_outcome(request) {
                 Some(granted) => RequestView::Granted { attempt, granted },
                 None => RequestView::Unknown,
             },
-            RequestState::Held { .. } | RequestState::Refused { .. } => RequestView::Unknown,
+            RequestState::Held { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
             RequestState::Ended { reason, token, .. } => {
-                RequestView::Ended { attempt, ended: Ended { reason, token: rows::token(token) } }
+                RequestView::Ended { attempt, ended: EndedOutcome { reason, token: rows::to_fencing_token(token) } }
             }
         }
     }
 
     /// How many waiters are ahead of a request, if it waits.
     #[must_use]
-    pub fn ahead_of(&self, request: RequestId) -> Option<u32> {
+    pub fn waiters_ahead_of(&self, request: RequestId) -> Option<u32> {
         let RequestState::Waiting { waiter, .. } = self.tables.requests().get(&request)?.state else { return None };
-        Some(self.queued(waiter).ahead)
+        Some(self.queue_outcome(waiter).ahead)
     }
 
     pub(super) fn holder_view(&self, token: FencingToken) -> Option<HolderView> {
@@ -232,7 +236,7 @@ impl StateMachine {
         self.tables.delays().get(lock).map_or(0, |delay| self.now().ms_until(delay.until.plus_ms(1)))
     }
 
-    fn loss_view(&self, loss: &Loss) -> LossView {
+    fn loss_view(&self, loss: &LossRecord) -> LossView {
         LossView {
             token: loss.token,
             reason: loss.reason,
@@ -251,18 +255,18 @@ impl StateMachine {
             waiters: lock.map_or_else(Vec::new, |lock| self.waiter_views(lock, listed_max)),
             waiter_count: lock.map_or(0, Lock::waiter_count),
             delay_left_ms: self.delay_left_ms(key),
-            last_lost: self.tables.losses().of_lock(key).map(|loss| self.loss_view(loss)),
+            last_lost: self.tables.losses().get_by_lock(key).map(|loss| self.loss_view(loss)),
         }
     }
 
     fn waiter_views(&self, lock: &Lock, max: usize) -> Vec<WaiterView> {
-        let found = lock.queue().filter_map(|(id, mode)| self.tables.waiters().get(&id).map(|waiter| (waiter, mode)));
+        let found = lock.waiters().filter_map(|(id, mode)| self.tables.waiters().get(&id).map(|waiter| (waiter, mode)));
         (1..)
             .zip(found)
             .take(max)
             .map(|(position, (waiter, mode))| {
                 let claim = &waiter.claim;
-                let held = claim.converts().and_then(|token| self.tables.grants().get(&token));
+                let held = claim.converted_token().and_then(|token| self.tables.grants().get(&token));
                 WaiterView {
                     position,
                     request: claim.request,
@@ -273,17 +277,19 @@ impl StateMachine {
                     lease: self.tables.lease_of_claim(claim),
                     actor: claim.extras.actor().unwrap_or_default().to_owned(),
                     metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata.clone(),
-                    converts: claim.converts(),
+                    converted_token: claim.converted_token(),
                 }
             })
             .collect()
     }
 
     /// The position and the deadline of a waiter.
-    pub(super) fn queued(&self, id: WaiterId) -> Queued {
+    pub(super) fn queue_outcome(&self, id: WaiterId) -> QueueOutcome {
         let Waiter { claim, deadline, .. } = self.tables.waiters().get(&id).expect("a waiting request has a waiter");
-        let ahead = |wanted: &Wanted| self.tables.locks().get(&wanted.lock).map_or(0, |lock| lock.count_ahead_of(id));
-        let ahead = claim.wanted.iter().map(ahead).max().unwrap_or(0);
-        Queued { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }
+        let ahead = |requested: &RequestedLock| {
+            self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.count_ahead_of(id))
+        };
+        let ahead = claim.locks.iter().map(ahead).max().unwrap_or(0);
+        QueueOutcome { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }
     }
 }

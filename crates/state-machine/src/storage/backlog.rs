@@ -14,87 +14,87 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::packed_changes::{MergedChanges, PackedChanges, Packer};
 use super::snapshot::io_error;
-use super::snapshot_format::check_row;
+use super::snapshot_format::assert_row_size;
 use super::{SnapshotError, removal};
 use crate::Changes;
 
 /// A backlog of this size needs a snapshot, unless the state is more than twice as large. It holds the changes of about
 /// 450,000 holds.
-const FULL_BYTES_MIN: usize = 64 << 20;
+const FULL_THRESHOLD_BYTES_MIN: usize = 64 << 20;
 
 /// The snapshot that the changes of a backlog are relative to. It stays readable if its file is removed.
 #[derive(Clone)]
-pub(super) struct Base {
+pub(super) struct BaseSnapshot {
     pub(super) path: PathBuf,
     pub(super) file: Arc<File>,
 }
 
-impl Base {
+impl BaseSnapshot {
     pub(super) fn open(path: &Path) -> Result<Self, SnapshotError> {
-        let file = removal::open(path).map_err(io_error(path))?;
+        let file = removal::open_shared(path).map_err(io_error(path))?;
         Ok(Self { path: path.to_owned(), file: Arc::new(file) })
     }
 }
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    content: Mutex<Content>,
-    /// Locked by the [`Reading`]. Readers would otherwise share the file offset of the base.
-    reader: Mutex<()>,
+    state: Mutex<BacklogState>,
+    /// Locked by the [`BacklogReadGuard`]. Readers would otherwise share the file offset of the base.
+    read_lock: Mutex<()>,
 }
 
 #[derive(Default)]
-struct Content {
+struct BacklogState {
     /// None: the changes are relative to the rows in the checkpoint.
-    base: Option<Base>,
+    base: Option<BaseSnapshot>,
     /// Oldest first.
-    lists: Vec<PackedChanges>,
+    change_lists: Vec<PackedChanges>,
     /// How many of the oldest lists are being read.
-    in_use: usize,
+    lists_being_read: usize,
     /// Size of the state after the newest changes.
     stored_bytes: usize,
     /// Size of the list that the last compaction produced, or 0.
     compacted_bytes: usize,
 }
 
-impl Content {
-    fn unused_bytes(&self) -> usize {
-        self.lists[self.in_use..].iter().map(PackedChanges::bytes).sum()
+impl BacklogState {
+    fn unread_bytes(&self) -> usize {
+        self.change_lists[self.lists_being_read..].iter().map(PackedChanges::size_bytes).sum()
     }
 
-    fn full_bytes(&self) -> usize {
-        FULL_BYTES_MIN.max(self.stored_bytes / 2)
+    fn full_threshold_bytes(&self) -> usize {
+        FULL_THRESHOLD_BYTES_MIN.max(self.stored_bytes / 2)
     }
 }
 
 impl Backlog {
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, BacklogState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the checkpoint is up to date.
     pub(super) fn is_empty(&self) -> bool {
-        let content = self.content();
-        content.base.is_none() && content.lists.is_empty()
+        let state = self.state();
+        state.base.is_none() && state.change_lists.is_empty()
     }
 
     pub(super) fn is_full(&self) -> bool {
-        let content = self.content();
-        content.unused_bytes() > content.full_bytes()
+        let state = self.state();
+        state.unread_bytes() > state.full_threshold_bytes()
     }
 
     pub(super) fn push(&self, changes: Changes) {
         let mut packer = Packer::default();
         for row in changes.rows {
-            check_row(&row.key, row.value.as_deref().unwrap_or_default());
+            assert_row_size(&row.key, row.value.as_deref().unwrap_or_default());
             packer.push(&row.key, row.value.as_deref());
         }
-        let mut content = self.content();
-        content.lists.push(packer.finish());
-        content.stored_bytes = usize::try_from(changes.stored_bytes).unwrap_or(usize::MAX);
-        let is_overdue = content.unused_bytes() / 2 > content.full_bytes().max(content.compacted_bytes);
-        drop(content);
-        if is_overdue {
+        let mut state = self.state();
+        state.change_lists.push(packer.finish());
+        state.stored_bytes = usize::try_from(changes.stored_bytes).unwrap_or(usize::MAX);
+        let needs_compaction = state.unread_bytes() / 2 > state.full_threshold_bytes().max(state.compacted_bytes);
+        drop(state);
+        if needs_compaction {
             self.compact();
         }
     }
@@ -102,26 +102,30 @@ impl Backlog {
     /// Drops superseded changes, unless a snapshot is being written. A lagging peer or a full disk can delay that for
     /// minutes.
     fn compact(&self) {
-        let Ok(_exclusive) = self.reader.try_lock() else { return };
+        let Ok(_exclusive) = self.read_lock.try_lock() else { return };
         // Async threads lock the content, so it must not stay locked during the merge.
-        let lists = self.content().lists.clone();
+        let lists = self.state().change_lists.clone();
         let compacted = MergedChanges::new(&lists).pack();
-        let mut content = self.content();
-        content.compacted_bytes = compacted.bytes();
-        content.lists.splice(..lists.len(), [compacted]);
+        let mut state = self.state();
+        state.compacted_bytes = compacted.size_bytes();
+        state.change_lists.splice(..lists.len(), [compacted]);
     }
 
-    /// Drops all changes. There must be no [`Reading`].
-    pub(super) fn reset(&self, base: Option<Base>) {
-        *self.content() = Content { base, ..Content::default() };
+    /// Drops all changes. There must be no [`BacklogReadGuard`].
+    pub(super) fn reset(&self, base: Option<BaseSnapshot>) {
+        *self.state() = BacklogState { base, ..BacklogState::default() };
     }
 
     /// Starts to read the changes so far. More can be pushed meanwhile.
-    pub(super) fn read(&self) -> (Reading<'_>, Option<Base>, MergedChanges) {
-        let exclusive = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut content = self.content();
-        content.in_use = content.lists.len();
-        (Reading { backlog: self, _exclusive: exclusive }, content.base.clone(), MergedChanges::new(&content.lists))
+    pub(super) fn begin_read(&self) -> (BacklogReadGuard<'_>, Option<BaseSnapshot>, MergedChanges) {
+        let exclusive = self.read_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
+        state.lists_being_read = state.change_lists.len();
+        (
+            BacklogReadGuard { backlog: self, _exclusive: exclusive },
+            state.base.clone(),
+            MergedChanges::new(&state.change_lists),
+        )
     }
 }
 
@@ -132,24 +136,24 @@ impl fmt::Debug for Backlog {
 }
 
 /// A pass over the backlog. If it is dropped without [`Self::rebase`], the backlog keeps all changes.
-pub(super) struct Reading<'a> {
+pub(super) struct BacklogReadGuard<'a> {
     backlog: &'a Backlog,
     _exclusive: MutexGuard<'a, ()>,
 }
 
-impl Reading<'_> {
+impl BacklogReadGuard<'_> {
     /// Drops the changes that were read, because `base` contains them. None stands for the checkpoint.
-    pub(super) fn rebase(self, base: Option<Base>) {
-        let mut content = self.backlog.content();
-        let read = std::mem::take(&mut content.in_use);
-        content.lists.drain(..read);
-        (content.base, content.compacted_bytes) = (base, 0);
+    pub(super) fn rebase(self, base: Option<BaseSnapshot>) {
+        let mut state = self.backlog.state();
+        let read = std::mem::take(&mut state.lists_being_read);
+        state.change_lists.drain(..read);
+        (state.base, state.compacted_bytes) = (base, 0);
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for BacklogReadGuard<'_> {
     fn drop(&mut self) {
-        self.backlog.content().in_use = 0;
+        self.backlog.state().lists_being_read = 0;
     }
 }
 
@@ -159,34 +163,34 @@ mod tests {
     use crate::RowChange;
 
     fn push(backlog: &Backlog, fill: u8) {
-        let rows = vec![RowChange { key: vec![1], value: Some(vec![fill; FULL_BYTES_MIN / 8]) }];
+        let rows = vec![RowChange { key: vec![1], value: Some(vec![fill; FULL_THRESHOLD_BYTES_MIN / 8]) }];
         backlog.push(Changes { rows, ..Changes::default() });
     }
 
-    fn fills(backlog: &Backlog) -> Vec<u8> {
+    fn fill_bytes(backlog: &Backlog) -> Vec<u8> {
         let fill = |list: &PackedChanges| MergedChanges::new(std::slice::from_ref(list)).peek().unwrap().1.unwrap()[0];
-        backlog.content().lists.iter().map(fill).collect()
+        backlog.state().change_lists.iter().map(fill).collect()
     }
 
     #[test]
-    fn an_overdue_backlog_drops_superseded_changes() {
+    fn oversized_backlog_drops_superseded_changes() {
         let backlog = Backlog::default();
         (1..8).for_each(|fill| push(&backlog, fill));
         assert!(!backlog.is_full());
         push(&backlog, 8);
         assert!(backlog.is_full());
         (9..=16).for_each(|fill| push(&backlog, fill));
-        assert_eq!(fills(&backlog), [16]);
+        assert_eq!(fill_bytes(&backlog), [16]);
     }
 
     #[test]
-    fn changes_that_arrive_during_a_snapshot_are_kept() {
+    fn changes_pushed_during_read_survive_rebase() {
         let backlog = Backlog::default();
         push(&backlog, 1);
-        let (reading, ..) = backlog.read();
+        let (guard, ..) = backlog.begin_read();
         push(&backlog, 2);
         backlog.compact();
-        reading.rebase(None);
-        assert_eq!(fills(&backlog), [2]);
+        guard.rebase(None);
+        assert_eq!(fill_bytes(&backlog), [2]);
     }
 }

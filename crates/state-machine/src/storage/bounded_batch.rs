@@ -17,20 +17,20 @@ pub(super) struct BoundedBatch<'a> {
 
 impl<'a> BoundedBatch<'a> {
     pub(super) fn new(store: &'a dyn RowStore) -> Self {
-        Self::bounded(store, REPLACE_BATCH_ROWS, REPLACE_BATCH_BYTES)
+        Self::with_limits(store, REPLACE_BATCH_ROWS, REPLACE_BATCH_BYTES)
     }
 
     /// One batch, whatever its size: it goes in as a whole, or not at all.
-    pub(super) fn whole(store: &'a dyn RowStore) -> Self {
-        Self::bounded(store, usize::MAX, usize::MAX)
+    pub(super) fn atomic(store: &'a dyn RowStore) -> Self {
+        Self::with_limits(store, usize::MAX, usize::MAX)
     }
 
-    fn bounded(store: &'a dyn RowStore, rows_max: usize, bytes_max: usize) -> Self {
+    fn with_limits(store: &'a dyn RowStore, rows_max: usize, bytes_max: usize) -> Self {
         Self { store, batch: RowBatch::default(), bytes: 0, rows_max, bytes_max }
     }
 
     /// Inserts, or removes where there is nothing to insert.
-    pub(super) fn change(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), CheckpointError> {
+    pub(super) fn insert_or_remove(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), CheckpointError> {
         match value {
             Some(value) => self.insert(key, value),
             None => self.remove(key),
@@ -40,16 +40,16 @@ impl<'a> BoundedBatch<'a> {
     pub(super) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), CheckpointError> {
         let bytes = key.len() + value.len();
         self.batch.insert(key, value);
-        self.added(bytes)
+        self.apply_if_full(bytes)
     }
 
     pub(super) fn remove(&mut self, key: Vec<u8>) -> Result<(), CheckpointError> {
         let bytes = key.len();
         self.batch.remove(key);
-        self.added(bytes)
+        self.apply_if_full(bytes)
     }
 
-    fn added(&mut self, bytes: usize) -> Result<(), CheckpointError> {
+    fn apply_if_full(&mut self, bytes: usize) -> Result<(), CheckpointError> {
         self.bytes += bytes;
         if self.batch.len() < self.rows_max && self.bytes < self.bytes_max { Ok(()) } else { self.apply() }
     }

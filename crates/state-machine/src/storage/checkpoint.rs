@@ -4,7 +4,7 @@
 //! changed rows with it, and the next one would lack them. So a node that cannot write its checkpoint has to stop. A
 //! snapshot made from such a checkpoint would be wrong, and the log would be purged behind it.
 //!
-//! A write of more than [`WRITE_ROWS_MAX`] rows is cut into small batches. sled takes 10 to 14 µs for each row or page,
+//! A write of more than [`ATOMIC_WRITE_ROWS_MAX`] rows is cut into small batches. sled takes 10 to 14 µs for each row or page,
 //! and some 5 KB of memory until the batch is done: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of 3,000.
 //! After a crash between two batches there is no checkpoint, and the node begins with its snapshot, or with nothing,
 //! and its log. The log is purged only behind snapshots.
@@ -16,22 +16,22 @@ use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 
-use super::backlog::{Backlog, Base};
+use super::backlog::{Backlog, BaseSnapshot};
 use super::bounded_batch::BoundedBatch;
 use super::gate::Gate;
 use super::merged_rows::MergedRows;
 use super::pages::{IntoPages, Page};
-use super::snapshot_format::{Head, check_row};
-use super::store::{Store, io_error};
+use super::sled_store::{SledStore, io_error};
+use super::snapshot_format::{StoredSnapshotHeader, assert_row_size};
 use super::{CheckpointError, RowScan, RowStore, SnapshotError, SnapshotFile};
-use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHead, StateMachine, codec, decode_head};
+use crate::{Changes, EntryId, HEADER_KEY, RestoreError, Revision, StateHeader, StateMachine, codec, decode_header};
 
 /// The most rows of one batch.
-pub(super) const WRITE_ROWS_MAX: usize = 50_000;
+pub(super) const ATOMIC_WRITE_ROWS_MAX: usize = 50_000;
 /// Version of what this module puts into sled.
 const VERSION: u8 = 3;
 // There is one tree. Its keys begin with ROW for rows and pages. The keys that only this module uses sort before them.
-const ROW: u8 = b'r';
+const ROW_PREFIX: u8 = b'r';
 const KEY_VERSION: &[u8] = b"m/version";
 /// Exists while the whole content is replaced, or while very many rows are written. The rows beside it are then neither
 /// the old state nor the new one.
@@ -60,12 +60,12 @@ impl Checkpoint {
     /// Opens the folder, or makes it. If the error is [discardable](CheckpointError::is_discardable), the caller then
     /// calls [`Self::discard`]. Never panics.
     pub fn open(dir: &Path) -> Result<Self, CheckpointError> {
-        Self::open_on(Box::new(Store::open(dir)?), dir)
+        Self::with_store(Box::new(SledStore::open(dir)?), dir)
     }
 
     /// The same on another store of rows. Errors name `dir`.
-    pub fn open_on(store: Box<dyn RowStore>, dir: &Path) -> Result<Self, CheckpointError> {
-        let _attempt = store.attempt()?;
+    pub fn with_store(store: Box<dyn RowStore>, dir: &Path) -> Result<Self, CheckpointError> {
+        let _marker = store.create_open_marker()?;
         if store.is_empty()? {
             store.insert(KEY_VERSION, &[VERSION])?;
         }
@@ -94,19 +94,19 @@ impl Checkpoint {
 
     /// Removes a folder that cannot be used, and the mark beside it. All handles to it should be gone.
     pub fn discard(dir: &Path) -> std::io::Result<()> {
-        Store::discard(dir)
+        SledStore::discard(dir)
     }
 
     /// Lets the folder be opened again after a process [ended](CheckpointError::Interrupted) while it opened it.
-    pub fn forget_attempt(dir: &Path) -> std::io::Result<()> {
-        Store::forget_attempt(dir)
+    pub fn remove_open_marker(dir: &Path) -> std::io::Result<()> {
+        SledStore::remove_open_marker(dir)
     }
 
     /// The state of the last checkpoint, with its hash checked. None: there is none, or its replacement was
     /// interrupted. Then a state that is not empty has to come in by [`Self::install`] or [`Self::replace`] before any
     /// [`Self::write`].
     pub fn load(&self) -> Result<Option<StateMachine>, CheckpointError> {
-        let _attempt = self.inner.store.attempt()?;
+        let _marker = self.inner.store.create_open_marker()?;
         if self.is_replacing() {
             tracing::warn!(path = %self.inner.dir.display(), "ignoring a partially replaced checkpoint");
             return Ok(None);
@@ -114,11 +114,11 @@ impl Checkpoint {
         if self.is_empty()? {
             return Ok(None);
         }
-        let mut state = self.state()?;
+        let mut state = self.load_state()?;
         // What cannot be read is of another build. Without it, watches resume from fewer revisions.
-        let noted = self.inner.store.get(KEY_NEWEST_EVENT)?;
-        let noted = noted.and_then(|noted| codec::decode::<(EntryId, Revision)>(&noted).ok());
-        if let Some((_, newest)) = noted.filter(|(applied, _)| Some(*applied) == state.applied()) {
+        let hint = self.inner.store.get(KEY_NEWEST_EVENT)?;
+        let hint = hint.and_then(|hint| codec::decode::<(EntryId, Revision)>(&hint).ok());
+        if let Some((_, newest)) = hint.filter(|(applied, _)| Some(*applied) == state.applied()) {
             state.set_newest_event(newest);
         }
         Ok(Some(state))
@@ -126,18 +126,18 @@ impl Checkpoint {
 
     /// What the header row says. The other rows are not read, because this build may not know their format. None
     /// whenever [`Self::load`] has none.
-    pub fn head(&self) -> Result<Option<StateHead>, CheckpointError> {
-        let _attempt = self.inner.store.attempt()?;
-        self.read_head()
+    pub fn header(&self) -> Result<Option<StateHeader>, CheckpointError> {
+        let _marker = self.inner.store.create_open_marker()?;
+        self.read_header()
     }
 
-    fn read_head(&self) -> Result<Option<StateHead>, CheckpointError> {
+    fn read_header(&self) -> Result<Option<StateHeader>, CheckpointError> {
         if self.is_replacing() {
             return Ok(None);
         }
         let Some(row) = self.inner.store.get(&row_key(HEADER_KEY))? else { return Ok(None) };
-        let undecodable = |source| self.unusable(RestoreError::Row { key: HEADER_KEY.to_vec(), source });
-        decode_head(&row).map(Some).map_err(undecodable)
+        let undecodable = |source| self.restore_error(RestoreError::Row { key: HEADER_KEY.to_vec(), source });
+        decode_header(&row).map(Some).map_err(undecodable)
     }
 
     /// Writes changed rows, which must be in key order. Waits while a snapshot holds the checkpoint. If there is a
@@ -157,49 +157,51 @@ impl Checkpoint {
             self.defer(changes);
             return Ok(());
         }
-        let _writing = self.inner.gate.write();
+        let _guard = self.inner.gate.write();
         if self.is_replacing() {
             return Err(CheckpointError::Replacing { path: self.inner.dir.clone() });
         }
         let store = &*self.inner.store;
-        let in_parts = changes.rows.len() > WRITE_ROWS_MAX;
-        let mut batch = if in_parts {
+        let is_split = changes.rows.len() > ATOMIC_WRITE_ROWS_MAX;
+        let mut batch = if is_split {
             self.begin_replacing()?;
             BoundedBatch::new(store)
         } else {
-            BoundedBatch::whole(store)
+            BoundedBatch::atomic(store)
         };
-        let mut open: Option<(Vec<u8>, Page)> = None;
+        let mut current_page: Option<(Vec<u8>, Page)> = None;
         for row in changes.rows {
-            check_row(&row.key, row.value.as_deref().unwrap_or_default());
-            let place = Page::of(&row.key);
+            assert_row_size(&row.key, row.value.as_deref().unwrap_or_default());
+            let position = Page::locate(&row.key);
             // The rows of a page follow each other, because rows come in key order.
-            if let Some((key, page)) = open.take_if(|(key, _)| place.as_ref().is_none_or(|place| *key != place.0)) {
-                batch.change(row_key(&key), page.encode())?;
+            if let Some((key, page)) =
+                current_page.take_if(|(key, _)| position.as_ref().is_none_or(|position| *key != position.0))
+            {
+                batch.insert_or_remove(row_key(&key), page.encode())?;
             }
-            match place {
-                None => batch.change(row_key(&row.key), row.value)?,
-                Some((key, place)) => {
-                    let (_, page) = match &mut open {
-                        Some(open) => open,
-                        None => open.insert((key.clone(), self.page(&key)?)),
+            match position {
+                None => batch.insert_or_remove(row_key(&row.key), row.value)?,
+                Some((key, position)) => {
+                    let (_, page) = match &mut current_page {
+                        Some(current_page) => current_page,
+                        None => current_page.insert((key.clone(), self.read_page(&key)?)),
                     };
-                    page.set(place, row.value);
+                    page.set(position, row.value);
                 }
             }
         }
-        if let Some((key, page)) = open {
-            batch.change(row_key(&key), page.encode())?;
+        if let Some((key, page)) = current_page {
+            batch.insert_or_remove(row_key(&key), page.encode())?;
         }
         if let Some(applied) = changes.applied {
             batch.insert(KEY_NEWEST_EVENT.into(), codec::encode(&(applied, changes.newest_event)))?;
         }
-        if in_parts { self.end_replacing(batch) } else { batch.apply() }?;
+        if is_split { self.end_replacing(batch) } else { batch.apply() }?;
         self.inner.store.compact(changes.stored_bytes)
     }
 
     /// Appends changed rows to the backlog in memory. Snapshots include them, but the checkpoint on disk stays as it is
-    /// until [`Self::catch_up`]. Does not wait for a hold, and must not run concurrently with another change.
+    /// until [`Self::flush_backlog`]. Does not wait for a hold, and must not run concurrently with another change.
     ///
     /// # Panics
     /// When the rows are not in key order, or too large for a snapshot.
@@ -209,8 +211,8 @@ impl Checkpoint {
 
     /// Like [`Self::install`], but only starts a backlog on top of the snapshot, which must be durable.
     pub fn defer_install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
-        let base = Base::open(&snapshot.path)?;
-        let _writing = self.inner.gate.write();
+        let base = BaseSnapshot::open(&snapshot.path)?;
+        let _guard = self.inner.gate.write();
         self.inner.backlog.reset(Some(base));
         Ok(())
     }
@@ -229,12 +231,12 @@ impl Checkpoint {
 
     /// Writes the backlog to the checkpoint. This reads the whole state, and a crash has the same effect as in
     /// [`Self::replace`]. After an error the backlog is unchanged.
-    pub fn catch_up(&self) -> Result<(), SnapshotError> {
-        let _writing = self.inner.gate.write();
+    pub fn flush_backlog(&self) -> Result<(), SnapshotError> {
+        let _guard = self.inner.gate.write();
         if self.has_backlog() {
-            let (reading, base, changes) = self.inner.backlog.read();
+            let (guard, base, changes) = self.inner.backlog.begin_read();
             self.overwrite(MergedRows::new(self, base, changes)?.into_rows())?;
-            reading.rebase(None);
+            guard.rebase(None);
         }
         Ok(())
     }
@@ -244,13 +246,13 @@ impl Checkpoint {
     }
 
     /// A page as it is now. Empty if there is none.
-    fn page(&self, key: &[u8]) -> Result<Page, CheckpointError> {
+    fn read_page(&self, key: &[u8]) -> Result<Page, CheckpointError> {
         let Some(bytes) = self.inner.store.get(&row_key(key))? else { return Ok(Page::default()) };
-        Page::decode(&bytes).ok_or_else(|| self.no_page(key))
+        Page::decode(&bytes).ok_or_else(|| self.invalid_page_error(key))
     }
 
-    fn no_page(&self, key: &[u8]) -> CheckpointError {
-        self.unusable(RestoreError::Inconsistent(format!("the value at {key:02x?} is not a page of rows")))
+    fn invalid_page_error(&self, key: &[u8]) -> CheckpointError {
+        self.restore_error(RestoreError::Inconsistent(format!("the value at {key:02x?} is not a page of rows")))
     }
 
     /// From here on, and until [`Self::end_replacing`], a crash leaves no checkpoint.
@@ -292,29 +294,29 @@ impl Checkpoint {
     /// Keeps the checkpoint as it is until the returned value is dropped. Writers wait for that. Waits for a writer at
     /// work.
     #[must_use]
-    pub fn hold(&self) -> Hold {
-        self.inner.gate.hold();
-        Hold { checkpoint: self.clone() }
+    pub fn pin(&self) -> CheckpointPin {
+        self.inner.gate.pin();
+        CheckpointPin { checkpoint: self.clone() }
     }
 
     /// Whether a snapshot holds the checkpoint.
     #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.inner.gate.is_held()
+    pub fn is_pinned(&self) -> bool {
+        self.inner.gate.is_pinned()
     }
 
-    /// Whether a hold exceeds a bound: more than [`super::HOLD_CHANGED_ROWS_MAX`] rows changed since the last
-    /// checkpoint, or a checkpoint waiting for more than [`super::HOLD_MS_MAX`]. The applier then slows down: between
-    /// entries it waits in [`Self::wait_released`].
+    /// Whether a hold exceeds a bound: more than [`super::PIN_CHANGED_ROWS_MAX`] rows changed since the last
+    /// checkpoint, or a checkpoint waiting for more than [`super::PIN_MS_MAX`]. The applier then slows down: between
+    /// entries it waits in [`Self::wait_until_unpinned`].
     #[must_use]
-    pub fn is_hold_exceeded(&self, changed_rows: usize) -> bool {
-        self.inner.gate.is_exceeded(changed_rows)
+    pub fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
+        self.inner.gate.is_pin_limit_exceeded(changed_rows)
     }
 
     /// Waits until the checkpoint is no longer held. False if that took longer than `timeout`.
     #[must_use]
-    pub fn wait_released(&self, timeout: Duration) -> bool {
-        self.inner.gate.wait_released(timeout)
+    pub fn wait_until_unpinned(&self, timeout: Duration) -> bool {
+        self.inner.gate.wait_until_unpinned(timeout)
     }
 
     /// Whether a replacement, or a write of very many rows, was begun and not finished. Then only a replacement helps.
@@ -324,25 +326,29 @@ impl Checkpoint {
     }
 
     fn is_empty(&self) -> Result<bool, CheckpointError> {
-        Ok(self.inner.store.scan(&[ROW])?.next().transpose()?.is_none())
+        Ok(self.inner.store.scan(&[ROW_PREFIX])?.next().transpose()?.is_none())
     }
 
-    fn state(&self) -> Result<StateMachine, CheckpointError> {
+    fn load_state(&self) -> Result<StateMachine, CheckpointError> {
         let mut failed = None;
         let rows = self.load_rows()?.map_while(|row| row.map_err(|error| failed = Some(error)).ok());
         let state = StateMachine::from_rows(rows);
         match failed {
             Some(error) => Err(error),
-            None => state.map_err(|source| self.unusable(source)),
+            None => state.map_err(|source| self.restore_error(source)),
         }
     }
 
-    pub(super) fn unusable(&self, source: RestoreError) -> CheckpointError {
+    pub(super) fn restore_error(&self, source: RestoreError) -> CheckpointError {
         CheckpointError::Restore { path: self.inner.dir.clone(), source }
     }
 
-    pub(super) fn load_rows(&self) -> Result<Rows<'_>, CheckpointError> {
-        Ok(Rows { checkpoint: self, stored: self.inner.store.scan(&[ROW])?, page: Vec::new().into_iter() })
+    pub(super) fn load_rows(&self) -> Result<CheckpointRows<'_>, CheckpointError> {
+        Ok(CheckpointRows {
+            checkpoint: self,
+            scan: self.inner.store.scan(&[ROW_PREFIX])?,
+            page_rows: Vec::new().into_iter(),
+        })
     }
 
     /// Makes the content equal to `rows`, and drops the backlog.
@@ -351,7 +357,7 @@ impl Checkpoint {
         I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
         E: From<CheckpointError>,
     {
-        let _writing = self.inner.gate.write();
+        let _guard = self.inner.gate.write();
         self.overwrite(rows)?;
         self.inner.backlog.reset(None);
         Ok(())
@@ -370,11 +376,11 @@ impl Checkpoint {
         let mut previous = None;
         let rows = rows.inspect(|row| {
             let Ok((key, value)) = row else { return };
-            check_row(key, value);
+            assert_row_size(key, value);
             assert!(previous.as_ref().is_none_or(|previous| previous < key), "rows come in key order");
             previous = Some(key.clone());
         });
-        let mut old = store.scan(&[ROW])?;
+        let mut old = store.scan(&[ROW_PREFIX])?;
         let mut next_old = old.next().transpose()?;
         let mut batch = BoundedBatch::new(store);
         for stored in IntoPages::new(rows) {
@@ -404,54 +410,54 @@ impl Checkpoint {
 
 /// Keeps the checkpoint as it is: see [`Checkpoint::hold`].
 #[derive(Debug)]
-pub struct Hold {
+pub struct CheckpointPin {
     checkpoint: Checkpoint,
 }
 
-impl Hold {
+impl CheckpointPin {
     /// The head of a snapshot of this checkpoint. None: there is nothing to make one from.
-    pub(super) fn head(&self) -> Result<Option<Head>, CheckpointError> {
-        Ok(self.checkpoint.read_head()?.map(Head::from).filter(|head| head.last.is_some()))
+    pub(super) fn header(&self) -> Result<Option<StoredSnapshotHeader>, CheckpointError> {
+        Ok(self.checkpoint.read_header()?.map(StoredSnapshotHeader::from).filter(|header| header.last_entry.is_some()))
     }
 
-    pub(super) fn rows(&self) -> Result<Rows<'_>, CheckpointError> {
+    pub(super) fn rows(&self) -> Result<CheckpointRows<'_>, CheckpointError> {
         self.checkpoint.load_rows()
     }
 }
 
-impl Drop for Hold {
+impl Drop for CheckpointPin {
     fn drop(&mut self) {
-        self.checkpoint.inner.gate.release();
+        self.checkpoint.inner.gate.unpin();
     }
 }
 
 /// Rows of the tables in key order.
-pub(super) struct Rows<'a> {
+pub(super) struct CheckpointRows<'a> {
     checkpoint: &'a Checkpoint,
-    stored: RowScan<'a>,
+    scan: RowScan<'a>,
     /// What is left of the page that was read last.
-    page: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
+    page_rows: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Iterator for Rows<'_> {
+impl Iterator for CheckpointRows<'_> {
     type Item = Result<(Vec<u8>, Vec<u8>), CheckpointError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(row) = self.page.next() {
+            if let Some(row) = self.page_rows.next() {
                 return Some(Ok(row));
             }
-            let (mut key, value) = match self.stored.next()? {
+            let (mut key, value) = match self.scan.next()? {
                 Ok(stored) => stored,
                 Err(error) => return Some(Err(error)),
             };
             key.remove(0);
-            if Page::of(&key).is_none() {
+            if Page::locate(&key).is_none() {
                 return Some(Ok((key, value)));
             }
             match Page::decode(&value).and_then(|page| page.into_rows(&key)) {
-                Some(rows) => self.page = rows.into_iter(),
-                None => return Some(Err(self.checkpoint.no_page(&key))),
+                Some(rows) => self.page_rows = rows.into_iter(),
+                None => return Some(Err(self.checkpoint.invalid_page_error(&key))),
             }
         }
     }
@@ -459,7 +465,7 @@ impl Iterator for Rows<'_> {
 
 fn row_key(key: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(1 + key.len());
-    row.push(ROW);
+    row.push(ROW_PREFIX);
     row.extend_from_slice(key);
     row
 }

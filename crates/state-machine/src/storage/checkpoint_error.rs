@@ -67,7 +67,7 @@ pub enum CheckpointError {
 impl CheckpointError {
     /// The error of the file system behind this one, if there is one.
     #[must_use]
-    pub fn io(&self) -> Option<&std::io::Error> {
+    pub fn as_io_error(&self) -> Option<&std::io::Error> {
         match self {
             Self::Sled { source: sled::Error::Io(error), .. } => Some(error),
             _ => None,

@@ -26,7 +26,7 @@ pub enum RecordError {
         "file {path} does not have the header that Leasehold expects. If this is the right data directory, move the \
          file aside: the node will then report what is missing"
     )]
-    NotOurs {
+    BadMagic {
         /// The file.
         path: PathBuf,
     },
@@ -45,7 +45,7 @@ pub enum RecordError {
     },
     /// Cut short, too long, or altered.
     #[error("file {path} is corrupt: {problem}")]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong.
@@ -90,7 +90,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Turns a "not found" error into None.
-pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -106,7 +106,7 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 // A record: magic (8), version (1), payload length (u32 little endian), CRC-32 of all that and of the payload (u32),
 // payload.
-const RECORD_HEAD_BYTES: usize = 8 + 1 + 4 + 4;
+const RECORD_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
 
 /// Writes a small file of one payload that [`read_record`] can tell from any other file, atomically.
 ///
@@ -114,7 +114,7 @@ const RECORD_HEAD_BYTES: usize = 8 + 1 + 4 + 4;
 /// When the payload exceeds [`RECORD_BYTES_MAX`].
 pub fn write_record(path: &Path, magic: [u8; 8], version: u8, payload: &[u8]) -> Result<(), RecordError> {
     assert!(payload.len() <= RECORD_BYTES_MAX, "a record of {} bytes exceeds {RECORD_BYTES_MAX}", payload.len());
-    let mut content = Vec::with_capacity(RECORD_HEAD_BYTES + payload.len());
+    let mut content = Vec::with_capacity(RECORD_HEADER_BYTES + payload.len());
     content.extend_from_slice(&magic);
     content.push(version);
     content.extend_from_slice(&(payload.len() as u32).to_le_bytes());
@@ -127,45 +127,45 @@ pub fn write_record(path: &Path, magic: [u8; 8], version: u8, payload: &[u8]) ->
 /// Reads what [`write_record`] wrote; None when there is no such file.
 pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Vec<u8>>, RecordError> {
     let io_error = |source| RecordError::Io { path: path.to_owned(), source };
-    let damaged = |problem: String| RecordError::Damaged { path: path.to_owned(), problem };
-    let Some(file) = if_found(File::open(path)).map_err(io_error)? else { return Ok(None) };
+    let corrupt = |problem: String| RecordError::Corrupt { path: path.to_owned(), problem };
+    let Some(file) = ignore_not_found(File::open(path)).map_err(io_error)? else { return Ok(None) };
     let mut content = Vec::new();
-    let bound = (RECORD_HEAD_BYTES + RECORD_BYTES_MAX + 1) as u64;
+    let bound = (RECORD_HEADER_BYTES + RECORD_BYTES_MAX + 1) as u64;
     file.take(bound).read_to_end(&mut content).map_err(io_error)?;
 
     if content.len() < magic.len() && magic.starts_with(&content) {
-        return Err(damaged(format!("truncated after {} bytes", content.len())));
+        return Err(corrupt(format!("truncated after {} bytes", content.len())));
     }
     let Some(rest) = content.strip_prefix(&magic) else {
-        return Err(RecordError::NotOurs { path: path.to_owned() });
+        return Err(RecordError::BadMagic { path: path.to_owned() });
     };
     let Some((&found, rest)) = rest.split_first() else {
-        return Err(damaged("truncated after the magic number".to_owned()));
+        return Err(corrupt("truncated after the magic number".to_owned()));
     };
     if found != version {
         return Err(RecordError::Version { path: path.to_owned(), found, supported: version });
     }
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("truncated header".to_owned()));
+        return Err(corrupt("truncated header".to_owned()));
     };
     let Some((crc, payload)) = rest.split_first_chunk::<4>() else {
-        return Err(damaged("truncated header".to_owned()));
+        return Err(corrupt("truncated header".to_owned()));
     };
     let length = u32::from_le_bytes(*length) as usize;
     if length != payload.len() {
-        return Err(damaged(format!("length mismatch: expected {length} bytes, got {}", payload.len())));
+        return Err(corrupt(format!("length mismatch: expected {length} bytes, got {}", payload.len())));
     }
-    let computed = record_crc(&content[..RECORD_HEAD_BYTES - 4], payload);
+    let computed = record_crc(&content[..RECORD_HEADER_BYTES - 4], payload);
     let recorded = u32::from_le_bytes(*crc);
     if computed != recorded {
-        return Err(damaged(format!("CRC mismatch: expected {recorded:08x}, got {computed:08x}")));
+        return Err(corrupt(format!("CRC mismatch: expected {recorded:08x}, got {computed:08x}")));
     }
     Ok(Some(payload.to_vec()))
 }
 
-fn record_crc(head: &[u8], payload: &[u8]) -> u32 {
+fn record_crc(header: &[u8], payload: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(head);
+    hasher.update(header);
     hasher.update(payload);
     hasher.finalize()
 }

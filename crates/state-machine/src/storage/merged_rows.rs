@@ -4,53 +4,55 @@ use std::cmp::Ordering;
 use std::mem::swap;
 use std::path::PathBuf;
 
-use super::backlog::Base;
-use super::checkpoint::Rows;
+use super::backlog::BaseSnapshot;
+use super::checkpoint::CheckpointRows;
 use super::packed_changes::MergedChanges;
-use super::snapshot_format::{FileRow, Reader};
+use super::snapshot_format::{RowResult, SnapshotReader};
 use super::{Checkpoint, SnapshotError};
 use crate::RestoreError;
 
-/// Every failure to read a base snapshot is reported as [`SnapshotError::Damaged`].
+/// Every failure to read a base snapshot is reported as [`SnapshotError::Corrupt`].
 pub(super) struct MergedRows<'a> {
     checkpoint: &'a Checkpoint,
     source: Source<'a>,
     changes: MergedChanges,
     /// The next row of the source. None after its last row.
-    next: Option<(Vec<u8>, Vec<u8>)>,
+    next_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 enum Source<'a> {
-    Checkpoint(Rows<'a>),
-    Snapshot(Box<Reader>),
+    Checkpoint(CheckpointRows<'a>),
+    Snapshot(Box<SnapshotReader>),
 }
 
 impl<'a> MergedRows<'a> {
     pub(super) fn new(
         checkpoint: &'a Checkpoint,
-        base: Option<Base>,
+        base: Option<BaseSnapshot>,
         changes: MergedChanges,
     ) -> Result<Self, SnapshotError> {
         let source = match base {
             None => Source::Checkpoint(checkpoint.load_rows()?),
-            Some(Base { path, file }) => Source::Snapshot(Box::new(Reader::rewind(&path, file).map_err(as_damage)?.0)),
+            Some(BaseSnapshot { path, file }) => {
+                Source::Snapshot(Box::new(SnapshotReader::from_file(&path, file).map_err(into_corrupt_error)?.0))
+            }
         };
-        let mut rows = Self { checkpoint, source, changes, next: Some(Default::default()) };
+        let mut rows = Self { checkpoint, source, changes, next_row: Some(Default::default()) };
         rows.advance_source()?;
         Ok(rows)
     }
 
     /// Reads the next row into the buffers. Returns false after the last one.
-    pub(super) fn row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, SnapshotError> {
+    pub(super) fn read_row(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, SnapshotError> {
         loop {
             let change = self.changes.peek();
-            let order = match (&self.next, change) {
+            let order = match (&self.next_row, change) {
                 (None, None) => return Ok(false),
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
                 (Some((next_key, _)), Some((changed_key, _))) => next_key.as_slice().cmp(changed_key),
             };
-            if let (Ordering::Less, Some((next_key, next_value))) = (order, &mut self.next) {
+            if let (Ordering::Less, Some((next_key, next_value))) = (order, &mut self.next_row) {
                 swap(key, next_key);
                 swap(value, next_value);
                 self.advance_source()?;
@@ -73,28 +75,28 @@ impl<'a> MergedRows<'a> {
     }
 
     /// The remaining rows. The caller must stop at the first error.
-    pub(super) fn into_rows(mut self) -> impl Iterator<Item = FileRow> {
+    pub(super) fn into_rows(mut self) -> impl Iterator<Item = RowResult> {
         std::iter::from_fn(move || {
             let (mut key, mut value) = (Vec::new(), Vec::new());
-            self.row(&mut key, &mut value).map(|found| found.then_some((key, value))).transpose()
+            self.read_row(&mut key, &mut value).map(|found| found.then_some((key, value))).transpose()
         })
     }
 
     /// The error for rows that are not a valid state. It names the base.
-    pub(super) fn invalid(&self, error: RestoreError) -> SnapshotError {
+    pub(super) fn invalid_state_error(&self, error: RestoreError) -> SnapshotError {
         match &self.source {
-            Source::Checkpoint(_) => self.checkpoint.unusable(error).into(),
-            Source::Snapshot(reader) => reader.damaged(error.to_string()),
+            Source::Checkpoint(_) => self.checkpoint.restore_error(error).into(),
+            Source::Snapshot(reader) => reader.corrupt_error(error.to_string()),
         }
     }
 
     fn advance_source(&mut self) -> Result<(), SnapshotError> {
-        match (&mut self.source, &mut self.next) {
+        match (&mut self.source, &mut self.next_row) {
             (_, None) => {}
             (Source::Checkpoint(rows), next) => *next = rows.next().transpose()?,
             (Source::Snapshot(reader), Some((key, value))) => {
-                if !reader.row(key, value).map_err(as_damage)? {
-                    self.next = None;
+                if !reader.read_row(key, value).map_err(into_corrupt_error)? {
+                    self.next_row = None;
                 }
             }
         }
@@ -102,11 +104,11 @@ impl<'a> MergedRows<'a> {
     }
 }
 
-fn as_damage(error: SnapshotError) -> SnapshotError {
-    let damaged = |path: PathBuf, problem| SnapshotError::Damaged { path, problem };
+fn into_corrupt_error(error: SnapshotError) -> SnapshotError {
+    let corrupt = |path: PathBuf, problem| SnapshotError::Corrupt { path, problem };
     match error {
-        SnapshotError::Io { path, source } => damaged(path, source.to_string()),
-        SnapshotError::Version { path, found, .. } => damaged(path, format!("unexpected format version {found}")),
+        SnapshotError::Io { path, source } => corrupt(path, source.to_string()),
+        SnapshotError::Version { path, found, .. } => corrupt(path, format!("unexpected format version {found}")),
         other => other,
     }
 }

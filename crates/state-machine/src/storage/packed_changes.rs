@@ -15,7 +15,7 @@ use bytes::Bytes;
 pub(super) struct PackedChanges(Bytes);
 
 impl PackedChanges {
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         self.0.len()
     }
 }
@@ -34,7 +34,7 @@ impl Packer {
         let shared = self.last_key.iter().zip(key).take_while(|(last, next)| last == next).count();
         let rest = &key[shared..];
         for number in [shared, rest.len(), value.map_or(0, |value| value.len() + 1)] {
-            self.push_number(number);
+            self.push_varint(number);
         }
         self.bytes.extend_from_slice(rest);
         self.bytes.extend_from_slice(value.unwrap_or_default());
@@ -42,7 +42,7 @@ impl Packer {
         self.last_key.extend_from_slice(rest);
     }
 
-    fn push_number(&mut self, mut number: usize) {
+    fn push_varint(&mut self, mut number: usize) {
         while number >= 0x80 {
             self.bytes.push(number as u8 | 0x80);
             number >>= 7;
@@ -117,7 +117,7 @@ impl Cursor {
         if self.offset == self.bytes.len() {
             return false;
         }
-        let (shared, rest, value) = (self.read_number(), self.read_number(), self.read_number());
+        let (shared, rest, value) = (self.read_varint(), self.read_varint(), self.read_varint());
         let key_end = self.offset + rest;
         self.key.truncate(shared);
         self.key.extend_from_slice(&self.bytes[self.offset..key_end]);
@@ -126,7 +126,7 @@ impl Cursor {
         true
     }
 
-    fn read_number(&mut self) -> usize {
+    fn read_varint(&mut self) -> usize {
         let (mut number, mut shift) = (0, 0);
         loop {
             let byte = self.bytes[self.offset];
@@ -174,7 +174,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn merge_returns_the_newest_change_of_each_row_in_key_order(
+        fn merge_returns_newest_change_per_row_in_key_order(
             lists in vec(btree_map(vec(0..3_u8, 0..4), prop::option::of(vec(any::<u8>(), 0..200)), 0..20), 0..6)
         ) {
             let pack = |list: &BTreeMap<Vec<u8>, Option<Vec<u8>>>| {

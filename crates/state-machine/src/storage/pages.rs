@@ -4,7 +4,7 @@
 //! a page takes one step where its rows would take one each. When a million leases with five rows each end at once,
 //! sled takes 26 % of the leader's CPU, and 57 % without pages. Snapshots and the state hash do not depend on pages.
 
-use crate::{GROUP_ROWS, row_group};
+use crate::{ROWS_PER_PAGE, page_position};
 
 /// Rows of one group, by their place in it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -12,16 +12,16 @@ pub(super) struct Page(Vec<(u8, Vec<u8>)>);
 
 impl Page {
     /// The key of the page of a row, and the place of the row there. None: the row lies under a key of its own.
-    pub(super) fn of(row_key: &[u8]) -> Option<(Vec<u8>, u8)> {
-        row_group(row_key)
+    pub(super) fn locate(row_key: &[u8]) -> Option<(Vec<u8>, u8)> {
+        page_position(row_key)
     }
 
     /// Puts a row at its place, or removes it.
-    pub(super) fn set(&mut self, place: u8, value: Option<Vec<u8>>) {
-        match (self.0.binary_search_by_key(&place, |row| row.0), value) {
-            (Ok(at), Some(value)) => self.0[at].1 = value,
-            (Ok(at), None) => drop(self.0.remove(at)),
-            (Err(at), Some(value)) => self.0.insert(at, (place, value)),
+    pub(super) fn set(&mut self, position: u8, value: Option<Vec<u8>>) {
+        match (self.0.binary_search_by_key(&position, |row| row.0), value) {
+            (Ok(index), Some(value)) => self.0[index].1 = value,
+            (Ok(index), None) => drop(self.0.remove(index)),
+            (Err(index), Some(value)) => self.0.insert(index, (position, value)),
             (Err(_), None) => {}
         }
     }
@@ -29,8 +29,8 @@ impl Page {
     /// None if it has no row, because then there is no page.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut bytes = Vec::with_capacity(self.0.iter().map(|(_, value)| 5 + value.len()).sum());
-        for (place, value) in &self.0 {
-            bytes.push(*place);
+        for (position, value) in &self.0 {
+            bytes.push(*position);
             bytes.extend_from_slice(&u32::try_from(value.len()).expect("a row is smaller than 4 GB").to_le_bytes());
             bytes.extend_from_slice(value);
         }
@@ -40,13 +40,13 @@ impl Page {
     /// None if the bytes are no page.
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut rows: Vec<(u8, Vec<u8>)> = Vec::new();
-        while let Some((&place, rest)) = bytes.split_first() {
+        while let Some((&position, rest)) = bytes.split_first() {
             let (length, rest) = rest.split_first_chunk()?;
             let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            if rows.last().is_some_and(|(last, _)| *last >= place) {
+            if rows.last().is_some_and(|(last, _)| *last >= position) {
                 return None;
             }
-            rows.push((place, value.to_vec()));
+            rows.push((position, value.to_vec()));
             bytes = rest;
         }
         (!rows.is_empty()).then_some(Self(rows))
@@ -54,10 +54,10 @@ impl Page {
 
     /// Its rows in key order. `key` is that of the page. None if a row does not belong there.
     pub(super) fn into_rows(self, key: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (_, 0) = Page::of(key)? else { return None };
-        let row = |(place, value): (u8, Vec<u8>)| {
+        let (_, 0) = Page::locate(key)? else { return None };
+        let row = |(position, value): (u8, Vec<u8>)| {
             let mut row_key = key.to_vec();
-            *row_key.last_mut().filter(|_| place < GROUP_ROWS)? += place;
+            *row_key.last_mut().filter(|_| position < ROWS_PER_PAGE)? += position;
             Some((row_key, value))
         };
         self.0.into_iter().map(row).collect()
@@ -68,18 +68,18 @@ impl Page {
 pub(super) struct IntoPages<I> {
     rows: I,
     /// The page that the last row went into.
-    open: Option<(Vec<u8>, Page)>,
+    current_page: Option<(Vec<u8>, Page)>,
     /// The row that follows the page which was just closed.
-    next: Option<(Vec<u8>, Vec<u8>)>,
+    pending_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl<I> IntoPages<I> {
     pub(super) fn new(rows: I) -> Self {
-        Self { rows, open: None, next: None }
+        Self { rows, current_page: None, pending_row: None }
     }
 
-    fn close(&mut self) -> Option<(Vec<u8>, Vec<u8>)> {
-        let (key, page) = self.open.take()?;
+    fn finish_page(&mut self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let (key, page) = self.current_page.take()?;
         Some((key, page.encode()?))
     }
 }
@@ -91,26 +91,26 @@ where
     type Item = Result<(Vec<u8>, Vec<u8>), E>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(alone) = self.next.take() {
-            return Some(Ok(alone));
+        if let Some(unpaged_row) = self.pending_row.take() {
+            return Some(Ok(unpaged_row));
         }
         loop {
             let (key, value) = match self.rows.next() {
-                None => return self.close().map(Ok),
+                None => return self.finish_page().map(Ok),
                 Some(Err(error)) => return Some(Err(error)),
                 Some(Ok(row)) => row,
             };
-            let Some((page_key, place)) = Page::of(&key) else {
-                let Some(closed) = self.close() else { return Some(Ok((key, value))) };
-                self.next = Some((key, value));
+            let Some((page_key, position)) = Page::locate(&key) else {
+                let Some(closed) = self.finish_page() else { return Some(Ok((key, value))) };
+                self.pending_row = Some((key, value));
                 return Some(Ok(closed));
             };
-            if let Some((_, page)) = self.open.as_mut().filter(|(open, _)| *open == page_key) {
-                page.set(place, Some(value));
+            if let Some((_, page)) = self.current_page.as_mut().filter(|(open, _)| *open == page_key) {
+                page.set(position, Some(value));
                 continue;
             }
-            let closed = self.close();
-            self.open = Some((page_key, Page(vec![(place, value)])));
+            let closed = self.finish_page();
+            self.current_page = Some((page_key, Page(vec![(position, value)])));
             if let Some(closed) = closed {
                 return Some(Ok(closed));
             }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_page_is_refused() {
+    fn malformed_page_is_rejected() {
         assert_eq!(Page::decode(&[]), None, "an empty page is not kept");
         let good = Page(vec![(1, vec![7, 7]), (15, vec![])]).encode().unwrap();
         assert!(Page::decode(&good).is_some());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     /// Keys as the tables have them: some of a few groups, some that stand alone.
-    fn key() -> impl Strategy<Value = Vec<u8>> {
+    fn key_strategy() -> impl Strategy<Value = Vec<u8>> {
         let numbered = |tag: u8, length: usize| {
             (0..40_u8).prop_map(move |number| {
                 let mut key = vec![0; length];
@@ -166,15 +166,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_come_out_of_pages_as_they_went_in(
-            rows in prop::collection::btree_map(key(), prop::collection::vec(any::<u8>(), 0..20), 0..60)
+        fn rows_round_trip_through_pages(
+            rows in prop::collection::btree_map(key_strategy(), prop::collection::vec(any::<u8>(), 0..20), 0..60)
         ) {
             let stored = IntoPages::new(rows.clone().into_iter().map(Ok::<_, Infallible>));
             let stored: Vec<_> = stored.map(Result::unwrap).collect();
             prop_assert!(stored.is_sorted_by(|one, next| one.0 < next.0), "in the order of keys");
             let mut out = Vec::new();
             for (key, value) in stored {
-                match Page::of(&key) {
+                match Page::locate(&key) {
                     Some(_) => out.extend(Page::decode(&value).unwrap().into_rows(&key).unwrap()),
                     None => out.push((key, value)),
                 }

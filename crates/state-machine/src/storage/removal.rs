@@ -10,14 +10,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::files::if_found;
-use super::temporary::remove_if_there;
+use super::files::ignore_not_found;
+use super::temporary_file::remove_if_exists;
 
 /// How much of a file is given back at a time.
-const PIECE_BYTES: u64 = 4 << 20;
+const TRUNCATE_STEP_BYTES: u64 = 4 << 20;
 
 /// Opens a file so that all of it stays readable if [`remove`] takes it away meanwhile. A removed file is not found.
-pub(super) fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open_shared(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
         Ok(()) if file.metadata()?.nlink() > 0 => Ok(file),
@@ -28,22 +28,22 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 
 /// Removes the file if it is there.
 pub fn remove(path: &Path) -> io::Result<()> {
-    let Some(file) = if_found(File::options().write(true).open(path))? else { return Ok(()) };
+    let Some(file) = ignore_not_found(File::options().write(true).open(path))? else { return Ok(()) };
     // First, so that no process ever finds a part of it.
-    remove_if_there(path)?;
+    remove_if_exists(path)?;
     // From here on it is gone, whatever else fails.
-    if let Err(error) = give_back(&file) {
+    if let Err(error) = truncate_gradually(&file) {
         tracing::warn!(path = %path.display(), %error, "cannot free a removed file's blocks gradually: freeing them \
              all at once");
     }
     Ok(())
 }
 
-fn give_back(file: &File) -> io::Result<()> {
+fn truncate_gradually(file: &File) -> io::Result<()> {
     if file.try_lock().is_ok() {
         let mut bytes = file.metadata()?.len();
         while bytes > 0 {
-            bytes = bytes.saturating_sub(PIECE_BYTES);
+            bytes = bytes.saturating_sub(TRUNCATE_STEP_BYTES);
             file.set_len(bytes)?;
         }
     }
@@ -57,12 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_keeps_all_of_a_file_that_is_removed() {
+    fn removed_file_stays_readable_for_open_reader() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let content = vec![7; 5 << 20];
         std::fs::write(&path, &content).unwrap();
-        let mut reader = open(&path).unwrap();
+        let mut reader = open_shared(&path).unwrap();
         remove(&path).unwrap();
         assert!(!path.exists());
         let mut read = Vec::new();
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_nobody_reads_is_empty_once_it_is_removed() {
+    fn removed_file_without_reader_is_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, vec![7; 9 << 20]).unwrap();
@@ -79,7 +79,7 @@ mod tests {
         let late = File::open(&path).unwrap();
         remove(&path).unwrap();
         assert_eq!(late.metadata().unwrap().len(), 0);
-        assert_eq!(open(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(open_shared(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
         remove(&path).unwrap();
     }
 }

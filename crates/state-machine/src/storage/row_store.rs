@@ -23,11 +23,11 @@ pub trait RowStore: Debug + Send + Sync + 'static {
     /// Makes everything written durable.
     fn flush(&self) -> Result<(), CheckpointError>;
     /// Marks that rows are about to be read that the process may not survive, until the returned value is dropped.
-    fn attempt(&self) -> Result<Box<dyn Any>, CheckpointError>;
+    fn create_open_marker(&self) -> Result<Box<dyn Any>, CheckpointError>;
     /// Gives back to the disk what the rows no longer need, if that is most of it. They hold about so many `bytes`.
     /// Nothing else may use the rows meanwhile.
     fn compact(&self, bytes: u64) -> Result<(), CheckpointError> {
-        let _has_no_file = bytes;
+        let _unused = bytes;
         Ok(())
     }
 }

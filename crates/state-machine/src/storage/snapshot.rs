@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use leasehold_failpoints::failpoint;
 
-use super::backlog::Base;
-use super::files::if_found;
+use super::backlog::BaseSnapshot;
+use super::files::ignore_not_found;
 use super::merged_rows::MergedRows;
-use super::snapshot_format::{FileRow, Head, Reader, Writer};
-use super::temporary::TemporaryFile;
-use super::{Checkpoint, SnapshotError, SnapshotHead, removal};
-use crate::{ClusterId, EntryId, HEADER_KEY, RestoreError, RowsCheck, StateHead, StateMachine, decode_head};
+use super::snapshot_format::{RowResult, SnapshotReader, SnapshotWriter, StoredSnapshotHeader};
+use super::temporary_file::TemporaryFile;
+use super::{Checkpoint, SnapshotError, SnapshotHeader, removal};
+use crate::{ClusterId, EntryId, HEADER_KEY, HashVerifier, RestoreError, StateHeader, StateMachine, decode_header};
 
 /// Begin and end of the names of snapshot files; log index and term stand between, so that names sort as positions do.
 pub(super) const FILE_PREFIX: &str = "snapshot-";
@@ -25,11 +25,11 @@ pub struct SnapshotFile {
     /// Where it lies.
     pub path: PathBuf,
     /// Its head.
-    pub head: SnapshotHead,
+    pub header: SnapshotHeader,
     /// Size in bytes.
     pub bytes: u64,
     /// It was received, and has not got its name yet.
-    pub(super) unnamed: Option<Arc<TemporaryFile>>,
+    pub(super) temporary: Option<Arc<TemporaryFile>>,
 }
 
 impl Checkpoint {
@@ -47,51 +47,51 @@ impl SnapshotFile {
     /// log is purged behind it. The checkpoint is flushed too, so that a power cut does not put it behind the snapshot.
     /// Older snapshots stay until [`Self::remove_older`]. None: there is nothing to write.
     ///
-    /// The snapshot includes the backlog. [`SnapshotError::Damaged`] reports that the snapshot on which the backlog is
+    /// The snapshot includes the backlog. [`SnapshotError::Corrupt`] reports that the snapshot on which the backlog is
     /// based cannot be read: use [`Self::write_state`] and [`Checkpoint::defer_install`] then.
     pub fn write(dir: &Path, checkpoint: &Checkpoint) -> Result<Option<Self>, SnapshotError> {
-        let hold = checkpoint.hold();
+        let pin = checkpoint.pin();
         if checkpoint.has_backlog() {
             return Self::write_backlog(dir, checkpoint).map(Some);
         }
-        let Some(head) = hold.head()? else { return Ok(None) };
-        let mut new = NewSnapshot::create(dir, head)?;
-        let mut check = RowsCheck::default();
-        for row in hold.rows()? {
+        let Some(header) = pin.header()? else { return Ok(None) };
+        let mut builder = SnapshotBuilder::create(dir, header)?;
+        let mut verifier = HashVerifier::default();
+        for row in pin.rows()? {
             let (key, value) = row?;
-            check.row(&key, &value).map_err(|error| checkpoint.unusable(error))?;
-            new.row(&key, &value)?;
+            verifier.add_row(&key, &value).map_err(|error| checkpoint.restore_error(error))?;
+            builder.write_row(&key, &value)?;
         }
-        check.finish().map_err(|error| checkpoint.unusable(error))?;
-        drop(hold);
-        let snapshot = new.finish()?;
+        verifier.finish().map_err(|error| checkpoint.restore_error(error))?;
+        drop(pin);
+        let snapshot = builder.finish()?;
         checkpoint.flush()?;
         Ok(Some(snapshot))
     }
 
     /// Merges the backlog with its base, and makes the result the new base. The caller must hold the checkpoint.
     fn write_backlog(dir: &Path, checkpoint: &Checkpoint) -> Result<Self, SnapshotError> {
-        let (reading, base, changes) = checkpoint.backlog().read();
+        let (guard, base, changes) = checkpoint.backlog().begin_read();
         let mut rows = MergedRows::new(checkpoint, base, changes)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
-        if !rows.row(&mut key, &mut value)? || key != HEADER_KEY {
-            return Err(rows.invalid(RestoreError::NoHeader));
+        if !rows.read_row(&mut key, &mut value)? || key != HEADER_KEY {
+            return Err(rows.invalid_state_error(RestoreError::MissingHeader));
         }
-        let head =
-            decode_head(&value).map_err(|source| rows.invalid(RestoreError::Row { key: key.clone(), source }))?;
-        let mut new = NewSnapshot::create(dir, head.into())?;
-        let mut check = RowsCheck::default();
+        let header = decode_header(&value)
+            .map_err(|source| rows.invalid_state_error(RestoreError::Row { key: key.clone(), source }))?;
+        let mut builder = SnapshotBuilder::create(dir, header.into())?;
+        let mut verifier = HashVerifier::default();
         loop {
-            check.row(&key, &value).map_err(|error| rows.invalid(error))?;
-            new.row(&key, &value)?;
-            if !rows.row(&mut key, &mut value)? {
+            verifier.add_row(&key, &value).map_err(|error| rows.invalid_state_error(error))?;
+            builder.write_row(&key, &value)?;
+            if !rows.read_row(&mut key, &mut value)? {
                 break;
             }
         }
-        check.finish().map_err(|error| rows.invalid(error))?;
-        let snapshot = new.finish()?;
-        match Base::open(&snapshot.path) {
-            Ok(base) => reading.rebase(Some(base)),
+        verifier.finish().map_err(|error| rows.invalid_state_error(error))?;
+        let snapshot = builder.finish()?;
+        match BaseSnapshot::open(&snapshot.path) {
+            Ok(base) => guard.rebase(Some(base)),
             // The backlog is still valid with its old base.
             Err(error) => tracing::warn!(%error, "cannot reopen a new snapshot: keeping the checkpoint backlog"),
         }
@@ -100,47 +100,47 @@ impl SnapshotFile {
 
     /// Writes a snapshot of the state in memory.
     pub fn write_state(dir: &Path, state: &mut StateMachine) -> Result<Self, SnapshotError> {
-        let mut new = NewSnapshot::create(dir, Head::of(state))?;
+        let mut builder = SnapshotBuilder::create(dir, StoredSnapshotHeader::from_state(state))?;
         for (key, value) in state.iter_rows() {
-            new.row(&key, &value)?;
+            builder.write_row(&key, &value)?;
         }
-        new.finish()
+        builder.finish()
     }
 
     /// Opens a file and checks all of it (streaming).
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
-        let (mut reader, head) = Reader::open(path)?;
+        let (mut reader, header) = SnapshotReader::open(path)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
-        while reader.row(&mut key, &mut value)? {}
-        let head = head.with_rows(reader.rows());
-        Ok(Self { path: path.to_owned(), head, bytes: reader.bytes(), unnamed: None })
+        while reader.read_row(&mut key, &mut value)? {}
+        let header = header.with_row_count(reader.rows());
+        Ok(Self { path: path.to_owned(), header, bytes: reader.bytes(), temporary: None })
     }
 
     /// The newest valid snapshot in `dir`, if there is one. Damaged ones are logged, and are an error only if no valid
     /// one is left. The caller checks that its log reaches back to the snapshot that it gets. A snapshot of another
     /// format version is an error. Files that an interrupted write has left are removed.
     pub fn newest(dir: &Path) -> Result<Option<Self>, SnapshotError> {
-        let mut files = list(dir)?;
-        if_found(TemporaryFile::remove_left_over(dir, FILE_PREFIX)).map_err(io_error(dir))?;
+        let mut files = list_snapshots(dir)?;
+        ignore_not_found(TemporaryFile::remove_stale(dir, FILE_PREFIX)).map_err(io_error(dir))?;
         files.sort_unstable();
-        let mut damaged = None;
+        let mut corrupt = None;
         for (position, path) in files.into_iter().rev() {
-            match Self::open_at(position, &path) {
+            match Self::open_and_check_position(position, &path) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
-                Err(error @ SnapshotError::Damaged { .. }) => {
+                Err(error @ SnapshotError::Corrupt { .. }) => {
                     tracing::warn!(path = %path.display(), %error, "ignoring a snapshot");
-                    damaged = damaged.or(Some(error));
+                    corrupt = corrupt.or(Some(error));
                 }
                 Err(error) => return Err(error),
             }
         }
-        damaged.map_or(Ok(None), Err)
+        corrupt.map_or(Ok(None), Err)
     }
 
     /// Gives a received snapshot its name, durably. Without a name it is removed with the last copy of `self`.
-    pub fn name(mut self) -> Result<Self, SnapshotError> {
-        if let Some(temporary) = self.unnamed.take() {
-            let path = self.path.with_file_name(file_name(self.head.last));
+    pub fn persist(mut self) -> Result<Self, SnapshotError> {
+        if let Some(temporary) = self.temporary.take() {
+            let path = self.path.with_file_name(file_name(self.header.last_entry));
             temporary.rename(&path).map_err(io_error(&path))?;
             self.path = path;
         }
@@ -150,50 +150,50 @@ impl SnapshotFile {
     /// Reads the state.
     pub fn load(&self) -> Result<StateMachine, SnapshotError> {
         failpoint!("snapshot::load::before").map_err(|error| io_error(&self.path)(error))?;
-        let (head, rows) = self.rows()?;
+        let (header, rows) = self.rows()?;
         let mut failed = None;
         let state = StateMachine::from_rows(rows.map_while(|row| row.map_err(|error| failed = Some(error)).ok()));
         if let Some(error) = failed {
             return Err(error);
         }
-        let damaged = |problem| SnapshotError::Damaged { path: self.path.clone(), problem };
-        let state = state.map_err(|error| damaged(error.to_string()))?;
-        if Head::of(&state) != head {
-            return Err(damaged("its header does not match its rows".to_owned()));
+        let corrupt = |problem| SnapshotError::Corrupt { path: self.path.clone(), problem };
+        let state = state.map_err(|error| corrupt(error.to_string()))?;
+        if StoredSnapshotHeader::from_state(&state) != header {
+            return Err(corrupt("its header does not match its rows".to_owned()));
         }
         Ok(state)
     }
 
     /// What the header row says. The other rows are not read, because this build may not know their format.
-    pub fn state_head(&self) -> Result<StateHead, SnapshotError> {
-        let damaged = |problem| SnapshotError::Damaged { path: self.path.clone(), problem };
+    pub fn state_header(&self) -> Result<StateHeader, SnapshotError> {
+        let corrupt = |problem| SnapshotError::Corrupt { path: self.path.clone(), problem };
         let (_, mut rows) = self.rows()?;
         match rows.next().transpose()? {
             Some((key, value)) if key == HEADER_KEY => {
-                decode_head(&value).map_err(|error| damaged(format!("its header row: {error}")))
+                decode_header(&value).map_err(|error| corrupt(format!("its header row: {error}")))
             }
-            _ => Err(damaged("it does not begin with the header row".to_owned())),
+            _ => Err(corrupt("it does not begin with the header row".to_owned())),
         }
     }
 
     /// Refuses a snapshot of another cluster.
     pub fn check_cluster(&self, expected: ClusterId) -> Result<(), SnapshotError> {
-        if self.head.cluster == Some(expected) {
+        if self.header.cluster == Some(expected) {
             return Ok(());
         }
-        Err(SnapshotError::Cluster { path: self.path.clone(), found: self.head.cluster, expected })
+        Err(SnapshotError::WrongCluster { path: self.path.clone(), found: self.header.cluster, expected })
     }
 
     /// Opens the file to send it. All of it stays readable if the file is removed meanwhile.
-    pub fn reader(&self) -> Result<File, SnapshotError> {
-        removal::open(&self.path).map_err(io_error(&self.path))
+    pub fn open_reader(&self) -> Result<File, SnapshotError> {
+        removal::open_shared(&self.path).map_err(io_error(&self.path))
     }
 
     /// Removes all snapshots in `dir` that are older than `self`, damaged ones too.
     pub fn remove_older(&self, dir: &Path) -> Result<(), SnapshotError> {
-        let own = position(self.head.last);
-        for (position, path) in list(dir)? {
-            if position < own {
+        let own_position = position(self.header.last_entry);
+        for (position, path) in list_snapshots(dir)? {
+            if position < own_position {
                 failpoint!("snapshot::remove::before").map_err(|error| io_error(&path)(error))?;
                 removal::remove(&path).map_err(io_error(&path))?;
                 failpoint!("snapshot::remove::after").map_err(|error| io_error(&path)(error))?;
@@ -204,65 +204,67 @@ impl SnapshotFile {
 
     /// Removes all snapshots in `dir`.
     pub fn remove_all(dir: &Path) -> Result<(), SnapshotError> {
-        for (_, path) in list(dir)? {
+        for (_, path) in list_snapshots(dir)? {
             removal::remove(&path).map_err(io_error(&path))?;
         }
         Ok(())
     }
 
     /// Head and rows. The file is known to be whole once the rows have ended without an error.
-    pub(super) fn rows(&self) -> Result<(Head, impl Iterator<Item = FileRow> + use<>), SnapshotError> {
-        let (reader, head) = Reader::open(&self.path)?;
-        Ok((head, reader.into_rows()))
+    pub(super) fn rows(
+        &self,
+    ) -> Result<(StoredSnapshotHeader, impl Iterator<Item = RowResult> + use<>), SnapshotError> {
+        let (reader, header) = SnapshotReader::open(&self.path)?;
+        Ok((header, reader.into_rows()))
     }
 
-    fn open_at(expected: Position, path: &Path) -> Result<Self, SnapshotError> {
+    fn open_and_check_position(expected: SnapshotPosition, path: &Path) -> Result<Self, SnapshotError> {
         let snapshot = Self::open(path)?;
-        let found = position(snapshot.head.last);
+        let found = position(snapshot.header.last_entry);
         if found != expected {
             let problem =
                 format!("its last log entry (index {}, term {}) does not match its file name", found.0, found.1);
-            return Err(SnapshotError::Damaged { path: path.to_owned(), problem });
+            return Err(SnapshotError::Corrupt { path: path.to_owned(), problem });
         }
         Ok(snapshot)
     }
 }
 
 /// A snapshot being written.
-pub(super) struct NewSnapshot {
+pub(super) struct SnapshotBuilder {
     dir: PathBuf,
-    head: Head,
-    writer: Writer,
+    header: StoredSnapshotHeader,
+    writer: SnapshotWriter,
     temporary: TemporaryFile,
 }
 
-impl NewSnapshot {
-    pub(super) fn create(dir: &Path, head: Head) -> Result<Self, SnapshotError> {
+impl SnapshotBuilder {
+    pub(super) fn create(dir: &Path, header: StoredSnapshotHeader) -> Result<Self, SnapshotError> {
         let (temporary, file) = TemporaryFile::create(dir, FILE_PREFIX).map_err(io_error(dir))?;
-        let writer = Writer::new(file, &head).map_err(io_error(temporary.path()))?;
-        Ok(Self { dir: dir.to_owned(), head, writer, temporary })
+        let writer = SnapshotWriter::new(file, &header).map_err(io_error(temporary.path()))?;
+        Ok(Self { dir: dir.to_owned(), header, writer, temporary })
     }
 
-    pub(super) fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
-        let written = failpoint!("snapshot::row::before").and_then(|()| self.writer.row(key, value));
+    pub(super) fn write_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
+        let written = failpoint!("snapshot::row::before").and_then(|()| self.writer.write_row(key, value));
         written.map_err(io_error(self.temporary.path()))
     }
 
     pub(super) fn finish(self) -> Result<SnapshotFile, SnapshotError> {
-        let Self { dir, head, writer, temporary } = self;
+        let Self { dir, header, writer, temporary } = self;
         let finished = failpoint!("snapshot::end::before").and_then(|()| writer.finish());
         let (file, rows, bytes) = finished.map_err(io_error(temporary.path()))?;
         drop(file);
-        let path = dir.join(file_name(head.last));
+        let path = dir.join(file_name(header.last_entry));
         temporary.sync().and_then(|()| temporary.rename(&path)).map_err(io_error(&path))?;
-        Ok(SnapshotFile { path, head: head.with_rows(rows), bytes, unnamed: None })
+        Ok(SnapshotFile { path, header: header.with_row_count(rows), bytes, temporary: None })
     }
 }
 
 /// Log index and term: what snapshots are ordered by.
-type Position = (u64, u64);
+type SnapshotPosition = (u64, u64);
 
-fn position(last: Option<EntryId>) -> Position {
+fn position(last: Option<EntryId>) -> SnapshotPosition {
     last.map_or((0, 0), |last| (last.index, last.leader.term))
 }
 
@@ -271,13 +273,13 @@ pub(super) fn file_name(last: Option<EntryId>) -> String {
     format!("{FILE_PREFIX}{index:020}-{term:020}{FILE_SUFFIX}")
 }
 
-fn parse_file_name(name: &str) -> Option<Position> {
+fn parse_file_name(name: &str) -> Option<SnapshotPosition> {
     let (index, term) = name.strip_prefix(FILE_PREFIX)?.strip_suffix(FILE_SUFFIX)?.split_once('-')?;
     Some((index.parse().ok()?, term.parse().ok()?))
 }
 
-fn list(dir: &Path) -> Result<Vec<(Position, PathBuf)>, SnapshotError> {
-    let Some(entries) = if_found(std::fs::read_dir(dir)).map_err(io_error(dir))? else { return Ok(Vec::new()) };
+fn list_snapshots(dir: &Path) -> Result<Vec<(SnapshotPosition, PathBuf)>, SnapshotError> {
+    let Some(entries) = ignore_not_found(std::fs::read_dir(dir)).map_err(io_error(dir))? else { return Ok(Vec::new()) };
     let mut files = Vec::new();
     for entry in entries {
         let path = entry.map_err(io_error(dir))?.path();

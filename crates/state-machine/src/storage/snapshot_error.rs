@@ -19,7 +19,7 @@ pub enum SnapshotError {
     },
     /// Not a snapshot, cut short, or damaged.
     #[error("snapshot {path} is corrupt: {problem}")]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong.
@@ -43,7 +43,7 @@ pub enum SnapshotError {
         "snapshot {path} belongs to cluster {}, not to {expected}. Start the node with its own data directory",
         found.map_or_else(|| "none".to_owned(), |found| found.to_string())
     )]
-    Cluster {
+    WrongCluster {
         /// The file.
         path: PathBuf,
         /// Cluster in the file; None: it was not founded yet.

@@ -13,7 +13,7 @@ use crate::{LeaseId, LogTime, RequestId};
 
 /// An item that expires. Of several with the same deadline, the kind decides, then the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Item {
+pub(crate) enum ExpiryItem {
     /// The two halves of a lease id. They need less alignment than a `u128`, which keeps the index small.
     Lease(u64, u64),
     Waiter(WaiterId),
@@ -23,7 +23,7 @@ pub(crate) enum Item {
     Delay(u64),
 }
 
-impl Item {
+impl ExpiryItem {
     pub(crate) fn lease(id: LeaseId) -> Self {
         Self::Lease((id.0 >> 64) as u64, id.0 as u64)
     }
@@ -31,8 +31,8 @@ impl Item {
 
 /// Items of one kind by deadline.
 #[derive(Debug)]
-struct Times<T> {
-    by_time: BTreeMap<LogTime, SmallMap<T>>,
+struct DeadlineQueue<T> {
+    by_deadline: BTreeMap<LogTime, SmallMap<T>>,
     /// The first key, because it is asked for very often.
     earliest: LogTime,
 }
@@ -40,66 +40,66 @@ struct Times<T> {
 /// No item has this deadline.
 const NEVER: LogTime = LogTime(u64::MAX);
 
-impl<T> Default for Times<T> {
+impl<T> Default for DeadlineQueue<T> {
     fn default() -> Self {
-        Self { by_time: BTreeMap::new(), earliest: NEVER }
+        Self { by_deadline: BTreeMap::new(), earliest: NEVER }
     }
 }
 
-impl<T: Copy + Ord + fmt::Debug> Times<T> {
+impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
     fn insert(&mut self, deadline: LogTime, item: T) {
-        self.by_time.entry(deadline).or_default().add(item, ());
+        self.by_deadline.entry(deadline).or_default().insert_new(item, ());
         self.earliest = self.earliest.min(deadline);
     }
 
     fn remove(&mut self, deadline: LogTime, item: T) {
-        let Entry::Occupied(mut items) = self.by_time.entry(deadline) else {
+        let Entry::Occupied(mut items) = self.by_deadline.entry(deadline) else {
             unreachable!("{item:?} has a deadline at {deadline}")
         };
-        let known = items.get_mut().remove(item);
-        assert!(known, "{item:?} has a deadline at {deadline}");
+        let removed = items.get_mut().remove(item);
+        assert!(removed, "{item:?} has a deadline at {deadline}");
         if items.get().is_empty() {
             items.remove();
             if deadline == self.earliest {
-                self.earliest = self.by_time.first_key_value().map_or(NEVER, |(earliest, _)| *earliest);
+                self.earliest = self.by_deadline.first_key_value().map_or(NEVER, |(earliest, _)| *earliest);
             }
         }
     }
 
     /// The first item, if it has this deadline.
     fn first_at(&self, deadline: LogTime) -> Option<T> {
-        if self.earliest == deadline { self.by_time.first_key_value()?.1.first() } else { None }
+        if self.earliest == deadline { self.by_deadline.first_key_value()?.1.first_key() } else { None }
     }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines {
+pub(crate) struct DeadlineIndex {
     /// Leases that are no sessions, by number. There can be a million of them.
-    own: Times<u64>,
+    non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
-    requests: Times<RequestId>,
-    others: Times<Item>,
+    requests: DeadlineQueue<RequestId>,
+    others: DeadlineQueue<ExpiryItem>,
 }
 
-impl Deadlines {
-    pub(super) fn insert(&mut self, deadline: LogTime, item: Item) {
+impl DeadlineIndex {
+    pub(super) fn insert(&mut self, deadline: LogTime, item: ExpiryItem) {
         match item {
-            Item::Lease(0, number) => self.own.insert(deadline, number),
-            Item::Request(id) => self.requests.insert(deadline, id),
+            ExpiryItem::Lease(0, number) => self.non_session_leases.insert(deadline, number),
+            ExpiryItem::Request(id) => self.requests.insert(deadline, id),
             item => self.others.insert(deadline, item),
         }
     }
 
-    pub(super) fn remove(&mut self, deadline: LogTime, item: Item) {
+    pub(super) fn remove(&mut self, deadline: LogTime, item: ExpiryItem) {
         match item {
-            Item::Lease(0, number) => self.own.remove(deadline, number),
-            Item::Request(id) => self.requests.remove(deadline, id),
+            ExpiryItem::Lease(0, number) => self.non_session_leases.remove(deadline, number),
+            ExpiryItem::Request(id) => self.requests.remove(deadline, id),
             item => self.others.remove(deadline, item),
         }
     }
 
     /// Moves an item from one deadline to another. None: it has no deadline.
-    pub(super) fn replace(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: Item) {
+    pub(super) fn reschedule(&mut self, before: Option<LogTime>, after: Option<LogTime>, item: ExpiryItem) {
         if before == after {
             return;
         }
@@ -112,18 +112,19 @@ impl Deadlines {
     }
 
     pub(crate) fn earliest(&self) -> Option<LogTime> {
-        let earliest = self.own.earliest.min(self.requests.earliest).min(self.others.earliest);
+        let earliest = self.non_session_leases.earliest.min(self.requests.earliest).min(self.others.earliest);
         (earliest != NEVER).then_some(earliest)
     }
 
     /// The first item, with its indexed deadline.
-    pub(crate) fn first(&self) -> Option<(LogTime, Item)> {
+    pub(crate) fn first(&self) -> Option<(LogTime, ExpiryItem)> {
         let earliest = self.earliest()?;
         // Sessions have greater ids.
-        let item = self.own.first_at(earliest).map(|number| Item::Lease(0, number)).or_else(|| {
-            let request = self.requests.first_at(earliest).map(Item::Request);
-            request.into_iter().chain(self.others.first_at(earliest)).min()
-        });
+        let item =
+            self.non_session_leases.first_at(earliest).map(|number| ExpiryItem::Lease(0, number)).or_else(|| {
+                let request = self.requests.first_at(earliest).map(ExpiryItem::Request);
+                request.into_iter().chain(self.others.first_at(earliest)).min()
+            });
         Some((earliest, item.expect("there is no time without items")))
     }
 }

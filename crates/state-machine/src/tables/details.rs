@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::codec::DecodeError;
 use crate::codec::tail::{Tail, tail};
-use crate::{LEVEL_PRINCIPALS, LEVEL_SHARED_DETAILS};
+use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_SHARED_DETAILS};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Details {
@@ -25,7 +25,7 @@ pub(crate) struct Details {
 }
 
 tail!(Details {
-    1 => principal since LEVEL_PRINCIPALS,
+    1 => principal since LEVEL_GRANT_PRINCIPALS,
     2 => is_shared since LEVEL_SHARED_DETAILS,
 });
 
@@ -75,7 +75,7 @@ impl Extras {
     }
 
     /// The same for a grant that gets another request.
-    pub(crate) fn unshared(mut self) -> Self {
+    pub(crate) fn into_unshared(mut self) -> Self {
         if self.is_shared {
             self.to_mut().is_shared = false;
         }
@@ -83,7 +83,7 @@ impl Extras {
     }
 
     /// These added fields with the fixed fields of `other`.
-    pub(super) fn with_fixed(&self, other: &Details) -> Self {
+    pub(super) fn with_fixed_fields(&self, other: &Details) -> Self {
         let Details { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
         let (principal, is_shared) = (self.principal.clone(), self.is_shared);
         Details { metadata, actor, lock_delay_ms, version, value, principal, is_shared }.into()

@@ -17,11 +17,11 @@ pub(crate) struct LockKey(ArcStr);
 
 impl LockKey {
     pub(crate) fn new(namespace: &str, name: &str) -> Self {
-        Self::with_text(namespace, name, |text| Self(text.into()))
+        Self::with_key_str(namespace, name, |text| Self(text.into()))
     }
 
     /// Puts the text of a key together without an allocation. Tables find a row by this text, too.
-    pub(super) fn with_text<T>(namespace: &str, name: &str, then: impl FnOnce(&str) -> T) -> T {
+    pub(super) fn with_key_str<T>(namespace: &str, name: &str, callback: impl FnOnce(&str) -> T) -> T {
         thread_local! {
             static TEXT: RefCell<String> = const { RefCell::new(String::new()) };
         }
@@ -30,11 +30,11 @@ impl LockKey {
             text.push_str(namespace);
             text.push('\0');
             text.push_str(name);
-            then(text)
+            callback(text)
         })
     }
 
-    pub(crate) fn is(&self, namespace: &str, name: &str) -> bool {
+    pub(crate) fn matches(&self, namespace: &str, name: &str) -> bool {
         let text = self.0.as_bytes();
         text.len() == namespace.len() + 1 + name.len()
             && text.ends_with(name.as_bytes())
@@ -55,7 +55,7 @@ impl LockKey {
         self.parts().1
     }
 
-    pub(crate) fn text(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -83,11 +83,11 @@ pub(crate) struct WaiterId(pub(crate) u64);
 
 /// The age of a loss, or of the end of a lease. They are numbered together as they come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Age(pub(crate) u64);
+pub(crate) struct SequenceNumber(pub(crate) u64);
 
 /// The period of a release, and the row of its token within it. The oldest period comes first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Place {
+pub(crate) struct ReleasedTokensKey {
     pub(crate) period: u64,
     pub(crate) row: u64,
 }
@@ -96,29 +96,29 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
     /// All limits of a namespace: see [`super::own_limits`].
-    Limits(Arc<str>),
+    AllLimits(Arc<str>),
     Lease(LeaseId),
     Grant(FencingToken),
     Waiter(WaiterId),
     Request(RequestId),
     Instance(u64),
     /// See [`super::losses`].
-    Loss(Age),
+    Loss(SequenceNumber),
     /// Several ends of leases: see [`super::lease_ends`].
     LeaseEnds(u64),
     Delay(LockKey),
     /// Leases that were given back: see [`super::ends`].
-    Released(u64),
+    ReleasedLeases(u64),
     /// Some limits of a namespace: see [`super::own_limits`].
-    SomeLimits(Arc<str>),
+    LimitOverrides(Arc<str>),
     /// Grants that were released: see [`super::ends`].
-    ReleasedTokens(Place),
+    ReleasedTokens(ReleasedTokensKey),
     /// The only row of its table.
-    Origin,
+    RestoreRecord,
     /// A caller, by its number: see [`super::access`].
-    Caller(u64),
+    Principal(u64),
     /// The only row of its table: see [`super::access`].
-    AccessRules,
+    AccessSettings,
     /// Which caller a lease belongs to: see [`super::owners`].
     LeaseOwner(LeaseId),
     /// The same for a waiter.
@@ -129,53 +129,53 @@ pub(crate) enum RowKey {
 pub const HEADER_KEY: &[u8] = &[0];
 
 /// The most rows of a group. Their numbers differ only in the low bits.
-pub(crate) const GROUP_ROWS: u8 = 16;
+pub(crate) const ROWS_PER_PAGE: u8 = 16;
 
 /// The group of a row, and the place of the row in it. Groups are ordered like their rows. None: the row is in no
 /// group.
 ///
 /// Leases, grants, waiters, requests and losses are numbered as they come. Neighbours mostly change and go together, so
 /// a store does less work if it keeps a group under one key.
-pub(crate) fn row_group(key: &[u8]) -> Option<(Vec<u8>, u8)> {
+pub(crate) fn page_position(key: &[u8]) -> Option<(Vec<u8>, u8)> {
     let length = match key.first()? {
         2 | 5 | 16 => 1 + 16,
         3 | 4 | 7 | 17 => 1 + 8,
         _ => return None,
     };
-    let mut group = key.to_vec();
-    let last = group.last_mut().filter(|_| key.len() == length)?;
-    let place = *last % GROUP_ROWS;
-    *last -= place;
-    Some((group, place))
+    let mut page_key = key.to_vec();
+    let last = page_key.last_mut().filter(|_| key.len() == length)?;
+    let position = *last % ROWS_PER_PAGE;
+    *last -= position;
+    Some((page_key, position))
 }
 
 /// Identifies the group of a request's row. None: the key is not that of a request.
-pub(crate) fn request_group(key: &[u8]) -> Option<(u64, u64)> {
+pub(crate) fn request_page(key: &[u8]) -> Option<(u64, u64)> {
     let (client, counter) = parse_pair(key.strip_prefix(&[5])?)?;
-    Some((client, counter / u64::from(GROUP_ROWS)))
+    Some((client, counter / u64::from(ROWS_PER_PAGE)))
 }
 
 impl RowKey {
     /// The tag of the table, then the key in a form that keeps the order: integers big endian, text as it is.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::Limits(namespace) => tagged(1, namespace.as_bytes()),
-            Self::Lease(lease) => tagged(2, &lease.0.to_be_bytes()),
-            Self::Grant(token) => tagged(3, &token.0.to_be_bytes()),
-            Self::Waiter(waiter) => tagged(4, &waiter.0.to_be_bytes()),
-            Self::Request(request) => tagged_pair(5, request.client, request.counter),
-            Self::Instance(client) => tagged(6, &client.to_be_bytes()),
-            Self::Loss(age) => tagged(7, &age.0.to_be_bytes()),
-            Self::LeaseEnds(chunk) => tagged(8, &chunk.to_be_bytes()),
-            Self::Delay(lock) => tagged(9, lock.text().as_bytes()),
-            Self::Released(row) => tagged(10, &row.to_be_bytes()),
-            Self::SomeLimits(namespace) => tagged(11, namespace.as_bytes()),
-            Self::ReleasedTokens(place) => tagged_pair(12, place.period, place.row),
-            Self::Origin => tagged(13, &[]),
-            Self::Caller(number) => tagged(14, &number.to_be_bytes()),
-            Self::AccessRules => tagged(15, &[]),
-            Self::LeaseOwner(lease) => tagged(16, &lease.0.to_be_bytes()),
-            Self::WaiterOwner(waiter) => tagged(17, &waiter.0.to_be_bytes()),
+            Self::AllLimits(namespace) => tagged_key(1, namespace.as_bytes()),
+            Self::Lease(lease) => tagged_key(2, &lease.0.to_be_bytes()),
+            Self::Grant(token) => tagged_key(3, &token.0.to_be_bytes()),
+            Self::Waiter(waiter) => tagged_key(4, &waiter.0.to_be_bytes()),
+            Self::Request(request) => tagged_pair_key(5, request.client, request.counter),
+            Self::Instance(client) => tagged_key(6, &client.to_be_bytes()),
+            Self::Loss(sequence) => tagged_key(7, &sequence.0.to_be_bytes()),
+            Self::LeaseEnds(chunk) => tagged_key(8, &chunk.to_be_bytes()),
+            Self::Delay(lock) => tagged_key(9, lock.as_str().as_bytes()),
+            Self::ReleasedLeases(row) => tagged_key(10, &row.to_be_bytes()),
+            Self::LimitOverrides(namespace) => tagged_key(11, namespace.as_bytes()),
+            Self::ReleasedTokens(key) => tagged_pair_key(12, key.period, key.row),
+            Self::RestoreRecord => tagged_key(13, &[]),
+            Self::Principal(number) => tagged_key(14, &number.to_be_bytes()),
+            Self::AccessSettings => tagged_key(15, &[]),
+            Self::LeaseOwner(lease) => tagged_key(16, &lease.0.to_be_bytes()),
+            Self::WaiterOwner(waiter) => tagged_key(17, &waiter.0.to_be_bytes()),
         }
     }
 
@@ -183,21 +183,21 @@ impl RowKey {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&tag, key) = bytes.split_first()?;
         Some(match tag {
-            1 => Self::Limits(std::str::from_utf8(key).ok()?.into()),
+            1 => Self::AllLimits(std::str::from_utf8(key).ok()?.into()),
             2 => Self::Lease(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             3 => Self::Grant(FencingToken(parse_u64(key)?)),
             4 => Self::Waiter(WaiterId(parse_u64(key)?)),
             5 => Self::Request(parse_pair(key).map(|(client, counter)| RequestId { client, counter })?),
             6 => Self::Instance(parse_u64(key)?),
-            7 => Self::Loss(Age(parse_u64(key)?)),
+            7 => Self::Loss(SequenceNumber(parse_u64(key)?)),
             8 => Self::LeaseEnds(parse_u64(key)?),
             9 => Self::Delay(LockKey::parse(key)?),
-            10 => Self::Released(parse_u64(key)?),
-            11 => Self::SomeLimits(std::str::from_utf8(key).ok()?.into()),
-            12 => Self::ReleasedTokens(parse_pair(key).map(|(period, row)| Place { period, row })?),
-            13 if key.is_empty() => Self::Origin,
-            14 => Self::Caller(parse_u64(key)?),
-            15 if key.is_empty() => Self::AccessRules,
+            10 => Self::ReleasedLeases(parse_u64(key)?),
+            11 => Self::LimitOverrides(std::str::from_utf8(key).ok()?.into()),
+            12 => Self::ReleasedTokens(parse_pair(key).map(|(period, row)| ReleasedTokensKey { period, row })?),
+            13 if key.is_empty() => Self::RestoreRecord,
+            14 => Self::Principal(parse_u64(key)?),
+            15 if key.is_empty() => Self::AccessSettings,
             16 => Self::LeaseOwner(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             17 => Self::WaiterOwner(WaiterId(parse_u64(key)?)),
             _ => return None,
@@ -205,15 +205,15 @@ impl RowKey {
     }
 }
 
-fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
+fn tagged_key(tag: u8, key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + key.len());
     bytes.push(tag);
     bytes.extend_from_slice(key);
     bytes
 }
 
-fn tagged_pair(tag: u8, first: u64, second: u64) -> Vec<u8> {
-    tagged(tag, [first.to_be_bytes(), second.to_be_bytes()].as_flattened())
+fn tagged_pair_key(tag: u8, first: u64, second: u64) -> Vec<u8> {
+    tagged_key(tag, [first.to_be_bytes(), second.to_be_bytes()].as_flattened())
 }
 
 fn parse_u64(bytes: &[u8]) -> Option<u64> {
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_share_a_group() {
+    fn consecutive_keys_share_a_page() {
         let lease = |number| RowKey::Lease(LeaseId(number)).to_bytes();
         let request = |counter| RowKey::Request(RequestId { client: 7, counter }).to_bytes();
         let grant = |token| RowKey::Grant(FencingToken(token)).to_bytes();
@@ -239,11 +239,11 @@ mod tests {
             [request(32), request(47), request(48)],
             [grant(32), grant(47), grant(48)],
         ] {
-            assert_eq!(row_group(&first), Some((first.clone(), 0)));
-            assert_eq!(row_group(&last), Some((first, 15)));
-            assert_eq!(row_group(&next), Some((next.clone(), 0)));
+            assert_eq!(page_position(&first), Some((first.clone(), 0)));
+            assert_eq!(page_position(&last), Some((first, 15)));
+            assert_eq!(page_position(&next), Some((next.clone(), 0)));
         }
-        assert_eq!(row_group(&RowKey::Instance(1).to_bytes()), None);
-        assert_eq!(row_group(&grant(1)[..8]), None, "no key");
+        assert_eq!(page_position(&RowKey::Instance(1).to_bytes()), None);
+        assert_eq!(page_position(&grant(1)[..8]), None, "no key");
     }
 }

@@ -1,29 +1,29 @@
 //! Changes leases.
 
-use super::all::Tables;
-use super::deadlines::Item;
+use super::deadlines::ExpiryItem;
 use super::keys::RowKey;
-use super::owners::{CallerNumber, Owner};
+use super::owners::{OwnerRow, PrincipalId};
 use super::rows::Lease;
+use super::schema::Tables;
 use crate::containers::slots::SlotId;
 use crate::containers::table::Row;
 use crate::{LeaseId, LogTime};
 
 impl Tables {
     pub(crate) fn insert_lease(&mut self, id: LeaseId, mut lease: Lease) -> SlotId {
-        lease.stamp = self.ledger.note_added(RowKey::Lease(id));
-        let at = self.leases.add(id, lease);
-        self.index_lease(at);
-        at
+        lease.dirty_state = self.tracker.record_insert(RowKey::Lease(id));
+        let slot = self.leases.insert_new(id, lease);
+        self.index_lease(slot);
+        slot
     }
 
     /// Adds a lease to the indexes.
-    pub(super) fn index_lease(&mut self, at: SlotId) {
-        let Row { key: id, value: lease } = self.leases.row_mut(at);
+    pub(super) fn index_lease(&mut self, slot: SlotId) {
+        let Row { key: id, value: lease } = self.leases.row_mut(slot);
         lease.indexed_deadline = lease.deadline;
-        self.deadlines.insert(lease.deadline, Item::lease(*id));
+        self.deadlines.insert(lease.deadline, ExpiryItem::lease(*id));
         let namespace = &mut self.namespaces.row_mut(lease.namespace).value;
-        namespace.leases += 1;
+        namespace.lease_count += 1;
         if lease.session.is_some() {
             namespace.sessions.insert(*id);
             self.sessions += 1;
@@ -32,46 +32,48 @@ impl Tables {
 
     /// Renews a lease.
     pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
-        let at = self.leases.find(&id).expect("a renewed lease exists");
-        let lease = &mut self.leases.row_mut(at).value;
-        lease.stamp = self.ledger.note_change(lease.stamp, || RowKey::Lease(id), || lease.encoded(&self.namespaces));
+        let slot = self.leases.find(&id).expect("a renewed lease exists");
+        let lease = &mut self.leases.row_mut(slot).value;
+        lease.dirty_state =
+            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
         // A later deadline is indexed when the old one is reached.
         if deadline < lease.indexed_deadline {
-            self.deadlines.replace(Some(lease.indexed_deadline), Some(deadline), Item::lease(id));
+            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::lease(id));
             lease.indexed_deadline = deadline;
         }
         lease.ttl_ms = ttl_ms;
         lease.deadline = deadline;
-        lease.contact = lease.contact.after_renewal(self.header.level);
+        lease.renewal_state = lease.renewal_state.after_renewal(self.header.level);
     }
 
     /// Counts a grant that was ended by force. The next renewal tells the holder.
-    pub(crate) fn count_forced(&mut self, at: SlotId) {
-        let Row { key: id, value: lease } = self.leases.row_mut(at);
-        lease.stamp = self.ledger.note_change(lease.stamp, || RowKey::Lease(*id), || lease.encoded(&self.namespaces));
-        lease.forced = lease.forced.saturating_add(1);
+    pub(crate) fn record_force_release(&mut self, slot: SlotId) {
+        let Row { key: id, value: lease } = self.leases.row_mut(slot);
+        lease.dirty_state =
+            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), || lease.encode(&self.namespaces));
+        lease.forced_releases = lease.forced_releases.saturating_add(1);
     }
 
-    pub(crate) fn remove_lease(&mut self, at: SlotId) {
-        let Row { key: id, value: lease } = self.leases.take(at);
-        self.ledger.note_removed(lease.stamp, || RowKey::Lease(id), || lease.encoded(&self.namespaces));
-        self.owners.remove_lease(id, &mut self.ledger);
-        self.deadlines.remove(lease.indexed_deadline, Item::lease(id));
+    pub(crate) fn remove_lease(&mut self, slot: SlotId) {
+        let Row { key: id, value: lease } = self.leases.remove_at(slot);
+        self.tracker.record_removal(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
+        self.owners.remove_lease(id, &mut self.tracker);
+        self.deadlines.remove(lease.indexed_deadline, ExpiryItem::lease(id));
         if lease.session.is_some() {
             self.namespaces.row_mut(lease.namespace).value.sessions.remove(&id);
             self.sessions -= 1;
         }
-        self.uncount_lease(lease.namespace);
+        self.decrement_lease_count(lease.namespace);
     }
 
     /// Marks a lease that was just made with its caller.
-    pub(crate) fn put_lease_owner(&mut self, lease: LeaseId, caller: CallerNumber) {
-        let stamp = self.ledger.note_added(RowKey::LeaseOwner(lease));
-        self.owners.leases.add(lease, Owner { caller, stamp });
+    pub(crate) fn set_lease_owner(&mut self, lease: LeaseId, principal_id: PrincipalId) {
+        let dirty_state = self.tracker.record_insert(RowKey::LeaseOwner(lease));
+        self.owners.leases.insert_new(lease, OwnerRow { principal_id, dirty_state });
     }
 
     /// How many grants and waits end with a lease, without its first grant.
-    pub(crate) fn hanging_on(&self, lease: LeaseId) -> usize {
+    pub(crate) fn extra_dependent_count(&self, lease: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&lease) else { return 0 };
         let waits = lease.session.as_ref().map_or(0, |session| session.waits.len());
         (lease.grants.as_slice().len() + waits).saturating_sub(1)

@@ -5,71 +5,71 @@
 
 use std::collections::BTreeSet;
 
+use super::change_tracker::{ChangeTracker, DirtyState};
 use super::keys::{RowKey, WaiterId};
-use super::ledger::{Ledger, Stamp};
 use crate::containers::table::{Key, Table};
 use crate::{LeaseId, codec};
 
 /// The number of a caller in [`super::access`].
-pub(crate) type CallerNumber = u64;
+pub(crate) type PrincipalId = u64;
 
 /// Who has the secret of the cluster. It has no entry.
-pub(crate) const SECRET: CallerNumber = 0;
+pub(crate) const SECRET_PRINCIPAL_ID: PrincipalId = 0;
 
 #[derive(Debug)]
-pub(crate) struct Owner {
-    pub(crate) caller: CallerNumber,
-    pub(super) stamp: Stamp,
+pub(crate) struct OwnerRow {
+    pub(crate) principal_id: PrincipalId,
+    pub(super) dirty_state: DirtyState,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Owners {
-    pub(crate) leases: Table<LeaseId, Owner>,
-    pub(super) waiters: Table<WaiterId, Owner>,
+    pub(crate) leases: Table<LeaseId, OwnerRow>,
+    pub(super) waiters: Table<WaiterId, OwnerRow>,
     /// The waiters of each caller that can be revoked, derived from `waiters`.
-    by_caller: BTreeSet<(CallerNumber, WaiterId)>,
+    waiters_by_principal: BTreeSet<(PrincipalId, WaiterId)>,
 }
 
-fn remove<K: Key>(
-    owners: &mut Table<K, Owner>,
+fn remove_owner<K: Key>(
+    owners: &mut Table<K, OwnerRow>,
     id: K,
-    ledger: &mut Ledger,
+    tracker: &mut ChangeTracker,
     key: fn(K) -> RowKey,
-) -> Option<CallerNumber> {
-    let Owner { caller, stamp } = if owners.len() == 0 { None } else { owners.remove(&id) }?;
-    ledger.note_removed(stamp, || key(id), || codec::encode(&caller));
-    Some(caller)
+) -> Option<PrincipalId> {
+    let OwnerRow { principal_id, dirty_state } = if owners.len() == 0 { None } else { owners.remove(&id) }?;
+    tracker.record_removal(dirty_state, || key(id), || codec::encode(&principal_id));
+    Some(principal_id)
 }
 
 impl Owners {
-    pub(crate) fn of_lease(&self, lease: LeaseId) -> Option<CallerNumber> {
-        if self.leases.len() == 0 { None } else { self.leases.get(&lease).map(|owner| owner.caller) }
+    pub(crate) fn lease_owner(&self, lease: LeaseId) -> Option<PrincipalId> {
+        if self.leases.len() == 0 { None } else { self.leases.get(&lease).map(|owner| owner.principal_id) }
     }
 
-    pub(crate) fn of_waiter(&self, waiter: WaiterId) -> Option<CallerNumber> {
-        if self.waiters.len() == 0 { None } else { self.waiters.get(&waiter).map(|owner| owner.caller) }
+    pub(crate) fn waiter_owner(&self, waiter: WaiterId) -> Option<PrincipalId> {
+        if self.waiters.len() == 0 { None } else { self.waiters.get(&waiter).map(|owner| owner.principal_id) }
     }
 
     /// The first waiters of a caller in log order, at most `max`.
-    pub(crate) fn waiters_of(&self, caller: CallerNumber, max: usize) -> Vec<WaiterId> {
-        let of_caller = (caller, WaiterId(0))..=(caller, WaiterId(u64::MAX));
-        self.by_caller.range(of_caller).take(max).map(|(_, waiter)| *waiter).collect()
+    pub(crate) fn waiters_of(&self, principal_id: PrincipalId, max: usize) -> Vec<WaiterId> {
+        let range = (principal_id, WaiterId(0))..=(principal_id, WaiterId(u64::MAX));
+        self.waiters_by_principal.range(range).take(max).map(|(_, waiter)| *waiter).collect()
     }
 
-    pub(super) fn add_waiter(&mut self, waiter: WaiterId, owner: Owner) {
-        if owner.caller != SECRET {
-            self.by_caller.insert((owner.caller, waiter));
+    pub(super) fn add_waiter(&mut self, waiter: WaiterId, owner: OwnerRow) {
+        if owner.principal_id != SECRET_PRINCIPAL_ID {
+            self.waiters_by_principal.insert((owner.principal_id, waiter));
         }
-        self.waiters.add(waiter, owner);
+        self.waiters.insert_new(waiter, owner);
     }
 
-    pub(super) fn remove_lease(&mut self, lease: LeaseId, ledger: &mut Ledger) {
-        remove(&mut self.leases, lease, ledger, RowKey::LeaseOwner);
+    pub(super) fn remove_lease(&mut self, lease: LeaseId, tracker: &mut ChangeTracker) {
+        remove_owner(&mut self.leases, lease, tracker, RowKey::LeaseOwner);
     }
 
-    pub(super) fn remove_waiter(&mut self, waiter: WaiterId, ledger: &mut Ledger) {
-        if let Some(caller) = remove(&mut self.waiters, waiter, ledger, RowKey::WaiterOwner) {
-            self.by_caller.remove(&(caller, waiter));
+    pub(super) fn remove_waiter(&mut self, waiter: WaiterId, tracker: &mut ChangeTracker) {
+        if let Some(principal_id) = remove_owner(&mut self.waiters, waiter, tracker, RowKey::WaiterOwner) {
+            self.waiters_by_principal.remove(&(principal_id, waiter));
         }
     }
 }

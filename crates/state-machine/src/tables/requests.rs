@@ -26,11 +26,11 @@ impl Requests {
     }
 
     pub(crate) fn get(&self, id: &RequestId) -> Option<&Request> {
-        self.find(id).map(|at| &self.row(at).value)
+        self.find(id).map(|slot| &self.row(slot).value)
     }
 
     pub(super) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {
-        self.find(id).map(|at| &mut self.row_mut(at).value)
+        self.find(id).map(|slot| &mut self.row_mut(slot).value)
     }
 
     /// Sets the client whose requests are looked up next.
@@ -39,55 +39,55 @@ impl Requests {
     }
 
     fn find_client(&self, client: u64) -> Option<SlotId> {
-        self.by_client.find_near(self.current_client, &client)
+        self.by_client.find_with_hint(self.current_client, &client)
     }
 
     pub(crate) fn find(&self, id: &RequestId) -> Option<SlotId> {
-        self.by_client.at(self.find_client(id.client)?).get(id.counter)
+        self.by_client.value_at(self.find_client(id.client)?).get(id.counter)
     }
 
-    pub(crate) fn row(&self, at: SlotId) -> &Row<RequestId, Request> {
-        self.rows.get(at)
+    pub(crate) fn row(&self, slot: SlotId) -> &Row<RequestId, Request> {
+        self.rows.get(slot)
     }
 
-    pub(super) fn row_mut(&mut self, at: SlotId) -> &mut Row<RequestId, Request> {
-        self.rows.get_mut(at)
+    pub(super) fn row_mut(&mut self, slot: SlotId) -> &mut Row<RequestId, Request> {
+        self.rows.get_mut(slot)
     }
 
     /// Adds a new request.
-    pub(super) fn add(&mut self, id: RequestId, request: Request) -> SlotId {
-        let at = self.rows.insert(Row { key: id, value: request });
+    pub(super) fn insert_new(&mut self, id: RequestId, request: Request) -> SlotId {
+        let slot = self.rows.insert(Row { key: id, value: request });
         self.len += 1;
         self.current_client =
-            self.find_client(id.client).unwrap_or_else(|| self.by_client.add(id.client, SmallMap::default()));
-        self.by_client.row_mut(self.current_client).value.add(id.counter, at);
-        at
+            self.find_client(id.client).unwrap_or_else(|| self.by_client.insert_new(id.client, SmallMap::default()));
+        self.by_client.row_mut(self.current_client).value.insert_new(id.counter, slot);
+        slot
     }
 
-    pub(super) fn take(&mut self, at: SlotId) -> Row<RequestId, Request> {
-        let row = self.rows.remove(at);
+    pub(super) fn remove_at(&mut self, slot: SlotId) -> Row<RequestId, Request> {
+        let row = self.rows.remove(slot);
         self.len -= 1;
         let found = self.find_client(row.key.client).expect("a known request is among its client's");
         let counters = &mut self.by_client.row_mut(found).value;
         counters.remove(row.key.counter);
         if counters.is_empty() {
-            self.by_client.take(found);
+            self.by_client.remove_at(found);
         }
         row
     }
 
     /// The known requests of a client from one counter up to another, which is not included.
-    pub(crate) fn between(&self, client: u64, from: u64, to: u64) -> impl Iterator<Item = SlotId> {
-        self.by_client.get(&client).map(|counters| counters.between(from, to)).into_iter().flatten()
+    pub(crate) fn slots_in_range(&self, client: u64, from: u64, to: u64) -> impl Iterator<Item = SlotId> {
+        self.by_client.get(&client).map(|counters| counters.values_in_range(from, to)).into_iter().flatten()
     }
 
     /// All requests of these clients.
-    pub(crate) fn of_clients(
+    pub(crate) fn iter_for_clients(
         &self,
-        is_asked_for: impl Fn(u64) -> bool,
+        client_filter: impl Fn(u64) -> bool,
     ) -> impl Iterator<Item = &Row<RequestId, Request>> {
-        let clients = self.by_client.unordered().filter(move |(client, _)| is_asked_for(**client));
-        clients.flat_map(|(_, counters)| counters.between(0, u64::MAX)).map(|at| self.row(at))
+        let clients = self.by_client.iter_unordered().filter(move |(client, _)| client_filter(**client));
+        clients.flat_map(|(_, counters)| counters.values_in_range(0, u64::MAX)).map(|slot| self.row(slot))
     }
 
     /// All requests in order.

@@ -3,24 +3,24 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::all::Tables;
-use super::bit_rows::BitRow;
+use super::bitmap::BitmapRow;
+use super::change_tracker::{DirtyState, row_hash};
 use super::details::Extras;
 use super::keys::{HEADER_KEY, RowKey};
-use super::ledger::{Stamp, row_hash};
-use super::own_limits::Own;
-use super::owners::Owner;
+use super::limit_overrides::LimitOverrides;
+use super::owners::OwnerRow;
 use super::rebuild::RestoredGrant;
 use super::restore_error::{RestoreError, inconsistent};
 use super::rows::Header;
-use super::stored::{StoredGrant, StoredRequest};
+use super::schema::Tables;
+use super::stored_rows::{StoredGrant, StoredRequest};
 use crate::codec::tail::{self, Tail, tail};
 use crate::codec::{self, DecodeError};
 use crate::{ClusterId, EntryId, LogTime};
 
 /// What the header row says about the whole state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StateHead {
+pub struct StateHeader {
     /// The cluster; None before it was founded.
     pub cluster: Option<ClusterId>,
     /// Last applied entry.
@@ -36,25 +36,25 @@ pub struct StateHead {
 }
 
 /// Reads the value of the row [`HEADER_KEY`] without the other rows, so without checking the hash.
-pub fn decode_head(value: &[u8]) -> Result<StateHead, DecodeError> {
+pub fn decode_header(value: &[u8]) -> Result<StateHeader, DecodeError> {
     let HeaderRow { header, state_hash } = tail::decode(value)?;
     let Header { cluster, applied, membership, now, level, .. } = header;
-    Ok(StateHead { cluster, applied, membership, now, level, state_hash })
+    Ok(StateHeader { cluster, applied, membership, now, level, state_hash })
 }
 
 /// Computes the state hash of rows that pass by, without building the tables.
 #[derive(Debug, Default)]
-pub(crate) struct RowsCheck {
+pub(crate) struct HashVerifier {
     sum: u128,
-    recorded: Option<u128>,
+    recorded_hash: Option<u128>,
 }
 
-impl RowsCheck {
+impl HashVerifier {
     /// Counts a row.
-    pub(crate) fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+    pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let hash = if key == HEADER_KEY {
             let HeaderRow { header, state_hash } = decode(key, value)?;
-            self.recorded = Some(state_hash);
+            self.recorded_hash = Some(state_hash);
             row_hash(key, &tail::encode(&header))
         } else {
             row_hash(key, value)
@@ -65,8 +65,8 @@ impl RowsCheck {
 
     /// Whether the rows were those of the recorded hash.
     pub(crate) fn finish(self) -> Result<(), RestoreError> {
-        let recorded = self.recorded.ok_or(RestoreError::NoHeader)?;
-        if self.sum == recorded { Ok(()) } else { Err(RestoreError::Hash { computed: self.sum, recorded }) }
+        let recorded = self.recorded_hash.ok_or(RestoreError::MissingHeader)?;
+        if self.sum == recorded { Ok(()) } else { Err(RestoreError::HashMismatch { computed: self.sum, recorded }) }
     }
 }
 
@@ -88,12 +88,12 @@ fn decode_fixed<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, Rest
     codec::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
 }
 
-fn decode_bits(key: &[u8], value: &[u8]) -> Result<BitRow, RestoreError> {
-    Ok(BitRow { bits: decode_fixed(key, value)?, stamp: Stamp::default() })
+fn decode_bitmap_row(key: &[u8], value: &[u8]) -> Result<BitmapRow, RestoreError> {
+    Ok(BitmapRow { bits: decode_fixed(key, value)?, dirty_state: DirtyState::default() })
 }
 
-fn decode_owner(key: &[u8], value: &[u8]) -> Result<Owner, RestoreError> {
-    Ok(Owner { caller: decode_fixed(key, value)?, stamp: Stamp::default() })
+fn decode_owner(key: &[u8], value: &[u8]) -> Result<OwnerRow, RestoreError> {
+    Ok(OwnerRow { principal_id: decode_fixed(key, value)?, dirty_state: DirtyState::default() })
 }
 
 /// Refuses a row that this build would write differently. Numbers have longer encodings, which can be read too. But the
@@ -127,10 +127,10 @@ impl Tables {
             }
             last = Some(key);
         }
-        let recorded = recorded.ok_or(RestoreError::NoHeader)?;
+        let recorded = recorded.ok_or(RestoreError::MissingHeader)?;
         let computed = tables.state_hash();
         if computed != recorded {
-            return Err(RestoreError::Hash { computed, recorded });
+            return Err(RestoreError::HashMismatch { computed, recorded });
         }
         tables.rebuild(grants)?;
         Ok(tables)
@@ -140,8 +140,8 @@ impl Tables {
     pub(crate) fn rows(&mut self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let header = (HEADER_KEY.to_vec(), self.header_row());
         let tables = &*self;
-        let row = |key: RowKey| tables.encoded(&key).map(|value| (key.to_bytes(), value));
-        std::iter::once(header).chain(tables.keys().filter_map(row))
+        let row = |key: RowKey| tables.encode_row(&key).map(|value| (key.to_bytes(), value));
+        std::iter::once(header).chain(tables.row_keys().filter_map(row))
     }
 
     pub(crate) fn header_row(&mut self) -> Vec<u8> {
@@ -154,38 +154,40 @@ impl Tables {
     fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
         let parsed = RowKey::parse(key).ok_or_else(|| inconsistent(format!("unknown row {key:02x?}")))?;
         match parsed.clone() {
-            RowKey::Limits(namespace) => self.restore_own_limits(namespace, Own::All(decode_fixed(key, value)?))?,
+            RowKey::AllLimits(namespace) => {
+                self.restore_limit_overrides(namespace, LimitOverrides::All(decode_fixed(key, value)?))?
+            }
             RowKey::Lease(id) => self.restore_lease(id, decode(key, value)?),
             RowKey::Grant(token) => {
                 let grant: StoredGrant = decode(key, value)?;
                 check_canonical(key, value, Some(tail::encode(&grant)))?;
                 grants.push((token, grant));
-                self.ledger.count_restored(key, value);
+                self.tracker.record_restored(key, value);
                 return Ok(());
             }
             RowKey::Waiter(id) => drop(self.waiters.insert(id, decode(key, value)?)),
             RowKey::Request(id) => {
                 let StoredRequest { request, shared } = decode(key, value)?;
-                self.requests.add(id, request.into_owned());
+                self.requests.insert_new(id, request.into_owned());
                 self.shared_details.extend((shared != Extras::default()).then_some((id, shared)));
             }
             RowKey::Instance(client) => drop(self.instances.insert(client, decode(key, value)?)),
-            RowKey::Loss(age) => self.losses.restore(age, decode(key, value)?)?,
+            RowKey::Loss(sequence) => self.losses.restore(sequence, decode(key, value)?)?,
             RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed(key, value)?)?,
             RowKey::Delay(lock) => drop(self.delays.insert(lock, decode(key, value)?)),
-            RowKey::Released(row) => drop(self.releases.0.insert(row, decode_bits(key, value)?)),
-            RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bits(key, value)?)),
-            RowKey::SomeLimits(namespace) => {
-                self.restore_own_limits(namespace, Own::Some(decode_fixed(key, value)?))?
+            RowKey::ReleasedLeases(row) => drop(self.released_leases.0.insert(row, decode_bitmap_row(key, value)?)),
+            RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bitmap_row(key, value)?)),
+            RowKey::LimitOverrides(namespace) => {
+                self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed(key, value)?))?
             }
-            RowKey::Origin => self.origin = Some(decode(key, value)?),
-            RowKey::Caller(number) => self.access.restore(number, decode_fixed(key, value)?)?,
-            RowKey::AccessRules => self.access.rules = Some(decode_fixed(key, value)?),
+            RowKey::RestoreRecord => self.origin = Some(decode(key, value)?),
+            RowKey::Principal(principal_id) => self.access.restore(principal_id, decode_fixed(key, value)?)?,
+            RowKey::AccessSettings => self.access.settings = Some(decode_fixed(key, value)?),
             RowKey::LeaseOwner(lease) => drop(self.owners.leases.insert(lease, decode_owner(key, value)?)),
             RowKey::WaiterOwner(waiter) => self.owners.add_waiter(waiter, decode_owner(key, value)?),
         }
-        check_canonical(key, value, self.encoded(&parsed))?;
-        self.ledger.count_restored(key, value);
+        check_canonical(key, value, self.encode_row(&parsed))?;
+        self.tracker.record_restored(key, value);
         Ok(())
     }
 }

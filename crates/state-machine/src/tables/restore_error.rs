@@ -15,10 +15,10 @@ pub enum RestoreError {
     },
     /// There are rows, but no header row.
     #[error("the header row is missing")]
-    NoHeader,
+    MissingHeader,
     /// The hash in the header is not that of the rows.
     #[error("state hash mismatch: expected {recorded:032x}, got {computed:032x}")]
-    Hash {
+    HashMismatch {
         /// Recomputed from the rows.
         computed: u128,
         /// In the header row.
@@ -29,6 +29,6 @@ pub enum RestoreError {
     Inconsistent(String),
 }
 
-pub(super) fn inconsistent(what: impl Into<String>) -> RestoreError {
-    RestoreError::Inconsistent(what.into())
+pub(super) fn inconsistent(message: impl Into<String>) -> RestoreError {
+    RestoreError::Inconsistent(message.into())
 }

@@ -3,13 +3,13 @@
 use super::log::*;
 use super::*;
 use crate::StateMachine;
-use crate::tables::keys::{Age, WaiterId};
-use crate::tables::rows::{LeaseEnd, RequestState, Waiter, Wanted};
+use crate::tables::keys::{SequenceNumber, WaiterId};
+use crate::tables::rows::{LeaseEnd, RequestState, RequestedLock, Waiter};
 use crate::{AccessEntry, CloseLease, FencingToken, LeaseId, LeaseRequest, Mode, Operation, Role, TokenHash};
 
 /// What the rows below are about.
-struct State {
-    log: Log,
+struct Fixture {
+    log: TestLog,
     /// Of a lock that is held alone, under a lease of its own.
     held: FencingToken,
     lease: LeaseId,
@@ -21,49 +21,51 @@ struct State {
     waiters: [WaiterId; 3],
 }
 
-fn state() -> State {
-    let mut log = Log::founded();
+fn fixture() -> Fixture {
+    let mut log = TestLog::bootstrapped();
     let sessions = [LeaseId(1 << 64), LeaseId(2 << 64)];
     for session in sessions {
-        log.one(0, open_session(session, 60_000));
+        log.apply(0, open_session(session, 60_000));
     }
-    let under = |operation, session| with(operation, |acquire| acquire.lease = LeaseRequest::Session { session });
-    let share = |operation| with(operation, |acquire| acquire.locks[0].mode = Mode::Shared);
+    let in_session =
+        |operation, session| modify_acquire(operation, |acquire| acquire.lease = LeaseRequest::Session { session });
+    let share = |operation| modify_acquire(operation, |acquire| acquire.locks[0].mode = Mode::Shared);
     // Two lock-delays, and two leases that were closed; some that were given back.
     for (client, name) in [(1, "delayed"), (2, "delayed too")] {
-        let delayed =
-            with(under(try_lock(id(client, 1), name, 1), sessions[0]), |acquire| acquire.lock_delay_ms = 50_000);
-        let token = log.granted(0, delayed).grants[0].token;
-        log.one(0, force_release(name, token));
-        let lease = log.granted(0, try_lock(id(client, 2), &format!("{name}, closed"), 60_000)).lease;
-        log.one(0, Operation::CloseLease(CloseLease { lease }));
+        let delayed = modify_acquire(in_session(try_lock(id(client, 1), name, 1), sessions[0]), |acquire| {
+            acquire.lock_delay_ms = 50_000
+        });
+        let token = log.expect_granted(0, delayed).grants[0].token;
+        log.apply(0, force_release(name, token));
+        let lease = log.expect_granted(0, try_lock(id(client, 2), &format!("{name}, closed"), 60_000)).lease;
+        log.apply(0, Operation::CloseLease(CloseLease { lease }));
     }
     for counter in 10..50 {
-        let token = log.granted(0, try_lock(id(3, counter), "given back", 60_000)).grants[0].token;
-        log.released(0, "given back", token);
+        let token = log.expect_granted(0, try_lock(id(3, counter), "given back", 60_000)).grants[0].token;
+        log.release(0, "given back", token);
     }
     // The end of a lease is to be the youngest of all.
-    let lease = log.granted(0, try_lock(id(3, 50), "closed last", 60_000)).lease;
-    log.one(0, Operation::CloseLease(CloseLease { lease }));
-    let held = log.granted(0, try_lock(id(4, 1), "held", 60_000));
+    let lease = log.expect_granted(0, try_lock(id(3, 50), "closed last", 60_000)).lease;
+    log.apply(0, Operation::CloseLease(CloseLease { lease }));
+    let held = log.expect_granted(0, try_lock(id(4, 1), "held", 60_000));
     let shared = sessions.map(|session| {
         let client = 5 + (session.0 >> 64) as u64;
-        log.granted(0, share(under(try_lock(id(client, 1), "shared", 1), session))).grants[0].token
+        log.expect_granted(0, share(in_session(try_lock(id(client, 1), "shared", 1), session))).grants[0].token
     });
-    log.queued(0, wait_lock(id(8, 1), "held", 60_000, 30_000));
-    log.queued(0, under(wait_lock(id(7, 2), "held", 1, 30_000), sessions[1]));
-    let upgrade = with(wait_lock(id(6, 2), "shared", 1, 30_000), |acquire| {
+    log.expect_queued(0, lock_with_wait(id(8, 1), "held", 60_000, 30_000));
+    log.expect_queued(0, in_session(lock_with_wait(id(7, 2), "held", 1, 30_000), sessions[1]));
+    let upgrade = modify_acquire(lock_with_wait(id(6, 2), "shared", 1, 30_000), |acquire| {
         (acquire.lease, acquire.owner) = (LeaseRequest::Convert { token: shared[0] }, String::new());
     });
-    log.queued(0, upgrade);
+    log.expect_queued(0, upgrade);
     let waiters: Vec<_> = log.machine.tables().waiters.keys().copied().collect();
     let (lease, held) = (held.lease, held.grants[0].token);
-    State { log, held, lease, sessions, shared, waiters: waiters.try_into().unwrap() }
+    Fixture { log, held, lease, sessions, shared, waiters: waiters.try_into().unwrap() }
 }
 
 /// Builds tables from the rows after this change, with the hash that they have; why they were refused.
-fn refusal(change: impl FnOnce(&State, &mut Tables)) -> Option<String> {
-    let mut state = state();
+fn restore_error_after(change: impl FnOnce(&Fixture, &mut Tables)) -> Option<String> {
+    let mut state = fixture();
     let mut machine = std::mem::take(&mut state.log.machine);
     change(&state, machine.tables_mut());
     // The header's hash does not know of the change.
@@ -74,169 +76,176 @@ fn refusal(change: impl FnOnce(&State, &mut Tables)) -> Option<String> {
     let header = (HEADER_KEY.to_vec(), tail::encode(&HeaderRow { header, state_hash }));
     match StateMachine::from_rows(std::iter::once(header).chain(rows)) {
         Ok(_) => None,
-        Err(RestoreError::Inconsistent(what)) => Some(what),
+        Err(RestoreError::Inconsistent(message)) => Some(message),
         Err(other) => panic!("refused, but not as a contradiction: {other}"),
     }
 }
 
-fn assert_refused(why: &str, change: impl FnOnce(&State, &mut Tables)) {
-    match refusal(change) {
-        Some(what) => assert!(what.contains(why), "refused because {what:?}, not because {why:?}"),
-        None => panic!("accepted, though {why:?}"),
+fn assert_rejected(expected: &str, change: impl FnOnce(&Fixture, &mut Tables)) {
+    match restore_error_after(change) {
+        Some(message) => assert!(message.contains(expected), "refused because {message:?}, not because {expected:?}"),
+        None => panic!("accepted, though {expected:?}"),
     }
 }
 
-fn waiter(tables: &mut Tables, id: WaiterId) -> &mut Waiter {
+fn waiter_mut(tables: &mut Tables, id: WaiterId) -> &mut Waiter {
     tables.waiters.get_mut(&id).unwrap()
 }
 
 #[test]
-fn the_rows_as_they_are_make_a_machine() {
-    assert_eq!(refusal(|_, _| {}), None);
+fn unmodified_rows_are_restored() {
+    assert_eq!(restore_error_after(|_, _| {}), None);
 }
 
 #[test]
-fn numbers_that_were_never_given_out_are_refused() {
-    assert_refused("was never issued", |state, tables| tables.header.next_lease = state.lease.0 as u64);
-    assert_refused("never issued", |state, tables| tables.header.next_token = state.shared[1].0);
-    assert_refused("has an unallocated number", |state, tables| tables.header.next_waiter = state.waiters[2].0);
-    assert_refused("is duplicated or misnumbered", |_, tables| tables.header.next_delay -= 1);
-    assert_refused("lease end record", |_, tables| tables.header.next_loss -= 1);
-    assert_refused("loss of", |_, tables| tables.header.next_loss -= 2);
+fn unallocated_ids_are_rejected() {
+    assert_rejected("was never issued", |fixture, tables| tables.header.next_lease = fixture.lease.0 as u64);
+    assert_rejected("never issued", |fixture, tables| tables.header.next_token = fixture.shared[1].0);
+    assert_rejected("has an unallocated number", |fixture, tables| tables.header.next_waiter = fixture.waiters[2].0);
+    assert_rejected("is duplicated or misnumbered", |_, tables| tables.header.next_delay -= 1);
+    assert_rejected("lease end record", |_, tables| tables.header.next_sequence -= 1);
+    assert_rejected("loss of", |_, tables| tables.header.next_sequence -= 2);
 }
 
 #[test]
-fn what_hangs_on_nothing_is_refused() {
-    assert_refused("has the wrong type of id", |state, tables| {
-        tables.leases.get_mut(&state.sessions[0]).unwrap().session = None
+fn inconsistent_leases_grants_and_requests_are_rejected() {
+    assert_rejected("has the wrong type of id", |fixture, tables| {
+        tables.leases.get_mut(&fixture.sessions[0]).unwrap().session = None
     });
-    assert_refused("has no grants", |state, tables| drop(tables.grants.remove(&state.held)));
-    assert_refused("holds nothing", |state, tables| drop(tables.grants.remove(&state.shared[1])));
+    assert_rejected("has no grants", |fixture, tables| drop(tables.grants.remove(&fixture.held)));
+    assert_rejected("holds nothing", |fixture, tables| drop(tables.grants.remove(&fixture.shared[1])));
     // Its request had another token.
-    assert_refused("does not match its request", |state, tables| {
+    assert_rejected("does not match its request", |fixture, tables| {
         let at = tables.requests.find(&id(4, 1)).unwrap();
-        let RequestState::Granted { first, .. } = &mut tables.requests.row_mut(at).value.state else { panic!() };
-        assert_eq!(*first, state.held);
-        first.0 += 1;
+        let RequestState::Granted { first_token, .. } = &mut tables.requests.row_mut(at).value.state else { panic!() };
+        assert_eq!(*first_token, fixture.held);
+        first_token.0 += 1;
     });
 }
 
 #[test]
-fn waiters_that_hang_on_nothing_are_refused() {
-    assert_refused("does not match its request", |state, tables| {
-        waiter(tables, state.waiters[0]).claim.wanted = Box::default();
+fn waiters_with_invalid_references_are_rejected() {
+    assert_rejected("does not match its request", |fixture, tables| {
+        waiter_mut(tables, fixture.waiters[0]).claim.locks = Box::default();
     });
-    assert_refused("does not match its request", |_, tables| {
+    assert_rejected("does not match its request", |_, tables| {
         let at = tables.requests.find(&id(8, 1)).unwrap();
         tables.requests.row_mut(at).value.state = RequestState::Held { until: LogTime(1) };
     });
     let not_open = "is not open in its namespace";
-    assert_refused(not_open, |state, tables| {
-        waiter(tables, state.waiters[1]).claim.lease = LeaseRequest::Session { session: state.lease };
+    assert_rejected(not_open, |fixture, tables| {
+        waiter_mut(tables, fixture.waiters[1]).claim.lease = LeaseRequest::Session { session: fixture.lease };
     });
-    assert_refused(not_open, |state, tables| waiter(tables, state.waiters[1]).claim.namespace = "other".into());
+    assert_rejected(not_open, |fixture, tables| {
+        waiter_mut(tables, fixture.waiters[1]).claim.namespace = "other".into()
+    });
     let no_upgrade = "is not a shared grant of this lock, or is already being converted";
     // That of another lock; one that is held alone; one beside another.
-    assert_refused(no_upgrade, |state, tables| {
-        let lock = tables.lock_of(tables.grants.get(&state.held).unwrap()).clone();
-        waiter(tables, state.waiters[2]).claim.wanted = [Wanted { lock, mode: Mode::Exclusive }].into();
+    assert_rejected(no_upgrade, |fixture, tables| {
+        let lock = tables.lock_of(tables.grants.get(&fixture.held).unwrap()).clone();
+        waiter_mut(tables, fixture.waiters[2]).claim.locks = [RequestedLock { lock, mode: Mode::Exclusive }].into();
     });
-    assert_refused(no_upgrade, |state, tables| {
-        waiter(tables, state.waiters[0]).claim.lease = LeaseRequest::Convert { token: state.held };
+    assert_rejected(no_upgrade, |fixture, tables| {
+        waiter_mut(tables, fixture.waiters[0]).claim.lease = LeaseRequest::Convert { token: fixture.held };
     });
-    assert_refused(no_upgrade, |state, tables| {
-        let wanted = waiter(tables, state.waiters[2]).claim.wanted.clone();
-        let claim = &mut waiter(tables, state.waiters[1]).claim;
-        (claim.lease, claim.wanted) = (LeaseRequest::Convert { token: state.shared[1] }, wanted.clone());
+    assert_rejected(no_upgrade, |fixture, tables| {
+        let wanted = waiter_mut(tables, fixture.waiters[2]).claim.locks.clone();
+        let claim = &mut waiter_mut(tables, fixture.waiters[1]).claim;
+        (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared[1] }, wanted.clone());
         // The first of the two in the queue is the upgrade that may be there.
-        let last = state.waiters[2];
-        assert!(state.waiters[1] < last && waiter(tables, last).claim.wanted == wanted);
+        let last = fixture.waiters[2];
+        assert!(fixture.waiters[1] < last && waiter_mut(tables, last).claim.locks == wanted);
     });
 }
 
 #[test]
-fn callers_and_owners_that_contradict_each_other_are_refused() {
-    let two = |tables: &mut Tables| {
+fn inconsistent_principals_and_owners_are_rejected() {
+    let add_two_principals = |tables: &mut Tables| {
         let entry = |name: &str| AccessEntry {
             name: name.into(),
             role: Role::Use,
             namespaces: vec!["*".into()],
-            tokens: vec![TokenHash::of(name.as_bytes())],
+            tokens: vec![TokenHash::from_token(name.as_bytes())],
             configured: false,
             since: LogTime(0),
         };
-        tables.found_access(&[entry("a"), entry("b")], true);
+        tables.import_access_entries(&[entry("a"), entry("b")], true);
     };
-    assert_eq!(refusal(|_, tables| two(tables)), None);
-    let changes: [fn(&mut AccessEntry); 3] =
-        [|entry| entry.name = "a".into(), |entry| entry.tokens[0] = TokenHash::of(b"a"), |entry| entry.tokens.clear()];
+    assert_eq!(restore_error_after(|_, tables| add_two_principals(tables)), None);
+    let changes: [fn(&mut AccessEntry); 3] = [
+        |entry| entry.name = "a".into(),
+        |entry| entry.tokens[0] = TokenHash::from_token(b"a"),
+        |entry| entry.tokens.clear(),
+    ];
     for change in changes {
-        assert_refused("has a duplicate name, an invalid number or invalid tokens", |_, tables| {
-            two(tables);
+        assert_rejected("has a duplicate name, an invalid number or invalid tokens", |_, tables| {
+            add_two_principals(tables);
             change(&mut tables.access.entries.get_mut(&2).unwrap().entry);
         });
     }
-    assert_refused("principal 2 has an unallocated number", |_, tables| {
-        two(tables);
-        tables.access.rules = None;
+    assert_rejected("principal 2 has an unallocated number", |_, tables| {
+        add_two_principals(tables);
+        tables.access.settings = None;
     });
-    for (lease, caller) in [(LeaseId(1), 0), (LeaseId(1 << 64), 1)] {
-        assert_refused("or its principal", |_, tables| tables.put_lease_owner(lease, caller));
+    for (lease, principal_id) in [(LeaseId(1), 0), (LeaseId(1 << 64), 1)] {
+        assert_rejected("or its principal", |_, tables| tables.set_lease_owner(lease, principal_id));
     }
-    assert_refused("or its principal", |_, tables| tables.put_waiter_owner(WaiterId(99), 0));
+    assert_rejected("or its principal", |_, tables| tables.set_waiter_owner(WaiterId(99), 0));
 }
 
 /// To the ends of leases that share a row.
-type Change = fn(&mut [(LeaseId, LeaseEnd)]);
+type LeaseEndMutation = fn(&mut [(LeaseId, LeaseEnd)]);
 
 #[test]
-fn ends_of_what_goes_on_are_refused() {
-    let of_another = "loss record";
-    let ages = |tables: &Tables| tables.losses.ages().collect::<Vec<Age>>();
-    assert_refused(of_another, |_, tables| {
+fn inconsistent_end_records_and_lock_delays_are_rejected() {
+    let loss_record = "loss record";
+    let ages = |tables: &Tables| tables.losses.sequences().collect::<Vec<SequenceNumber>>();
+    assert_rejected(loss_record, |_, tables| {
         let first = ages(tables)[0];
-        tables.losses.row_mut(first).unwrap().1.number += 1;
+        tables.losses.row_mut(first).unwrap().1.sequence += 1;
     });
-    assert_refused(of_another, |_, tables| {
+    assert_rejected(loss_record, |_, tables| {
         let ages = ages(tables);
         let token = tables.losses.row(ages[0]).unwrap().1.token;
         tables.losses.row_mut(ages[1]).unwrap().1.token = token;
     });
-    assert_refused(of_another, |_, tables| {
+    assert_rejected(loss_record, |_, tables| {
         let ages = ages(tables);
         let lock = tables.losses.row(ages[0]).unwrap().0.clone();
         tables.losses.row_mut(ages[1]).unwrap().0 = lock;
     });
-    for token in
-        [|state: &State, _: &Tables| state.held, |_: &State, tables: &Tables| FencingToken(tables.header.next_token)]
-    {
-        assert_refused("which never ended", |state, tables| {
-            let (token, first) = (token(state, tables), ages(tables)[0]);
+    for token in [
+        |fixture: &Fixture, _: &Tables| fixture.held,
+        |_: &Fixture, tables: &Tables| FencingToken(tables.header.next_token),
+    ] {
+        assert_rejected("which never ended", |fixture, tables| {
+            let (token, first) = (token(fixture, tables), ages(tables)[0]);
             tables.losses.row_mut(first).unwrap().1.token = token;
         });
     }
-    for lease in
-        [|state: &State, _: &Tables| state.lease.0 as u64, |_: &State, tables: &Tables| tables.header.next_lease]
-    {
-        assert_refused("is marked released, but has not ended", |state, tables| {
-            let lease = lease(state, tables);
+    for lease in [
+        |fixture: &Fixture, _: &Tables| fixture.lease.0 as u64,
+        |_: &Fixture, tables: &Tables| tables.header.next_lease,
+    ] {
+        assert_rejected("is marked released, but has not ended", |fixture, tables| {
+            let lease = lease(fixture, tables);
             let row = lease / 1_024;
-            tables.releases.0.get_mut(&row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
+            tables.released_leases.0.get_mut(&row).unwrap().bits[(lease % 1_024 / 64) as usize] |= 1 << (lease % 64);
         });
     }
     // The same lease twice; the same number twice; a number that belongs into another row.
-    let changes: [Change; 3] = [
+    let changes: [LeaseEndMutation; 3] = [
         |ends| ends[1].0 = ends[0].0,
-        |ends| ends[1].1.number = ends[0].1.number,
-        |ends| ends.last_mut().unwrap().1.number += 128,
+        |ends| ends[1].1.sequence = ends[0].1.sequence,
+        |ends| ends.last_mut().unwrap().1.sequence += 128,
     ];
     for change in changes {
-        assert_refused("is duplicated or misnumbered", |_, tables| {
+        assert_rejected("is duplicated or misnumbered", |_, tables| {
             let chunk = tables.lease_ends.chunks().next().unwrap();
             change(tables.lease_ends.chunk_mut(chunk).unwrap().ends.make_contiguous());
         });
     }
-    assert_refused("is duplicated or misnumbered", |_, tables| {
+    assert_rejected("is duplicated or misnumbered", |_, tables| {
         let number = tables.delays_by_number.keys().next().copied().unwrap();
         let last = tables.delays.keys().last().cloned().unwrap();
         let delay = tables.delays.get_mut(&last).unwrap();
@@ -246,8 +255,9 @@ fn ends_of_what_goes_on_are_refused() {
 }
 
 /// What follows from the rows, but for places in memory and among the deadlines.
-fn derived(tables: &Tables) -> String {
-    let namespaces = tables.namespaces.iter().map(|(name, of)| (name, of.leases, &of.sessions));
+fn derived_state(tables: &Tables) -> String {
+    let namespaces =
+        tables.namespaces.iter().map(|(name, namespace)| (name, namespace.lease_count, &namespace.sessions));
     let namespaces: Vec<_> = namespaces.collect();
     let Tables { actors, lock_delays, delays_by_number, .. } = tables;
     format!("{namespaces:?} {actors:?} {lock_delays} {delays_by_number:?}")
@@ -255,18 +265,18 @@ fn derived(tables: &Tables) -> String {
 
 /// A leftover would not show in any answer for long, and a restart would clear it away.
 #[test]
-fn what_ends_leaves_nothing_behind() {
-    let State { mut log, held, sessions, shared, .. } = state();
+fn ended_grants_and_waits_leave_no_index_entries() {
+    let Fixture { mut log, held, sessions, shared, .. } = fixture();
     let task = |operation, counter| {
-        with(operation, |acquire| {
+        modify_acquire(operation, |acquire| {
             acquire.request = id(20, counter);
             acquire.lease = LeaseRequest::Session { session: sessions[1] };
             (acquire.actor, acquire.lock_delay_ms) = (Some("task".into()), 10);
         })
     };
-    let token = log.granted(1, task(try_lock(id(0, 0), "by a task", 1), 1)).grants[0].token;
-    log.queued(1, task(wait_lock(id(0, 0), "held", 1, 20_000), 2));
-    log.queued(1, task(wait_lock(id(0, 0), "shared", 1, 30_000), 3));
+    let token = log.expect_granted(1, task(try_lock(id(0, 0), "by a task", 1), 1)).grants[0].token;
+    log.expect_queued(1, task(lock_with_wait(id(0, 0), "held", 1, 20_000), 2));
+    log.expect_queued(1, task(lock_with_wait(id(0, 0), "shared", 1, 30_000), 3));
     let close = Operation::CloseLease(CloseLease { lease: sessions[0] });
     let steps = [
         release("by a task", token),
@@ -278,12 +288,16 @@ fn what_ends_leaves_nothing_behind() {
         Operation::Tick,
     ];
     for (at, step) in (2..).zip(steps) {
-        log.one(at * 7_000, step);
+        log.apply(at * 7_000, step);
         let copy = StateMachine::from_rows(log.machine.rows()).unwrap();
-        assert_eq!(derived(log.machine.tables()), derived(copy.tables()), "at {at}");
+        assert_eq!(derived_state(log.machine.tables()), derived_state(copy.tables()), "at {at}");
     }
     log.tick(200_000);
     log.tick(400_000);
     let tables = log.machine.tables();
-    assert!(tables.actors.is_empty() && tables.namespaces.len() == 0 && tables.lock_delays == 0, "{}", derived(tables));
+    assert!(
+        tables.actors.is_empty() && tables.namespaces.len() == 0 && tables.lock_delays == 0,
+        "{}",
+        derived_state(tables)
+    );
 }

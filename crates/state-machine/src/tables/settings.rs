@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use super::all::Tables;
+use super::change_tracker::DirtyState;
 use super::keys::RowKey;
-use super::ledger::Stamp;
-use super::own_limits::{Own, OwnLimits};
-use super::owners::CallerNumber;
+use super::limit_overrides::{LimitOverrides, LimitOverridesRow};
+use super::owners::PrincipalId;
 use super::restore_error::{RestoreError, inconsistent};
-use super::rows::Origin;
+use super::rows::RestoreRecord;
+use super::schema::Tables;
 use crate::codec::tail;
-use crate::{AccessEntry, Limit, Limits, LogTime, Replaced};
+use crate::{AccessEntry, Limit, Limits, LogTime, ReplacedCluster};
 
 impl Tables {
     /// The limits in force for a namespace.
@@ -23,102 +23,113 @@ impl Tables {
         if self.own_limits.len() == 0 {
             return Cow::Borrowed(cluster);
         }
-        match self.own_limits.find(namespace).map(|at| &self.own_limits.at(at).own) {
+        match self.own_limits.find(namespace).map(|slot| &self.own_limits.value_at(slot).overrides) {
             None => Cow::Borrowed(cluster),
-            Some(Own::All(limits)) => Cow::Borrowed(limits),
-            Some(Own::Some(own)) => {
+            Some(LimitOverrides::All(limits)) => Cow::Borrowed(limits),
+            Some(LimitOverrides::Partial(overrides)) => {
                 let mut limits = cluster.clone();
-                own.iter().for_each(|(limit, value)| limit.put(&mut limits, *value));
+                overrides.iter().for_each(|(limit, value)| limit.set(&mut limits, *value));
                 Cow::Owned(limits)
             }
         }
     }
 
     /// The limits that are a namespace's own.
-    pub(crate) fn limits_of_its_own(&self, namespace: &str) -> BTreeMap<Limit, u64> {
-        match self.own_limits.find(namespace).map(|at| &self.own_limits.at(at).own) {
+    pub(crate) fn limit_overrides_of(&self, namespace: &str) -> BTreeMap<Limit, u64> {
+        match self.own_limits.find(namespace).map(|slot| &self.own_limits.value_at(slot).overrides) {
             None => BTreeMap::new(),
-            Some(Own::All(limits)) => Limit::ALL.into_iter().map(|limit| (limit, limit.of(limits))).collect(),
-            Some(Own::Some(own)) => own.clone(),
+            Some(LimitOverrides::All(limits)) => {
+                Limit::ALL.into_iter().map(|limit| (limit, limit.get(limits))).collect()
+            }
+            Some(LimitOverrides::Partial(overrides)) => overrides.clone(),
         }
     }
 
     /// Replaces all that is a namespace's own. None: it shares all limits with the cluster.
-    pub(crate) fn put_own_limits(&mut self, namespace: &str, own: Option<Own>) {
+    pub(crate) fn set_limit_overrides(&mut self, namespace: &str, overrides: Option<LimitOverrides>) {
         let namespace = self.intern_namespace(namespace);
         let found = self.own_limits.find(&*namespace);
-        match (found, own) {
-            (Some(at), Some(own)) if discriminant(&own) == discriminant(&self.own_limits.at(at).own) => {
-                let OwnLimits { own: old, stamp } = &mut self.own_limits.row_mut(at).value;
-                *stamp = self.ledger.note_change(*stamp, || old.key(namespace), || old.encoded());
-                *old = own;
+        match (found, overrides) {
+            (Some(slot), Some(overrides))
+                if discriminant(&overrides) == discriminant(&self.own_limits.value_at(slot).overrides) =>
+            {
+                let LimitOverridesRow { overrides: old, dirty_state } = &mut self.own_limits.row_mut(slot).value;
+                *dirty_state = self.tracker.record_update(*dirty_state, || old.row_key(namespace), || old.encode());
+                *old = overrides;
             }
-            (found, own) => {
-                if let Some(at) = found {
-                    let OwnLimits { own: old, stamp } = self.own_limits.take(at).value;
-                    self.ledger.note_removed(stamp, || old.key(namespace.clone()), || old.encoded());
+            (found, overrides) => {
+                if let Some(slot) = found {
+                    let LimitOverridesRow { overrides: old, dirty_state } = self.own_limits.remove_at(slot).value;
+                    self.tracker.record_removal(dirty_state, || old.row_key(namespace.clone()), || old.encode());
                 }
-                if let Some(own) = own {
-                    let stamp = self.ledger.note_added(own.key(namespace.clone()));
-                    self.own_limits.add(namespace, OwnLimits { own, stamp });
+                if let Some(overrides) = overrides {
+                    let dirty_state = self.tracker.record_insert(overrides.row_key(namespace.clone()));
+                    self.own_limits.insert_new(namespace, LimitOverridesRow { overrides, dirty_state });
                 }
             }
         }
     }
 
     /// Adds a row that is read back.
-    pub(super) fn restore_own_limits(&mut self, namespace: Arc<str>, own: Own) -> Result<(), RestoreError> {
-        if matches!(&own, Own::Some(own) if own.is_empty()) || self.own_limits.contains_key(&namespace) {
+    pub(super) fn restore_limit_overrides(
+        &mut self,
+        namespace: Arc<str>,
+        overrides: LimitOverrides,
+    ) -> Result<(), RestoreError> {
+        if matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty())
+            || self.own_limits.contains_key(&namespace)
+        {
             return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
-        self.own_limits.add(namespace, OwnLimits { own, stamp: Stamp::default() });
+        self.own_limits.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });
         Ok(())
     }
 
-    /// Tells [`crate::LongestLease`] that limits have changed.
-    pub(crate) fn note_new_limits(&mut self) {
+    /// Tells [`crate::LongestLeaseScan`] that limits have changed.
+    pub(crate) fn bump_limits_version(&mut self) {
         self.limits_in_force = Arc::default();
     }
 
-    pub(crate) fn require_access(&mut self, required: bool) {
-        self.access.count_change(required, &mut self.ledger);
+    pub(crate) fn set_token_required(&mut self, required: bool) {
+        self.access.record_change(required, &mut self.tracker);
     }
 
-    pub(crate) fn add_caller(&mut self, entry: AccessEntry) {
-        self.access.add(entry, &mut self.ledger);
+    pub(crate) fn add_principal(&mut self, entry: AccessEntry) {
+        self.access.add(entry, &mut self.tracker);
     }
 
-    pub(crate) fn change_caller(&mut self, number: CallerNumber, change: impl FnOnce(&mut AccessEntry)) {
-        let mut entry = self.access.at(number).clone();
+    pub(crate) fn update_principal(&mut self, principal_id: PrincipalId, change: impl FnOnce(&mut AccessEntry)) {
+        let mut entry = self.access.expect_entry(principal_id).clone();
         change(&mut entry);
-        self.access.replace(number, Some(entry), &mut self.ledger);
+        self.access.replace(principal_id, Some(entry), &mut self.tracker);
     }
 
-    pub(crate) fn remove_caller(&mut self, number: CallerNumber) {
-        self.access.replace(number, None, &mut self.ledger);
+    pub(crate) fn remove_principal(&mut self, principal_id: PrincipalId) {
+        self.access.replace(principal_id, None, &mut self.tracker);
     }
 
     /// Takes over who may do what in a cluster that is lost.
-    pub(crate) fn found_access(&mut self, entries: &[AccessEntry], required: bool) {
+    pub(crate) fn import_access_entries(&mut self, entries: &[AccessEntry], required: bool) {
         for entry in entries {
-            if self.access.can_have(entry) {
-                self.add_caller(AccessEntry { since: self.now(), ..entry.clone() });
+            if self.access.is_valid_new_entry(entry) {
+                self.add_principal(AccessEntry { since: self.now(), ..entry.clone() });
             }
         }
         if required {
-            self.require_access(true);
+            self.set_token_required(true);
         }
     }
 
-    pub(crate) fn put_origin(&mut self, quiet_until: LogTime, replaced: Vec<Replaced>) {
-        let stamp = self.ledger.note_added(RowKey::Origin);
-        self.origin = Some(Origin { quiet_until: Some(quiet_until), replaced, stamp });
+    pub(crate) fn set_restore_record(&mut self, grace_period_end: LogTime, replaced_clusters: Vec<ReplacedCluster>) {
+        let dirty_state = self.tracker.record_insert(RowKey::RestoreRecord);
+        self.origin = Some(RestoreRecord { grace_period_end: Some(grace_period_end), replaced_clusters, dirty_state });
     }
 
     /// Moves the end of the quiet time. None opens the cluster.
-    pub(crate) fn set_quiet_until(&mut self, until: Option<LogTime>) {
-        let origin = self.origin.as_mut().expect("a cluster in its quiet time has an origin");
-        origin.stamp = self.ledger.note_change(origin.stamp, || RowKey::Origin, || tail::encode(&*origin));
-        origin.quiet_until = until;
+    pub(crate) fn set_grace_period_end(&mut self, until: Option<LogTime>) {
+        let record = self.origin.as_mut().expect("a cluster in its quiet time has an origin");
+        record.dirty_state =
+            self.tracker.record_update(record.dirty_state, || RowKey::RestoreRecord, || tail::encode(&*record));
+        record.grace_period_end = until;
     }
 }

@@ -1,73 +1,76 @@
 //! Limits that are changed one by one.
 
 use leasehold_state_machine::{
-    Bounds, ChangeLimits, LEVEL_LIMITS, Limit, LimitChange, LimitChanged, Limits, NamespaceUse, Operation, Outcome,
-    Refusal, SetLevel, SetLimits, StateMachine,
+    Bounds, ChangeLimits, LEVEL_CHANGE_LIMITS, Limit, LimitChange, LimitChangeOutcome, Limits, NamespaceUsage,
+    Operation, Outcome, Rejection, SetLevel, SetLimits, StateMachine,
 };
 
-use crate::commands::field;
+use crate::commands::invalid_field;
 use crate::log::*;
 
-pub(crate) fn change(namespace: Option<&str>, changes: &[(Limit, Option<u64>)]) -> Operation {
+pub(crate) fn change_limits(namespace: Option<&str>, changes: &[(Limit, Option<u64>)]) -> Operation {
     let changes = changes.iter().map(|(limit, value)| LimitChange { limit: *limit, value: *value }).collect();
     Operation::ChangeLimits(ChangeLimits { namespace: namespace.map(Into::into), changes })
 }
 
-fn changed(limit: Limit, before: u64, now: u64) -> Outcome {
-    Outcome::LimitsChanged(vec![LimitChanged { limit, before, now }])
+fn limit_changed_outcome(limit: Limit, before: u64, now: u64) -> Outcome {
+    Outcome::LimitsChanged(vec![LimitChangeOutcome { limit, before, now }])
 }
 
 #[test]
-fn two_people_who_change_different_limits_do_not_undo_each_other() {
-    for namespace in [None, Some(NS)] {
-        let mut log = Log::founded();
+fn changes_to_different_limits_do_not_overwrite_each_other() {
+    for namespace in [None, Some(NAMESPACE)] {
+        let mut log = TestLog::bootstrapped();
         let both = vec![
-            change(namespace, &[(Limit::LeasesMax, Some(5))]),
-            change(namespace, &[(Limit::TtlMsMax, Some(60_000))]),
+            change_limits(namespace, &[(Limit::LeasesMax, Some(5))]),
+            change_limits(namespace, &[(Limit::TtlMsMax, Some(60_000))]),
         ];
-        log.entry(0, both);
+        log.apply_entry(0, both);
         let expected = Limits { leases_max: 5, ttl_ms_max: 60_000, ..Limits::default() };
-        assert_eq!(*log.machine.limits(NS), expected, "{namespace:?}");
+        assert_eq!(*log.machine.limits(NAMESPACE), expected, "{namespace:?}");
     }
 }
 
 #[test]
-fn a_namespace_follows_the_cluster_except_in_its_own_limits() {
-    let mut log = Log::founded();
+fn namespace_inherits_cluster_limits_unless_overridden() {
+    let mut log = TestLog::bootstrapped();
     let cluster = Limits::default();
-    let own = change(Some(NS), &[(Limit::LeasesMax, Some(7))]);
-    assert_eq!(log.one(0, own), changed(Limit::LeasesMax, cluster.leases_max, 7));
-    log.one(1, change(None, &[(Limit::LeasesMax, Some(100)), (Limit::ValueBytesMax, Some(10))]));
-    log.restore(Bounds::default());
-    assert_eq!((log.machine.limits(NS).leases_max, log.machine.limits(NS).value_bytes_max), (7, 10));
+    let set_override = change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, Some(7))]);
+    assert_eq!(log.apply(0, set_override), limit_changed_outcome(Limit::LeasesMax, cluster.leases_max, 7));
+    log.apply(1, change_limits(None, &[(Limit::LeasesMax, Some(100)), (Limit::ValueBytesMax, Some(10))]));
+    log.restore_from_rows(Bounds::default());
+    assert_eq!((log.machine.limits(NAMESPACE).leases_max, log.machine.limits(NAMESPACE).value_bytes_max), (7, 10));
     assert_eq!(log.machine.limits("another").leases_max, 100);
-    assert_eq!(log.one(2, change(Some(NS), &[(Limit::LeasesMax, None)])), changed(Limit::LeasesMax, 7, 100));
-    assert_eq!(log.machine.cluster_use()[4].used, 0, "nothing is left of its own limits");
-    log.restore(Bounds::default());
-    assert_eq!(log.machine.limits(NS), log.machine.limits("another"));
+    assert_eq!(
+        log.apply(2, change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, None)])),
+        limit_changed_outcome(Limit::LeasesMax, 7, 100)
+    );
+    assert_eq!(log.machine.cluster_usage()[4].used, 0, "nothing is left of its own limits");
+    log.restore_from_rows(Bounds::default());
+    assert_eq!(log.machine.limits(NAMESPACE), log.machine.limits("another"));
 }
 
 /// Both kinds of rows, one after the other, between two checkpoints and in different ones.
 #[test]
-fn limits_that_were_set_together_can_be_changed_one_by_one_and_back() {
+fn alternating_set_and_change_limits_keeps_rows_consistent() {
     for checkpoint in [false, true] {
-        let mut log = Log::founded();
+        let mut log = TestLog::bootstrapped();
         let mut rows: std::collections::BTreeMap<_, _> = log.machine.rows().into_iter().collect();
         log.machine.take_changes();
-        let together = Limits { value_bytes_max: 3, ..Limits::default() };
-        let set = Operation::SetLimits(SetLimits { namespace: Some(NS.into()), limits: together.clone() });
-        for step in [set.clone(), change(Some(NS), &[(Limit::LeasesMax, Some(7))]), set] {
-            log.one(1, step.clone());
-            let leases_max = if matches!(step, Operation::SetLimits(_)) { together.leases_max } else { 7 };
-            assert_eq!(*log.machine.limits(NS), Limits { leases_max, ..together.clone() });
-            assert_eq!(log.machine.look_at_hash(), log.machine.state_hash());
+        let all_limits = Limits { value_bytes_max: 3, ..Limits::default() };
+        let set = Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits: all_limits.clone() });
+        for step in [set.clone(), change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, Some(7))]), set] {
+            log.apply(1, step.clone());
+            let leases_max = if matches!(step, Operation::SetLimits(_)) { all_limits.leases_max } else { 7 };
+            assert_eq!(*log.machine.limits(NAMESPACE), Limits { leases_max, ..all_limits.clone() });
+            assert_eq!(log.machine.peek_state_hash(), log.machine.state_hash());
             if checkpoint {
                 apply_changes(&mut rows, &mut log.machine);
             }
         }
         apply_changes(&mut rows, &mut log.machine);
         assert_eq!(rows, log.machine.rows().into_iter().collect());
-        log.restore(Bounds::default());
+        log.restore_from_rows(Bounds::default());
     }
 }
 
@@ -81,77 +84,91 @@ fn apply_changes(rows: &mut std::collections::BTreeMap<Vec<u8>, Vec<u8>>, machin
 }
 
 #[test]
-fn what_would_make_the_cluster_useless_is_refused_and_changes_nothing() {
-    let mut log = Log::founded();
+fn invalid_limit_change_is_rejected_atomically() {
+    let mut log = TestLog::bootstrapped();
     for limit in Limit::ALL {
         let range = limit.range();
         let beyond = [range.lowest.checked_sub(1), range.highest.checked_add(1)];
         for value in beyond.into_iter().flatten() {
             // The good one beside it is not changed either.
-            let refusal = log.refused(0, change(None, &[(Limit::LeasesMax, Some(5)), (limit, Some(value))]));
-            assert_eq!(field(&refusal), "changes[1].value", "{refusal}");
-            let text = refusal.to_string();
+            let rejection =
+                log.expect_rejected(0, change_limits(None, &[(Limit::LeasesMax, Some(5)), (limit, Some(value))]));
+            assert_eq!(invalid_field(&rejection), "changes[1].value", "{rejection}");
+            let text = rejection.to_string();
             assert!(text.contains(limit.name()) && text.contains(&value.to_string()), "{text}");
         }
         for value in [range.lowest, range.highest] {
-            assert!(matches!(log.one(0, change(Some("x"), &[(limit, Some(value))])), Outcome::LimitsChanged(_)));
+            assert!(matches!(
+                log.apply(0, change_limits(Some("x"), &[(limit, Some(value))])),
+                Outcome::LimitsChanged(_)
+            ));
         }
     }
-    assert_eq!(*log.machine.limits(NS), Limits::default());
-    assert_eq!(field(&log.refused(0, change(None, &[]))), "changes");
-    assert_eq!(field(&log.refused(0, change(None, &[(Limit::LeasesMax, None)]))), "changes[0].value");
-    assert_eq!(field(&log.refused(0, change(Some(""), &[(Limit::LeasesMax, None)]))), "namespace");
+    assert_eq!(*log.machine.limits(NAMESPACE), Limits::default());
+    assert_eq!(invalid_field(&log.expect_rejected(0, change_limits(None, &[]))), "changes");
+    assert_eq!(
+        invalid_field(&log.expect_rejected(0, change_limits(None, &[(Limit::LeasesMax, None)]))),
+        "changes[0].value"
+    );
+    assert_eq!(
+        invalid_field(&log.expect_rejected(0, change_limits(Some(""), &[(Limit::LeasesMax, None)]))),
+        "namespace"
+    );
 }
 
 #[test]
-fn limits_below_what_is_in_use_harm_no_holder() {
-    let mut log = Log::founded();
+fn lowering_limits_does_not_affect_existing_holders() {
+    let mut log = TestLog::bootstrapped();
     let name = "n".repeat(500);
-    let held = log.granted(0, try_lock(id(1, 1), &name, 90_000));
-    let other = log.granted(0, try_lock(id(1, 2), "b", 90_000));
+    let held = log.expect_granted(0, try_lock(id(1, 1), &name, 90_000));
+    let other = log.expect_granted(0, try_lock(id(1, 2), "b", 90_000));
     let lowered = [(Limit::LeasesMax, Some(1)), (Limit::TtlMsMax, Some(30_000)), (Limit::NameBytesMax, Some(64))];
-    log.one(1, change(None, &lowered));
-    let refusal = log.refused(2, try_lock(id(2, 1), "c", 30_000));
-    assert_eq!(refusal, Refusal::LimitReached { limit: "leases_max".into(), max: 1 });
-    assert_eq!(log.renewed(10, held.lease, Some(90_000)), alive(90_000));
-    assert!(log.released(11, &name, held.grants[0].token).released);
-    assert!(log.released(11, "b", other.grants[0].token).released);
-    log.granted(12, try_lock(id(2, 2), "c", 30_000));
+    log.apply(1, change_limits(None, &lowered));
+    let rejection = log.expect_rejected(2, try_lock(id(2, 1), "c", 30_000));
+    assert_eq!(rejection, Rejection::LimitReached { limit: "leases_max".into(), max: 1 });
+    assert_eq!(log.renew(10, held.lease, Some(90_000)), alive_outcome(90_000));
+    assert!(log.release(11, &name, held.grants[0].token).released);
+    assert!(log.release(11, "b", other.grants[0].token).released);
+    log.expect_granted(12, try_lock(id(2, 2), "c", 30_000));
 }
 
 #[test]
-fn below_its_level_the_command_is_refused() {
-    let mut log = Log::founded_at(LEVEL_LIMITS - 1);
-    let lower = change(None, &[(Limit::LeasesMax, Some(5))]);
-    let hash = log.machine.limits(NS).into_owned();
-    assert_eq!(log.refused(0, lower.clone()), Refusal::Level { needed: LEVEL_LIMITS, level: LEVEL_LIMITS - 1 });
-    assert_eq!(*log.machine.limits(NS), hash);
-    log.one(1, Operation::SetLevel(SetLevel { level: LEVEL_LIMITS }));
-    assert_eq!(log.one(2, lower), changed(Limit::LeasesMax, Limits::default().leases_max, 5));
+fn change_limits_is_rejected_below_required_format_level() {
+    let mut log = TestLog::bootstrapped_at_level(LEVEL_CHANGE_LIMITS - 1);
+    let lower = change_limits(None, &[(Limit::LeasesMax, Some(5))]);
+    let limits_before = log.machine.limits(NAMESPACE).into_owned();
+    assert_eq!(
+        log.expect_rejected(0, lower.clone()),
+        Rejection::Level { needed: LEVEL_CHANGE_LIMITS, level: LEVEL_CHANGE_LIMITS - 1 }
+    );
+    assert_eq!(*log.machine.limits(NAMESPACE), limits_before);
+    log.apply(1, Operation::SetLevel(SetLevel { level: LEVEL_CHANGE_LIMITS }));
+    assert_eq!(log.apply(2, lower), limit_changed_outcome(Limit::LeasesMax, Limits::default().leases_max, 5));
 }
 
 #[test]
-fn only_so_many_namespaces_have_limits_of_their_own() {
-    let mut log = Log::founded_with(Limits::default(), Bounds { limited_namespaces_max: 1, ..Bounds::default() });
-    let own = |namespace| change(Some(namespace), &[(Limit::LeasesMax, Some(5))]);
-    log.one(0, own("a"));
-    let full = Refusal::LimitReached { limit: "limited_namespaces_max".into(), max: 1 };
-    assert_eq!(log.refused(0, own("b")), full);
-    log.one(0, own("a"));
-    log.one(0, change(Some("a"), &[(Limit::LeasesMax, None)]));
-    assert!(matches!(log.one(0, own("b")), Outcome::LimitsChanged(_)), "there is room again");
+fn number_of_namespaces_with_overrides_is_bounded() {
+    let mut log =
+        TestLog::bootstrapped_with(Limits::default(), Bounds { limited_namespaces_max: 1, ..Bounds::default() });
+    let set_override = |namespace| change_limits(Some(namespace), &[(Limit::LeasesMax, Some(5))]);
+    log.apply(0, set_override("a"));
+    let full = Rejection::LimitReached { limit: "limited_namespaces_max".into(), max: 1 };
+    assert_eq!(log.expect_rejected(0, set_override("b")), full);
+    log.apply(0, set_override("a"));
+    log.apply(0, change_limits(Some("a"), &[(Limit::LeasesMax, None)]));
+    assert!(matches!(log.apply(0, set_override("b")), Outcome::LimitsChanged(_)), "there is room again");
 }
 
 #[test]
-fn readers_see_how_full_namespaces_and_the_cluster_are() {
-    let mut log = Log::founded();
-    log.granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.queued(0, wait_lock(id(2, 1), "a", 60_000, 1_000));
-    log.one(0, change(Some(NS), &[(Limit::LeasesMax, Some(7))]));
-    let found = log.machine.namespaces_in_part(0).unwrap();
-    assert_eq!(found, [NamespaceUse { namespace: NS.into(), leases: 2, leases_max: 7 }]);
-    assert_eq!((log.machine.namespaces_in_part(1), log.machine.leases_in(NS)), (None, 2));
-    let used = log.machine.cluster_use().map(|one| (one.limit, one.used));
+fn usage_is_reported_for_namespaces_and_cluster() {
+    let mut log = TestLog::bootstrapped();
+    log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
+    log.apply(0, change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, Some(7))]));
+    let usage = log.machine.namespaces_in_chunk(0).unwrap();
+    assert_eq!(usage, [NamespaceUsage { namespace: NAMESPACE.into(), leases: 2, leases_max: 7 }]);
+    assert_eq!((log.machine.namespaces_in_chunk(1), log.machine.lease_count_in(NAMESPACE)), (None, 2));
+    let used = log.machine.cluster_usage().map(|usage_entry| (usage_entry.limit, usage_entry.used));
     let expected = [("cluster_leases_max", 1), ("instances_max", 2), ("requests_max", 2), ("lock_delays_max", 0)];
     assert_eq!(used[..4], expected);
     assert_eq!(used[4], ("limited_namespaces_max", 1));

@@ -2,78 +2,78 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_state_machine::{Limit, LongestLease, Operation};
+use leasehold_state_machine::{Limit, LongestLeaseScan, Operation};
 
-use crate::limits::change;
+use crate::limits::change_limits;
 use crate::log::*;
-use crate::shorthands::session;
+use crate::session_helpers::session_id;
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// An hour is more than this allows.
-fn lower_limit() -> Operation {
-    change(None, &[(Limit::TtlMsMax, Some(30_000))])
+fn lower_max_ttl() -> Operation {
+    change_limits(None, &[(Limit::TtlMsMax, Some(30_000))])
 }
 
 #[test]
-fn leases_that_are_older_than_a_lower_limit_are_known() {
-    let mut log = Log::founded();
+fn longest_lease_includes_lease_granted_before_limit_was_lowered() {
+    let mut log = TestLog::bootstrapped();
     assert_eq!(log.machine.longest_lease_ms(), 0);
-    log.one(0, try_lock(id(1, 1), "a", HOUR_MS));
-    log.one(1, lower_limit());
+    log.apply(0, try_lock(id(1, 1), "a", HOUR_MS));
+    log.apply(1, lower_max_ttl());
     assert_eq!(log.machine.longest_lease_ms(), HOUR_MS);
 }
 
 #[test]
-fn a_waiter_that_gets_its_lease_between_two_looks_is_not_missed() {
-    for looks in 0..4 {
-        let mut log = Log::founded();
-        let held = log.granted(0, try_lock(id(1, 1), "a", 20_000)).grants[0].token;
-        log.queued(0, wait_lock(id(2, 1), "a", HOUR_MS, 20_000));
-        log.one(1, lower_limit());
-        let mut longest = LongestLease::of(&log.machine);
-        for _ in 0..looks {
-            longest.look_on(&log.machine);
+fn scan_includes_waiter_granted_between_chunks() {
+    for chunks in 0..4 {
+        let mut log = TestLog::bootstrapped();
+        let held = log.expect_granted(0, try_lock(id(1, 1), "a", 20_000)).grants[0].token;
+        log.expect_queued(0, lock_with_wait(id(2, 1), "a", HOUR_MS, 20_000));
+        log.apply(1, lower_max_ttl());
+        let mut scan = LongestLeaseScan::new(&log.machine);
+        for _ in 0..chunks {
+            scan.scan_next_chunk(&log.machine);
         }
-        log.released(2, "a", held);
-        while longest.look_on(&log.machine) {}
-        assert_eq!(longest.ms(&log.machine), HOUR_MS, "granted after {looks} looks");
+        log.release(2, "a", held);
+        while scan.scan_next_chunk(&log.machine) {}
+        assert_eq!(scan.finish(&log.machine), HOUR_MS, "granted after {chunks} looks");
     }
 }
 
 #[test]
-fn a_lease_that_is_made_before_limits_are_lowered_is_not_missed() {
-    let mut log = Log::founded();
-    let mut longest = LongestLease::of(&log.machine);
-    log.one(0, try_lock(id(1, 1), "a", 20_000));
-    while longest.look_on(&log.machine) {}
-    log.one(1, try_lock(id(1, 2), "b", HOUR_MS));
-    log.one(2, lower_limit());
-    assert_eq!(longest.ms(&log.machine), HOUR_MS);
+fn scan_includes_lease_granted_after_last_chunk_if_limits_change() {
+    let mut log = TestLog::bootstrapped();
+    let mut scan = LongestLeaseScan::new(&log.machine);
+    log.apply(0, try_lock(id(1, 1), "a", 20_000));
+    while scan.scan_next_chunk(&log.machine) {}
+    log.apply(1, try_lock(id(1, 2), "b", HOUR_MS));
+    log.apply(2, lower_max_ttl());
+    assert_eq!(scan.finish(&log.machine), HOUR_MS);
 }
 
 /// Measures how long callers wait for it.
 #[test]
-#[ignore = "a measurement: cargo test --release -p leasehold-state-machine a_million_leases -- --ignored --nocapture"]
+#[ignore = "a measurement: cargo test --release -p leasehold-state-machine million_leases -- --ignored --nocapture"]
 #[expect(clippy::disallowed_methods, reason = "real time is what it measures")]
-fn a_million_leases_keep_nobody_waiting_for_long() {
-    const LEASES: u64 = 1_000_000;
-    let mut log = Log::founded();
-    for first in (1..=LEASES).step_by(1_000) {
-        log.entry(0, (first..first + 1_000).map(|n| open_session(session(n), HOUR_MS)).collect());
+fn measure_scan_of_million_leases() {
+    const LEASE_COUNT: u64 = 1_000_000;
+    let mut log = TestLog::bootstrapped();
+    for first in (1..=LEASE_COUNT).step_by(1_000) {
+        log.apply_entry(0, (first..first + 1_000).map(|n| open_session(session_id(n), HOUR_MS)).collect());
     }
-    assert_eq!(log.machine.sizes().leases as u64, LEASES);
-    let (start, mut looks, mut longest_look) = (Instant::now(), 0, Duration::ZERO);
-    let mut longest = LongestLease::of(&log.machine);
+    assert_eq!(log.machine.sizes().leases as u64, LEASE_COUNT);
+    let (start, mut chunks, mut slowest_chunk) = (Instant::now(), 0, Duration::ZERO);
+    let mut scan = LongestLeaseScan::new(&log.machine);
     loop {
-        let look = Instant::now();
-        let is_more = longest.look_on(&log.machine);
-        longest_look = longest_look.max(look.elapsed());
-        if !is_more {
+        let chunk_start = Instant::now();
+        let has_more = scan.scan_next_chunk(&log.machine);
+        slowest_chunk = slowest_chunk.max(chunk_start.elapsed());
+        if !has_more {
             break;
         }
-        looks += 1;
+        chunks += 1;
     }
-    println!("{LEASES} leases: {looks} looks in {:?}, the longest {longest_look:?}", start.elapsed());
-    assert_eq!(longest.ms(&log.machine), HOUR_MS);
+    println!("{LEASE_COUNT} leases: {chunks} looks in {:?}, the longest {slowest_chunk:?}", start.elapsed());
+    assert_eq!(scan.finish(&log.machine), HOUR_MS);
 }

@@ -2,13 +2,14 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod access;
+mod boundary_values;
 mod bounded_work;
-mod bounds;
 mod cancels;
+mod cluster_restore;
 mod commands;
-mod converts;
-mod dead_waiters;
+mod conversions;
 mod deadlocks;
+mod expired_waiters;
 mod expiry;
 mod holds;
 mod late_attempts;
@@ -17,13 +18,12 @@ mod log;
 mod log_time;
 mod longest_lease;
 mod queue_order;
-mod refounding;
 mod releases;
 mod renewals;
 mod repeated_sends;
 mod request_ids;
 mod restarts;
 mod rows;
-mod shorthands;
+mod session_helpers;
 mod tokens;
 mod views;

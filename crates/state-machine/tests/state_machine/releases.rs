@@ -1,19 +1,19 @@
 //! A release, a close or a forced release ends what it names, and nothing that came later.
 
 use crate::log::*;
-use crate::shorthands::*;
+use crate::session_helpers::*;
 use leasehold_state_machine::*;
 
 #[test]
-fn release_hands_over_in_the_same_entry() {
-    let mut log = Log::founded();
-    let first = log.granted(10, try_lock(id(1, 1), "a", 5_000));
-    assert_eq!((first.grants[0].token, first.left_ms, first.confirm), (FencingToken(START), 5_000, false));
-    log.queued(20, wait_lock(id(2, 1), "a", 5_000, 10_000));
-    let outcomes = log.entry(30, vec![release("a", first.grants[0].token), try_lock(id(3, 1), "a", 5_000)]);
-    assert_eq!(outcomes[0], Outcome::Released(vec![released()]));
+fn release_grants_next_waiter_in_same_entry() {
+    let mut log = TestLog::bootstrapped();
+    let first = log.expect_granted(10, try_lock(id(1, 1), "a", 5_000));
+    assert_eq!((first.grants[0].token, first.left_ms, first.confirm), (FencingToken(COUNTER_START), 5_000, false));
+    log.expect_queued(20, lock_with_wait(id(2, 1), "a", 5_000, 10_000));
+    let outcomes = log.apply_entry(30, vec![release("a", first.grants[0].token), try_lock(id(3, 1), "a", 5_000)]);
+    assert_eq!(outcomes[0], Outcome::Released(vec![released_outcome()]));
     let Outcome::Held(held) = &outcomes[1] else { panic!("nobody overtakes the waiter") };
-    assert_eq!(held.holders[0].token, FencingToken(START + 1));
+    assert_eq!(held.holders[0].token, FencingToken(COUNTER_START + 1));
     let kinds: Vec<&EventKind> = log.events.iter().map(|event| &event.kind).collect();
     assert!(matches!(
         kinds[..],
@@ -25,186 +25,195 @@ fn release_hands_over_in_the_same_entry() {
 }
 
 #[test]
-fn released_grant_is_not_granted_again_by_a_duplicate() {
-    let mut log = Log::founded();
-    let token = log.granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
-    log.released(1, "a", token);
+fn duplicate_acquire_after_release_is_not_granted() {
+    let mut log = TestLog::bootstrapped();
+    let token = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
+    log.release(1, "a", token);
     for attempts in [1, 2, 3] {
-        let again = log.one(2, attempt(try_lock(id(1, 1), "a", 60_000), attempts));
-        assert_eq!(again, Outcome::Ended(Ended { reason: LossReason::Released, token: Some(token) }));
+        let again = log.apply(2, with_attempt(try_lock(id(1, 1), "a", 60_000), attempts));
+        assert_eq!(again, Outcome::Ended(EndedOutcome { reason: LossReason::Released, token: Some(token) }));
     }
-    assert_eq!(log.holder("a"), None);
+    assert_eq!(log.holder_token("a"), None);
 }
 
 #[test]
-fn token_of_another_lock_is_refused() {
-    let mut log = Log::founded();
-    let a = log.granted(0, try_lock(id(1, 1), "a", 5_000)).grants[0].token;
-    let b = log.granted(0, try_lock(id(1, 2), "b", 5_000)).grants[0].token;
-    let wrong = |token| Refusal::WrongToken { token, name: "a".into() };
-    assert_eq!(log.refused(1, release("a", b)), wrong(b), "held by another lock");
-    log.released(1, "b", b);
-    assert_eq!(log.refused(1, release("a", b)), wrong(b), "lost by another lock");
-    assert_eq!(log.refused(1, release("a", FencingToken(START + 2))), wrong(FencingToken(START + 2)), "not yet given");
-    assert_eq!(log.refused(1, release("a", FencingToken(0))), wrong(FencingToken(0)));
-    let unknown = log.released(1, "a", FencingToken(START - 1));
-    assert_eq!(unknown, not_released(None), "old, and not remembered");
-    assert_eq!(log.holder("a"), Some(a));
+fn release_with_token_of_another_lock_is_rejected() {
+    let mut log = TestLog::bootstrapped();
+    let a = log.expect_granted(0, try_lock(id(1, 1), "a", 5_000)).grants[0].token;
+    let b = log.expect_granted(0, try_lock(id(1, 2), "b", 5_000)).grants[0].token;
+    let wrong_token = |token| Rejection::WrongToken { token, name: "a".into() };
+    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "held by another lock");
+    log.release(1, "b", b);
+    assert_eq!(log.expect_rejected(1, release("a", b)), wrong_token(b), "lost by another lock");
+    assert_eq!(
+        log.expect_rejected(1, release("a", FencingToken(COUNTER_START + 2))),
+        wrong_token(FencingToken(COUNTER_START + 2)),
+        "not yet given"
+    );
+    assert_eq!(log.expect_rejected(1, release("a", FencingToken(0))), wrong_token(FencingToken(0)));
+    let unknown = log.release(1, "a", FencingToken(COUNTER_START - 1));
+    assert_eq!(unknown, not_released_outcome(None), "old, and not remembered");
+    assert_eq!(log.holder_token("a"), Some(a));
 }
 
 #[test]
-fn closing_a_lease_ends_its_grants_and_hands_over() {
-    let mut log = Log::founded();
-    let granted = log.granted(0, Operation::Acquire(acquire_of(id(1, 1), &["a", "b"], 60_000, Wait::Try)));
-    log.queued(0, wait_lock(id(2, 1), "b", 60_000, 1_000));
-    log.queued(0, wait_lock(id(3, 1), "a", 60_000, 1_000));
+fn closing_lease_releases_its_locks_to_waiters() {
+    let mut log = TestLog::bootstrapped();
+    let granted = log.expect_granted(0, Operation::Acquire(new_acquire(id(1, 1), &["a", "b"], 60_000, Wait::Try)));
+    log.expect_queued(0, lock_with_wait(id(2, 1), "b", 60_000, 1_000));
+    log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 1_000));
     let close = Operation::CloseLease(CloseLease { lease: granted.lease });
-    assert_eq!(log.one(1, close.clone()), Outcome::Closed(Closed { closed: true, grants_ended: 2 }));
-    let order: Vec<RequestId> = log.grants().iter().map(|(request, _)| *request).collect();
+    assert_eq!(log.apply(1, close.clone()), Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 2 }));
+    let order: Vec<RequestId> = log.last_grants().iter().map(|(request, _)| *request).collect();
     assert_eq!(order, [id(2, 1), id(3, 1)], "in log order, over all freed locks");
-    assert_eq!(log.one(2, close), Outcome::Closed(Closed { closed: false, grants_ended: 0 }));
-    assert_eq!(log.renewed(3, granted.lease, None), Renewed::Gone { reason: Some(LossReason::LeaseClosed) });
+    assert_eq!(log.apply(2, close), Outcome::Closed(CloseLeaseOutcome { closed: false, grants_ended: 0 }));
+    assert_eq!(log.renew(3, granted.lease, None), RenewOutcome::Gone { reason: Some(LossReason::LeaseClosed) });
 }
 
 /// A release can be delayed while the client takes the lock again.
 #[test]
-fn delayed_release_does_not_free_a_newer_grant_of_the_same_client() {
-    let mut log = Log::founded();
-    let first = log.granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.released(1, "a", first.grants[0].token);
-    let second = log.granted(2, try_lock(id(1, 2), "a", 60_000));
-    assert!(!log.released(3, "a", first.grants[0].token).released);
-    assert_eq!(log.holder("a"), Some(second.grants[0].token));
+fn delayed_release_keeps_newer_grant_of_same_client() {
+    let mut log = TestLog::bootstrapped();
+    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
+    log.release(1, "a", first.grants[0].token);
+    let second = log.expect_granted(2, try_lock(id(1, 2), "a", 60_000));
+    assert!(!log.release(3, "a", first.grants[0].token).released);
+    assert_eq!(log.holder_token("a"), Some(second.grants[0].token));
 }
 
 /// The same under a session, and for a forced release, which names its token for this reason.
 #[test]
-fn delayed_release_or_force_does_not_end_a_newer_grant_of_the_same_session() {
-    let mut log = Log::founded();
+fn delayed_release_or_force_release_keeps_newer_grant_in_session() {
+    let mut log = TestLog::bootstrapped();
     open_sessions(&mut log, 1, 60_000);
-    let first = log.granted(0, try_in(1, 1, "a", EXCLUSIVE));
-    log.released(1, "a", token(&first));
-    let second = log.granted(2, try_in(1, 2, "a", EXCLUSIVE));
+    let first = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
+    log.release(1, "a", first_token(&first));
+    let second = log.expect_granted(2, try_lock_in_session(1, 2, "a", EXCLUSIVE));
     let was_released = Some(LossReason::Released);
-    assert_eq!(log.released(3, "a", token(&first)), not_released(was_released));
-    let forced = log.one(4, force_release("a", token(&first)));
-    assert_eq!(forced, Outcome::ForceReleased(not_released(was_released)));
+    assert_eq!(log.release(3, "a", first_token(&first)), not_released_outcome(was_released));
+    let forced = log.apply(4, force_release("a", first_token(&first)));
+    assert_eq!(forced, Outcome::ForceReleased(not_released_outcome(was_released)));
     // A convert makes a newer token as well.
-    let down = log.granted(5, convert(id(1, 3), "a", token(&second), SHARED, Wait::Try));
-    assert!(!log.released(6, "a", token(&second)).released);
-    assert_eq!(log.holder("a"), Some(token(&down)));
+    let downgraded = log.expect_granted(5, convert(id(1, 3), "a", first_token(&second), SHARED, Wait::Try));
+    assert!(!log.release(6, "a", first_token(&second)).released);
+    assert_eq!(log.holder_token("a"), Some(first_token(&downgraded)));
 }
 
 /// A late or repeated release must not harm the next holder.
 #[test]
-fn repeated_release_does_not_touch_the_next_holder() {
-    let mut log = Log::founded();
-    let first = log.granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.queued(0, wait_lock(id(2, 1), "a", 60_000, 1_000));
-    assert!(log.released(1, "a", first.grants[0].token).released);
-    let holder = log.holder("a");
+fn repeated_release_does_not_affect_next_holder() {
+    let mut log = TestLog::bootstrapped();
+    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
+    assert!(log.release(1, "a", first.grants[0].token).released);
+    let holder = log.holder_token("a");
     for at in 2..5 {
-        let again = log.released(at, "a", first.grants[0].token);
-        assert_eq!(again, not_released(Some(LossReason::Released)));
+        let again = log.release(at, "a", first.grants[0].token);
+        assert_eq!(again, not_released_outcome(Some(LossReason::Released)));
     }
-    assert_eq!(log.holder("a"), holder);
+    assert_eq!(log.holder_token("a"), holder);
 }
 
 /// Each release names its own token, also among holders that share.
 #[test]
-fn repeated_release_of_one_reader_ends_no_other() {
-    let mut log = Log::founded();
+fn repeated_release_does_not_affect_other_shared_holders() {
+    let mut log = TestLog::bootstrapped();
     open_sessions(&mut log, 2, 60_000);
-    let one = log.granted(0, try_in(1, 1, "a", SHARED));
-    let two = log.granted(0, try_in(2, 1, "a", SHARED));
-    assert_eq!(log.released(1, "a", token(&one)), released());
-    let again = log.granted(2, try_in(1, 2, "a", SHARED));
+    let one = log.expect_granted(0, try_lock_in_session(1, 1, "a", SHARED));
+    let two = log.expect_granted(0, try_lock_in_session(2, 1, "a", SHARED));
+    assert_eq!(log.release(1, "a", first_token(&one)), released_outcome());
+    let again = log.expect_granted(2, try_lock_in_session(1, 2, "a", SHARED));
     for at in 3..6 {
-        assert!(!log.released(at, "a", token(&one)).released);
+        assert!(!log.release(at, "a", first_token(&one)).released);
     }
-    assert_eq!(log.holders("a"), [token(&two), token(&again)]);
+    assert_eq!(log.holder_tokens("a"), [first_token(&two), first_token(&again)]);
     // The same for permits. Their sum is what the others hold.
     let permits = |n| Mode::Permits { permits: n, limit: 3 };
-    let first = log.granted(6, try_in(1, 3, "s", permits(2)));
-    log.released(6, "s", token(&first));
-    log.granted(6, try_in(2, 3, "s", permits(2)));
-    log.released(6, "s", token(&first));
-    assert!(matches!(log.one(7, try_in(1, 4, "s", permits(2))), Outcome::Held(_)));
+    let first = log.expect_granted(6, try_lock_in_session(1, 3, "s", permits(2)));
+    log.release(6, "s", first_token(&first));
+    log.expect_granted(6, try_lock_in_session(2, 3, "s", permits(2)));
+    log.release(6, "s", first_token(&first));
+    assert!(matches!(log.apply(7, try_lock_in_session(1, 4, "s", permits(2))), Outcome::Held(_)));
 }
 
 /// A renewal can race the release of its lock.
 #[test]
-fn renewal_after_release_resurrects_nothing() {
-    let mut log = Log::founded();
-    let granted = log.granted(0, try_lock(id(1, 1), "a", 1_000));
-    let outcomes = log.entry(10, vec![release("a", granted.grants[0].token), renew(granted.lease, None)]);
-    assert_eq!(outcomes[1], Outcome::Renewed(vec![Renewed::Gone { reason: Some(LossReason::Released) }]));
-    assert_eq!(log.holder("a"), None);
+fn renewal_after_release_returns_gone() {
+    let mut log = TestLog::bootstrapped();
+    let granted = log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    let outcomes = log.apply_entry(10, vec![release("a", granted.grants[0].token), renew(granted.lease, None)]);
+    assert_eq!(outcomes[1], Outcome::Renewed(vec![RenewOutcome::Gone { reason: Some(LossReason::Released) }]));
+    assert_eq!(log.holder_token("a"), None);
 }
 
 /// The same when the session is closed.
 #[test]
-fn session_that_was_closed_stays_closed() {
-    let mut log = Log::founded();
+fn closed_session_cannot_be_renewed_or_reopened() {
+    let mut log = TestLog::bootstrapped();
     open_sessions(&mut log, 1, 1_000);
-    log.granted(0, try_in(1, 1, "a", EXCLUSIVE));
-    let keep_alive = renew(session(1), None);
-    let outcomes = log.entry(10, vec![close(session(1)), keep_alive, open_session(session(1), 1_000)]);
-    assert_eq!(outcomes[0], Outcome::Closed(Closed { closed: true, grants_ended: 1 }));
+    log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
+    let keep_alive = renew(session_id(1), None);
+    let outcomes =
+        log.apply_entry(10, vec![close_lease(session_id(1)), keep_alive, open_session(session_id(1), 1_000)]);
+    assert_eq!(outcomes[0], Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 1 }));
     let reason = Some(LossReason::LeaseClosed);
-    assert_eq!(outcomes[1], Outcome::Renewed(vec![Renewed::Gone { reason }]));
-    assert_eq!(outcomes[2], Outcome::Refused(Refusal::NoSession { session: session(1), reason }));
-    assert_eq!(log.holder("a"), None);
+    assert_eq!(outcomes[1], Outcome::Renewed(vec![RenewOutcome::Gone { reason }]));
+    assert_eq!(outcomes[2], Outcome::Refused(Rejection::NoSession { session: session_id(1), reason }));
+    assert_eq!(log.holder_token("a"), None);
 }
 
 /// As in etcd #12528, where the revocation of a deposed leader was carried out later. It names the session that it
 /// closes. The client has opened another one since, and keeps it.
 #[test]
-fn late_revocation_ends_only_the_session_that_it_names() {
-    let mut log = Log::founded();
+fn late_close_of_old_session_does_not_affect_new_session() {
+    let mut log = TestLog::bootstrapped();
     open_sessions(&mut log, 2, 1_000);
-    log.granted(0, try_in(1, 1, "a", EXCLUSIVE));
+    log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     log.tick(1_001);
-    log.one(1_001, open_session(session(3), 5_000));
-    let again = log.granted(1_001, under(try_lock(id(1, 2), "a", 1), 3));
+    log.apply(1_001, open_session(session_id(3), 5_000));
+    let again = log.expect_granted(1_001, in_session(try_lock(id(1, 2), "a", 1), 3));
     log.leader = LeaderStamp { term: 2, node: 2 };
-    let late = log.one(1_002, close(session(1)));
-    assert_eq!(late, Outcome::Closed(Closed { closed: false, grants_ended: 0 }));
-    assert_eq!(log.holder("a"), Some(token(&again)));
+    let late = log.apply(1_002, close_lease(session_id(1)));
+    assert_eq!(late, Outcome::Closed(CloseLeaseOutcome { closed: false, grants_ended: 0 }));
+    assert_eq!(log.holder_token("a"), Some(first_token(&again)));
 }
 
 /// The answer to a release was lost. Until its client sends it again, others have held the lock.
 #[test]
-fn repeated_release_is_told_that_it_worked_however_many_held_the_lock_since() {
-    let mut log = Log::founded();
-    let first = log.granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
-    let expired = log.granted(0, try_lock(id(1, 2), "b", 100)).grants[0].token;
-    assert_eq!(log.released(1_000, "a", first), released());
+fn repeated_release_reports_released_after_many_later_holders() {
+    let mut log = TestLog::bootstrapped();
+    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
+    let expired = log.expect_granted(0, try_lock(id(1, 2), "b", 100)).grants[0].token;
+    assert_eq!(log.release(1_000, "a", first), released_outcome());
     for counter in 1..=100 {
         for (client, name) in [(2, "a"), (3, "b")] {
-            let next = log.granted(2_000, try_lock(id(client, counter), name, 60_000)).grants[0].token;
-            assert_eq!(log.released(2_000, name, next), released());
+            let next = log.expect_granted(2_000, try_lock(id(client, counter), name, 60_000)).grants[0].token;
+            assert_eq!(log.release(2_000, name, next), released_outcome());
         }
     }
-    let was_released = not_released(Some(LossReason::Released));
-    for at in [2_000, 30_000, 1_000 + REMEMBER_MS] {
-        assert_eq!(log.released(at, "a", first), was_released, "at {at} ms");
-        assert_eq!(log.released(at, "b", expired), not_released(None), "it was lost");
-        log.restore(Bounds::default());
+    let was_released = not_released_outcome(Some(LossReason::Released));
+    for at in [2_000, 30_000, 1_000 + REQUEST_RETENTION_MS] {
+        assert_eq!(log.release(at, "a", first), was_released, "at {at} ms");
+        assert_eq!(log.release(at, "b", expired), not_released_outcome(None), "it was lost");
+        log.restore_from_rows(Bounds::default());
     }
-    assert_eq!(log.released(1_000 + 2 * REMEMBER_MS, "a", first), not_released(None), "it is not kept for ever");
+    assert_eq!(
+        log.release(1_000 + 2 * REQUEST_RETENTION_MS, "a", first),
+        not_released_outcome(None),
+        "it is not kept for ever"
+    );
 }
 
 /// All that a million releases leave behind goes as fast as it came.
 #[test]
-fn releases_are_remembered_in_few_rows_that_go_again() {
-    let mut log = Log::founded();
-    let rows = |log: &mut Log| log.machine.rows().iter().filter(|(key, _)| key[0] == 12).count();
+fn released_token_rows_are_compact_and_pruned() {
+    let mut log = TestLog::bootstrapped();
+    let rows = |log: &mut TestLog| log.machine.rows().iter().filter(|(key, _)| key[0] == 12).count();
     for period in 0..5 {
-        let at = period * REMEMBER_MS;
+        let at = period * REQUEST_RETENTION_MS;
         for counter in 1..=3_000 {
-            let granted = log.granted(at, try_lock(id(1 + period, counter), "a", 1_000));
-            log.released(at, "a", granted.grants[0].token);
+            let granted = log.expect_granted(at, try_lock(id(1 + period, counter), "a", 1_000));
+            log.release(at, "a", granted.grants[0].token);
         }
         assert!((3..=8).contains(&rows(&mut log)), "{} rows of 3,000 releases in period {period}", rows(&mut log));
     }
@@ -212,19 +221,19 @@ fn releases_are_remembered_in_few_rows_that_go_again() {
 
 /// Nodes of an older build do not remember releases. Their tables must be the same.
 #[test]
-fn below_its_level_no_release_is_remembered() {
-    let mut log = Log::founded_at(LEVEL_RELEASES - 1);
-    let release_two = |log: &mut Log, client| {
+fn released_tokens_are_not_recorded_below_required_format_level() {
+    let mut log = TestLog::bootstrapped_at_level(LEVEL_RELEASED_TOKENS - 1);
+    let release_two = |log: &mut TestLog, client| {
         let [first, second] = [1, 2].map(|counter| {
-            let token = log.granted(0, try_lock(id(client, counter), "a", 60_000)).grants[0].token;
-            assert_eq!(log.released(0, "a", token), released());
+            let token = log.expect_granted(0, try_lock(id(client, counter), "a", 60_000)).grants[0].token;
+            assert_eq!(log.release(0, "a", token), released_outcome());
             token
         });
-        assert_eq!(log.released(0, "a", second), not_released(Some(LossReason::Released)));
-        log.released(0, "a", first)
+        assert_eq!(log.release(0, "a", second), not_released_outcome(Some(LossReason::Released)));
+        log.release(0, "a", first)
     };
-    assert_eq!(release_two(&mut log, 1), not_released(None));
+    assert_eq!(release_two(&mut log, 1), not_released_outcome(None));
     assert!(log.machine.rows().iter().all(|(key, _)| key[0] != 12));
-    log.one(1, Operation::SetLevel(SetLevel { level: LEVEL_RELEASES }));
-    assert_eq!(release_two(&mut log, 2), not_released(Some(LossReason::Released)));
+    log.apply(1, Operation::SetLevel(SetLevel { level: LEVEL_RELEASED_TOKENS }));
+    assert_eq!(release_two(&mut log, 2), not_released_outcome(Some(LossReason::Released)));
 }

@@ -1,10 +1,10 @@
 //! What comes over a connection: decoded alike wherever it is cut, understood or refused, evaluated, answered.
 
 use bytes::{Bytes, BytesMut};
-use leasehold_redis::{Command, Decoder, Entry, Holding, Protocol, Reply, parse};
+use leasehold_redis::{Command, Decoder, Entry, HeldKey, Protocol, Reply, parse};
 
 /// However it is said, a line of a reply is one line.
-fn encode(reply: &Reply) {
+fn check_reply_encoding(reply: &Reply) {
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut out = BytesMut::new();
         reply.encode(protocol, &mut out);
@@ -17,31 +17,33 @@ fn encode(reply: &Reply) {
 
 /// The first byte says where to cut.
 pub fn run(data: &[u8]) -> bool {
-    let Some((cut, bytes)) = data.split_first() else { return false };
-    let whole = Decoder::decode_pieces([bytes]);
-    assert_eq!(Decoder::decode_pieces(bytes.chunks(usize::from(*cut) + 1)), whole);
-    let understood = !whole.0.is_empty();
-    for request in whole.0 {
+    let Some((chunk_size, bytes)) = data.split_first() else { return false };
+    let unsplit = Decoder::decode_chunks([bytes]);
+    assert_eq!(Decoder::decode_chunks(bytes.chunks(usize::from(*chunk_size) + 1)), unsplit);
+    let is_parsed = !unsplit.0.is_empty();
+    for request in unsplit.0 {
         match parse(&request) {
-            Err(reply) => encode(&reply),
+            Err(reply) => check_reply_encoding(&reply),
             Ok(Command::Keys(command)) => {
-                let held = Holding { owner: Bytes::from_static(b"v"), left_ms: 1000 };
-                for entry in [Entry::Absent, Entry::Held(held), Entry::Delayed { left_ms: 5 }, Entry::Foreign] {
+                let held = HeldKey { owner: Bytes::from_static(b"v"), remaining_ms: 1000 };
+                for entry in
+                    [Entry::Absent, Entry::Held(held), Entry::InLockDelay { remaining_ms: 5 }, Entry::OtherMode]
+                {
                     let entries = vec![entry; command.keys().len()];
                     if let Ok(evaluated) = command.evaluate(&entries) {
-                        encode(&evaluated.reply);
+                        check_reply_encoding(&evaluated.reply);
                     }
                 }
             }
-            Ok(Command::CommandTable(reply)) => encode(&reply),
+            Ok(Command::CommandTable(reply)) => check_reply_encoding(&reply),
             Ok(command) => assert!(!command.name().is_empty()),
         }
     }
-    understood
+    is_parsed
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let lines: [&[&[u8]]; 6] = [
+    let commands: [&[&[u8]]; 6] = [
         &[b"SET", b"lock", b"me", b"NX", b"PX", b"30000"],
         &[b"GET", b"lock"],
         &[b"DEL", b"lock", b"other"],
@@ -55,15 +57,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
         &[b"HELLO", b"3", b"AUTH", b"user", b"secret", b"SETNAME", b"me"],
         &[b"PEXPIRE", b"lock", b"500"],
     ];
-    let seed = |words: &&[&[u8]]| {
+    let seed = |args: &&[&[u8]]| {
         let mut seed = vec![3];
-        seed.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        for word in *words {
-            seed.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            seed.extend_from_slice(word);
+        seed.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+        for arg in *args {
+            seed.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+            seed.extend_from_slice(arg);
             seed.extend_from_slice(b"\r\n");
         }
         seed
     };
-    lines.iter().map(seed).chain([b"\x01PING\r\n".to_vec()]).collect()
+    commands.iter().map(seed).chain([b"\x01PING\r\n".to_vec()]).collect()
 }

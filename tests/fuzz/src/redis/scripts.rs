@@ -1,20 +1,20 @@
 //! Programs: as text, and as the generator of the tests writes them from the same bytes.
 
 use bytes::Bytes;
-use leasehold_redis::{Effect, Entry, Holding, Script};
+use leasehold_redis::{Effect, Entry, HeldKey, Script};
 
 #[path = "../../../../crates/redis/tests/support/programs.rs"]
 mod programs;
 
-fn evaluate(script: &Script) {
+fn check_evaluation(script: &Script) {
     let keys = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2")];
     let args = [Bytes::from_static(b"me"), Bytes::from_static(b"30000")];
-    let held = |owner| Entry::Held(Holding { owner: Bytes::from_static(owner), left_ms: 1000 });
+    let held = |owner| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 1000 });
     for entries in [
         [Entry::Absent, Entry::Absent],
         [held(b"me"), held(b"me")],
         [held(b"you"), Entry::Absent],
-        [Entry::Delayed { left_ms: 5 }, Entry::Foreign],
+        [Entry::InLockDelay { remaining_ms: 5 }, Entry::OtherMode],
     ] {
         let Ok(evaluated) = script.evaluate(&keys, &args, &entries) else { continue };
         let changed = match &evaluated.effect {
@@ -22,9 +22,13 @@ fn evaluate(script: &Script) {
             Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
         };
         for key in changed {
-            let free = matches!(evaluated.effect, Effect::Acquire { .. });
-            assert!(evaluated.observed.contains(key));
-            assert!(if free { entries[*key] == Entry::Absent } else { matches!(entries[*key], Entry::Held(_)) });
+            let must_be_free = matches!(evaluated.effect, Effect::Acquire { .. });
+            assert!(evaluated.observed_keys.contains(key));
+            assert!(if must_be_free {
+                entries[*key] == Entry::Absent
+            } else {
+                matches!(entries[*key], Entry::Held(_))
+            });
         }
     }
 }
@@ -32,14 +36,17 @@ fn evaluate(script: &Script) {
 pub fn run(data: &[u8]) -> bool {
     let script = Script::parse(data);
     if let Ok(script) = &script {
-        evaluate(script);
+        check_evaluation(script);
     }
-    evaluate(&Script::parse(programs::program(data).as_bytes()).expect("the generator writes what is understood"));
+    check_evaluation(
+        &Script::parse(programs::generate_program(data).as_bytes()).expect("the generator writes what is understood"),
+    );
     script.is_ok()
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let drawn = (0..8u8).map(|seed| programs::program(&[seed.wrapping_mul(37); 60]).into_bytes());
-    let written = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
-    drawn.chain([written.as_bytes().to_vec()]).collect()
+    let generated = (0..8u8).map(|seed| programs::generate_program(&[seed.wrapping_mul(37); 60]).into_bytes());
+    let unlock_script =
+        "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
+    generated.chain([unlock_script.as_bytes().to_vec()]).collect()
 }

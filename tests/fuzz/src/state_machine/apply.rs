@@ -3,42 +3,42 @@
 use bytes::Bytes;
 use leasehold_state_machine::{Batch, Bounds, Effects, EventKind, LeaderStamp, codec};
 
-use super::draws::{self, Said};
-use super::invariants::Watched;
-use crate::draw::Draw;
+use super::generate::{self, CommandHistory};
+use super::invariants::CheckedMachine;
+use crate::draw::Choices;
 
 /// Entries of one input.
 const ENTRIES_MAX: usize = 24;
 const SEED_LOGS: u8 = 6;
 
 /// One applied entry of a drawn log.
-pub struct Entry {
+pub struct AppliedEntry {
     pub batch: Batch,
     pub effects: Effects,
 }
 
 /// Entries as they lie in a log: the length of each (two bytes), then its bytes.
 pub fn run_bytes(data: &[u8]) -> bool {
-    let mut watched = Watched::new(Bounds::default());
-    let mut draw = Draw::new(data);
-    let mut understood = false;
+    let mut checked = CheckedMachine::new(Bounds::default());
+    let mut choices = Choices::new(data);
+    let mut is_decoded = false;
     for _ in 0..ENTRIES_MAX {
-        if draw.is_empty() {
+        if choices.is_empty() {
             break;
         }
-        let length = usize::from(u16::from_le_bytes([draw.byte(), draw.byte()]));
-        let Ok(batch) = codec::decode_batch(draw.take(length)) else { continue };
-        understood = true;
-        watched.apply(batch.stamped_by, &batch);
+        let length = usize::from(u16::from_le_bytes([choices.byte(), choices.byte()]));
+        let Ok(batch) = codec::decode_batch(choices.take(length)) else { continue };
+        is_decoded = true;
+        checked.apply(batch.stamped_by, &batch);
     }
-    understood
+    is_decoded
 }
 
-pub fn seeds_of_bytes() -> Vec<Vec<u8>> {
+pub fn bytes_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for log in seed_logs() {
         let mut seed = Vec::new();
-        for entry in drawn(&log) {
+        for entry in generate_and_apply(&log) {
             let commands: Vec<Bytes> = entry.batch.commands.iter().map(codec::encode_command).collect();
             let bytes = codec::encode_batch(entry.batch.at, entry.batch.stamped_by, &commands);
             let length = u16::try_from(bytes.len()).expect("drawn batches are short");
@@ -50,64 +50,64 @@ pub fn seeds_of_bytes() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Entries by choice; see [`draws`].
-pub fn run_drawn(data: &[u8]) -> bool {
-    !drawn(data).is_empty()
+/// Entries by choice; see [`generate`].
+pub fn run_generated(data: &[u8]) -> bool {
+    !generate_and_apply(data).is_empty()
 }
 
-pub fn seeds_of_draws() -> Vec<Vec<u8>> {
+pub fn generated_seeds() -> Vec<Vec<u8>> {
     seed_logs()
 }
 
 /// All entries of the seeds.
-pub fn entries_of_seeds() -> Vec<Entry> {
-    seed_logs().iter().flat_map(|log| drawn(log)).collect()
+pub fn seed_entries() -> Vec<AppliedEntry> {
+    seed_logs().iter().flat_map(|log| generate_and_apply(log)).collect()
 }
 
 /// Applies a drawn log, watched.
-pub fn drawn(data: &[u8]) -> Vec<Entry> {
-    let mut draw = Draw::new(data);
-    let bounds = bounds(&mut draw);
-    let mut watched = Watched::new(bounds);
-    let mut said = Said::default();
+pub fn generate_and_apply(data: &[u8]) -> Vec<AppliedEntry> {
+    let mut choices = Choices::new(data);
+    let bounds = generate_bounds(&mut choices);
+    let mut checked = CheckedMachine::new(bounds);
+    let mut history = CommandHistory::default();
     let mut entries = Vec::new();
     let mut term = 1;
-    let founding = draws::found(&mut draw);
-    let effects = watched.apply(founding.stamped_by, &founding);
-    entries.push(Entry { batch: founding, effects });
-    while !draw.is_empty() && entries.len() < ENTRIES_MAX {
-        if draw.one_in(32) {
+    let bootstrap = generate::bootstrap_batch(&mut choices);
+    let effects = checked.apply(bootstrap.stamped_by, &bootstrap);
+    entries.push(AppliedEntry { batch: bootstrap, effects });
+    while !choices.is_empty() && entries.len() < ENTRIES_MAX {
+        if choices.one_in(32) {
             term += 1;
         }
-        let batch = draws::next(&mut draw, &mut said, watched.machine.now(), term);
-        let effects = watched.apply(LeaderStamp { term, node: 1 }, &batch);
+        let batch = generate::next_batch(&mut choices, &mut history, checked.machine.now(), term);
+        let effects = checked.apply(LeaderStamp { term, node: 1 }, &batch);
         for event in &effects.events {
             if let EventKind::Granted { granted, .. } = &event.kind {
-                said.granted(&event.namespace, granted);
+                history.record_grant(&event.namespace, granted);
             }
         }
-        entries.push(Entry { batch, effects });
+        entries.push(AppliedEntry { batch, effects });
     }
     entries
 }
 
-fn bounds(draw: &mut Draw<'_>) -> Bounds {
-    if !draw.one_in(4) {
+fn generate_bounds(choices: &mut Choices<'_>) -> Bounds {
+    if !choices.one_in(4) {
         return Bounds::default();
     }
     Bounds {
-        expiries_per_entry_max: 1 + usize::from(draw.below(3)),
-        expiries_beside_commands_max: 2,
+        expiries_per_entry_max: 1 + usize::from(choices.byte_below(3)),
+        expiries_with_commands_max: 2,
         expiries_per_command: 1,
         side_effects_per_entry_max: 2,
-        holders_touched_max: 2,
-        forgotten_per_command_max: 4,
-        instances_max: 1 + usize::from(draw.below(3)),
-        requests_max: 1 + usize::from(draw.below(8)),
+        expiry_checks_per_lock_max: 2,
+        pruned_requests_per_command_max: 4,
+        instances_max: 1 + usize::from(choices.byte_below(3)),
+        requests_max: 1 + usize::from(choices.byte_below(8)),
         leases_max: 6,
-        losses_max: 1 + usize::from(draw.below(3)),
+        end_records_max: 1 + usize::from(choices.byte_below(3)),
         limited_namespaces_max: 1,
-        lock_delays_max: 1 + usize::from(draw.below(3)),
+        lock_delays_max: 1 + usize::from(choices.byte_below(3)),
         access_entries_max: 2,
     }
 }

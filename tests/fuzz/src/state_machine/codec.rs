@@ -25,7 +25,7 @@ pub fn run(data: &[u8]) -> bool {
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    for entry in apply::entries_of_seeds() {
+    for entry in apply::seed_entries() {
         let commands: Vec<_> = entry.batch.commands.iter().map(codec::encode_command).collect();
         seeds.push(codec::encode_batch(entry.batch.at, entry.batch.stamped_by, &commands).to_vec());
         seeds.extend(commands.iter().map(|bytes| bytes.to_vec()));

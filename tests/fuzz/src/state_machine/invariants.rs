@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Effects, EntryId, EventKind, FencingToken, LeaderStamp, LogTime, Mode, Occupant, Operation,
+    Batch, Bounds, Effects, EntryId, EventKind, FencingToken, HolderSummary, LeaderStamp, LogTime, Mode, Operation,
     StateMachine,
 };
 
 /// A state machine that is watched, and beside it what a checkpoint and a restart would make of it.
-pub struct Watched {
+pub struct CheckedMachine {
     pub machine: StateMachine,
     /// Rebuilt from rows after every entry.
-    twin: StateMachine,
+    rebuilt: StateMachine,
     bounds: Bounds,
     /// What a checkpoint holds.
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -21,12 +21,12 @@ pub struct Watched {
     index: u64,
 }
 
-impl Watched {
+impl CheckedMachine {
     pub fn new(bounds: Bounds) -> Self {
         let fresh = || StateMachine::new().with_bounds(bounds);
         Self {
             machine: fresh(),
-            twin: fresh(),
+            rebuilt: fresh(),
             bounds,
             rows: BTreeMap::new(),
             namespaces: BTreeSet::new(),
@@ -41,8 +41,8 @@ impl Watched {
         let entry = EntryId { leader, index: self.index };
         let before = self.machine.now();
         let effects = self.machine.apply(entry, batch);
-        assert_eq!(self.twin.apply(entry, batch), effects, "after a restart the same entry comes to something else");
-        self.check_now(before, leader, batch);
+        assert_eq!(self.rebuilt.apply(entry, batch), effects, "after a restart the same entry comes to something else");
+        self.check_log_time(before, leader, batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len());
         self.namespaces.extend(batch.commands.iter().filter_map(|command| namespace_of(&command.operation)));
         self.check_events(&effects);
@@ -51,7 +51,7 @@ impl Watched {
         effects
     }
 
-    fn check_now(&self, before: LogTime, leader: LeaderStamp, batch: &Batch) {
+    fn check_log_time(&self, before: LogTime, leader: LeaderStamp, batch: &Batch) {
         let now = self.machine.now();
         let expected = if leader == batch.stamped_by { before.max(batch.at) } else { before };
         assert_eq!(now, expected, "log time moves by stamps of the entry's own leader, and never back");
@@ -78,9 +78,10 @@ impl Watched {
         for namespace in &self.namespaces {
             for lock in self.machine.locks(namespace, "", None, usize::MAX) {
                 let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
-                assert!(may_hold_together(&modes), "{}: {modes:?}", lock.name);
+                assert!(are_modes_compatible(&modes), "{}: {modes:?}", lock.name);
                 // In its last millisecond a delay has 0 ms left, and is there.
-                let delayed = matches!(self.machine.occupant(namespace, &lock.name), Occupant::Delayed { .. });
+                let delayed =
+                    matches!(self.machine.holder_summary(namespace, &lock.name), HolderSummary::Delayed { .. });
                 assert!(!modes.is_empty() || lock.waiter_count > 0 || delayed, "{} is idle", lock.name);
                 for holder in &lock.holders {
                     assert!(Some(holder.token) <= self.last_token, "{} was never granted", holder.token);
@@ -99,28 +100,28 @@ impl Watched {
         }
         let rows = self.machine.rows();
         assert!(rows.iter().map(|(key, value)| (key, value)).eq(&self.rows), "the changes do not make the rows");
-        let twin = StateMachine::from_rows(rows).expect("rows of a running machine restore");
-        self.twin = twin.with_bounds(self.bounds);
-        assert_eq!(self.twin.state_hash(), self.machine.state_hash());
+        let rebuilt = StateMachine::from_rows(rows).expect("rows of a running machine restore");
+        self.rebuilt = rebuilt.with_bounds(self.bounds);
+        assert_eq!(self.rebuilt.state_hash(), self.machine.state_hash());
         // What was renewed may still lie at its former deadline, but not when that has come.
-        let (exact, earliest) = (self.twin.earliest_deadline(), self.machine.earliest_deadline());
+        let (exact, earliest) = (self.rebuilt.earliest_deadline(), self.machine.earliest_deadline());
         let is_due = |deadline: Option<LogTime>| deadline.is_some_and(|deadline| deadline < self.machine.now());
         assert!(earliest <= exact && earliest.is_some() == exact.is_some(), "{earliest:?}, rebuilt {exact:?}");
         assert_eq!(is_due(earliest), is_due(exact));
         // Restored rows count as written.
-        assert_eq!(self.twin.changed_rows(), 0);
+        assert_eq!(self.rebuilt.changed_row_count(), 0);
     }
 }
 
-fn may_hold_together(modes: &[Mode]) -> bool {
+fn are_modes_compatible(modes: &[Mode]) -> bool {
     let mut permits_taken = 0;
     modes.iter().all(|mode| match mode {
         Mode::Exclusive => modes.len() == 1,
         Mode::Shared => modes.iter().all(|other| *other == Mode::Shared),
         Mode::Permits { permits, limit } => {
             permits_taken += u64::from(*permits);
-            let alike = |other: &Mode| matches!(other, Mode::Permits { limit: theirs, .. } if theirs == limit);
-            *permits > 0 && permits_taken <= u64::from(*limit) && modes.iter().all(alike)
+            let has_same_limit = |other: &Mode| matches!(other, Mode::Permits { limit: theirs, .. } if theirs == limit);
+            *permits > 0 && permits_taken <= u64::from(*limit) && modes.iter().all(has_same_limit)
         }
     })
 }

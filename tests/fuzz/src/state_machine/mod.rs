@@ -3,8 +3,8 @@
 
 mod apply;
 mod codec;
-mod draws;
 mod files;
+mod generate;
 mod invariants;
 mod rows;
 
@@ -14,16 +14,16 @@ use crate::replay::Target;
 
 pub const TARGETS: &[Target] = &[
     ("codec", codec::run, codec::seeds),
-    ("apply_bytes", apply::run_bytes, apply::seeds_of_bytes),
-    ("apply_drawn", apply::run_drawn, apply::seeds_of_draws),
+    ("apply_bytes", apply::run_bytes, apply::bytes_seeds),
+    ("apply_drawn", apply::run_generated, apply::generated_seeds),
     ("rows", rows::run, rows::seeds),
-    ("records", files::run_records, files::seeds_of_records),
-    ("snapshots", files::run_snapshots, files::seeds_of_snapshots),
+    ("records", files::run_records, files::record_seeds),
+    ("snapshots", files::run_snapshots, files::snapshot_seeds),
 ];
 
 /// A line of `leasehold debug log`. (A `serde_json::Value` has no room for the ids of sessions.)
 #[derive(serde::Serialize)]
-struct Line {
+struct DumpLine {
     index: usize,
     term: u64,
     leader: u64,
@@ -38,10 +38,10 @@ struct Line {
 }
 
 /// The log of the seeds, as `leasehold debug log` prints it.
-pub fn lines_of_dumps() -> Vec<Vec<u8>> {
-    let line = |(index, entry): (usize, apply::Entry)| {
+pub fn dump_lines() -> Vec<Vec<u8>> {
+    let line = |(index, entry): (usize, apply::AppliedEntry)| {
         let Batch { at, stamped_by, commands } = entry.batch;
-        let line = Line {
+        let line = DumpLine {
             index,
             term: stamped_by.term,
             leader: stamped_by.node,
@@ -56,5 +56,5 @@ pub fn lines_of_dumps() -> Vec<Vec<u8>> {
         };
         serde_json::to_vec(&line).expect("a line of our own types")
     };
-    apply::entries_of_seeds().into_iter().enumerate().step_by(8).map(line).collect()
+    apply::seed_entries().into_iter().enumerate().step_by(8).map(line).collect()
 }

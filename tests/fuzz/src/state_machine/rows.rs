@@ -4,33 +4,34 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    Batch, EntryId, FencingToken, HEADER_KEY, LeaderStamp, LogTime, RestoreError, StateMachine, codec, decode_head,
+    Batch, EntryId, FencingToken, HEADER_KEY, LeaderStamp, LogTime, RestoreError, StateMachine, codec, decode_header,
 };
 
 use super::apply;
-use crate::draw::Draw;
+use crate::draw::Choices;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// One row after the other: length of the key (one byte), of the value (two), key, value.
 pub fn run(data: &[u8]) -> bool {
-    let mut draw = Draw::new(data);
+    let mut choices = Choices::new(data);
     let mut rows = Rows::new();
-    while !draw.is_empty() {
-        let (key, value) = (usize::from(draw.byte()), usize::from(u16::from_le_bytes([draw.byte(), draw.byte()])));
-        let key = draw.take(key).to_vec();
-        rows.insert(key, draw.take(value).to_vec());
+    while !choices.is_empty() {
+        let (key, value) =
+            (usize::from(choices.byte()), usize::from(u16::from_le_bytes([choices.byte(), choices.byte()])));
+        let key = choices.take(key).to_vec();
+        rows.insert(key, choices.take(value).to_vec());
     }
     if let Some(header) = rows.get(HEADER_KEY) {
         // Alone, as nodes look at it to see whether they can read the rest.
-        let _ = decode_head(header);
+        let _ = decode_header(header);
     }
     let Some(mut machine) = restore(&mut rows) else { return false };
     assert_eq!(machine.rows(), rows.clone().into_iter().collect::<Vec<_>>(), "what was read is written otherwise");
     let expected = machine.state_hash();
-    let mut again = StateMachine::from_rows(rows).expect("the same rows");
-    assert_eq!(again.state_hash(), expected);
-    use_up(machine);
+    let mut restored = StateMachine::from_rows(rows).expect("the same rows");
+    assert_eq!(restored.state_hash(), expected);
+    expire_all(machine);
     true
 }
 
@@ -38,7 +39,7 @@ pub fn run(data: &[u8]) -> bool {
 fn restore(rows: &mut Rows) -> Option<StateMachine> {
     match StateMachine::from_rows(rows.clone()) {
         Ok(machine) => Some(machine),
-        Err(RestoreError::Hash { computed, recorded }) => {
+        Err(RestoreError::HashMismatch { computed, recorded }) => {
             // The hash stands last in the header row.
             let header = rows.get_mut(HEADER_KEY)?;
             let (old, new) = (codec::encode(&recorded), codec::encode(&computed));
@@ -54,7 +55,7 @@ fn restore(rows: &mut Rows) -> Option<StateMachine> {
 }
 
 /// Lets everything in it run out.
-fn use_up(mut machine: StateMachine) {
+fn expire_all(mut machine: StateMachine) {
     let Some(index) = machine.applied().map_or(0, |entry| entry.index).checked_add(1) else { return };
     let leader = LeaderStamp { term: 1, node: 1 };
     for index in index..index.saturating_add(8) {
@@ -63,38 +64,38 @@ fn use_up(mut machine: StateMachine) {
         machine.apply(EntryId { leader, index }, &batch);
     }
     let rows = machine.rows();
-    let mut again = StateMachine::from_rows(rows).expect("rows of a running machine restore");
-    assert_eq!(again.state_hash(), machine.state_hash());
+    let mut restored = StateMachine::from_rows(rows).expect("rows of a running machine restore");
+    assert_eq!(restored.state_hash(), machine.state_hash());
     let _ = machine.check_token("n", "a", FencingToken(1));
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    machines().into_iter().map(|mut machine| join(machine.rows())).collect()
+    seed_machines().into_iter().map(|mut machine| encode_rows(machine.rows())).collect()
 }
 
 /// States that the seeds of `apply` end in.
-pub fn machines() -> Vec<StateMachine> {
-    let mut machines = Vec::new();
-    for log in apply::seeds_of_draws() {
+pub fn seed_machines() -> Vec<StateMachine> {
+    let mut seed_machines = Vec::new();
+    for log in apply::generated_seeds() {
         for length in [100, 300, 800] {
             let mut machine = StateMachine::new();
-            for (index, entry) in apply::drawn(&log[..length]).iter().enumerate() {
+            for (index, entry) in apply::generate_and_apply(&log[..length]).iter().enumerate() {
                 let id = EntryId { leader: entry.batch.stamped_by, index: index as u64 + 1 };
                 machine.apply(id, &entry.batch);
             }
-            machines.push(machine);
+            seed_machines.push(machine);
         }
     }
-    machines
+    seed_machines
 }
 
-fn join(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<u8> {
-    let mut joined = Vec::new();
+fn encode_rows(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<u8> {
+    let mut bytes = Vec::new();
     for (key, value) in rows {
-        joined.push(u8::try_from(key.len()).expect("keys of drawn logs are short"));
-        joined.extend_from_slice(&u16::try_from(value.len()).expect("so are rows").to_le_bytes());
-        joined.extend_from_slice(&key);
-        joined.extend_from_slice(&value);
+        bytes.push(u8::try_from(key.len()).expect("keys of drawn logs are short"));
+        bytes.extend_from_slice(&u16::try_from(value.len()).expect("so are rows").to_le_bytes());
+        bytes.extend_from_slice(&key);
+        bytes.extend_from_slice(&value);
     }
-    joined
+    bytes
 }

@@ -6,24 +6,24 @@ use bytes::Bytes;
 use leasehold_state_machine::{Command, FencingToken, LogTime, codec};
 
 use super::counted;
-use super::log::{LEADER, command, encoded, lock, unlock};
+use super::log::{LEADER, command, encode_operation, lock, unlock};
 
 const ENTRIES: u64 = 16;
 const COMMANDS_PER_ENTRY: u64 = 256;
-const AT: LogTime = LogTime(123_456);
+const LOG_TIME: LogTime = LogTime(123_456);
 const TTL_MS: u64 = 30_000;
 
 /// Half of them take a lock, half of them release one.
 fn commands() -> Vec<Command> {
-    let one = |caller| match caller % 2 {
-        0 => command(AT, lock(caller, 1_000 + caller, TTL_MS)),
-        _ => command(AT, unlock(caller, FencingToken((1 << 50) + caller))),
+    let make_command = |client_id| match client_id % 2 {
+        0 => command(LOG_TIME, lock(client_id, 1_000 + client_id, TTL_MS)),
+        _ => command(LOG_TIME, unlock(client_id, FencingToken((1 << 50) + client_id))),
     };
-    (0..COMMANDS_PER_ENTRY).map(one).collect()
+    (0..COMMANDS_PER_ENTRY).map(make_command).collect()
 }
 
 fn encoded_commands() -> Vec<Bytes> {
-    commands().into_iter().map(|command| encoded(command.operation)).collect()
+    commands().into_iter().map(|command| encode_operation(command.operation)).collect()
 }
 
 /// As the node does that takes the call.
@@ -39,14 +39,14 @@ pub(super) fn encode_command() -> u64 {
 pub(super) fn encode_batch() -> u64 {
     let commands = encoded_commands();
     for _ in 0..ENTRIES {
-        counted(|| drop(black_box(codec::encode_batch(AT, LEADER, black_box(&commands)))));
+        counted(|| drop(black_box(codec::encode_batch(LOG_TIME, LEADER, black_box(&commands)))));
     }
     ENTRIES * COMMANDS_PER_ENTRY
 }
 
 /// As every node does before it applies an entry.
 pub(super) fn decode_batch() -> u64 {
-    let bytes = codec::encode_batch(AT, LEADER, &encoded_commands());
+    let bytes = codec::encode_batch(LOG_TIME, LEADER, &encoded_commands());
     for _ in 0..ENTRIES {
         let batch = counted(|| black_box(codec::decode_batch(black_box(&bytes))));
         assert_eq!(batch.map(|batch| batch.commands.len() as u64), Ok(COMMANDS_PER_ENTRY));

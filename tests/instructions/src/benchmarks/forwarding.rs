@@ -1,35 +1,35 @@
 //! The way of a command from another node to the leader, and of its outcome back.
 
 use bytes::Bytes;
-use leasehold_consensus::counted::{Follower, Leader};
+use leasehold_consensus::counted::{FollowerHarness, LeaderHarness};
 use leasehold_state_machine::Outcome;
 
 use super::counted;
-use super::log::{Log, lock, tokens, unlock};
+use super::log::{AppliedLog, granted_tokens, lock, unlock};
 use super::proposer::{COMMANDS, commands};
 
 const MESSAGES: u64 = 32;
 
 /// What the commands come to: half of them grants, half of them releases.
 fn outcomes() -> Vec<Outcome> {
-    let mut log = Log::new();
-    let locked = log.apply((0..COMMANDS / 2).map(|caller| lock(caller, 1, 30_000)).collect()).outcomes;
-    let unlocks = (0..).zip(tokens(&locked)).map(|(caller, token)| unlock(caller, token)).collect();
+    let mut log = AppliedLog::new();
+    let locked = log.apply((0..COMMANDS / 2).map(|client_id| lock(client_id, 1, 30_000)).collect()).outcomes;
+    let unlocks = (0..).zip(granted_tokens(&locked)).map(|(client_id, token)| unlock(client_id, token)).collect();
     let unlocked = log.apply(unlocks).outcomes;
     locked.into_iter().zip(unlocked).flat_map(|(locked, unlocked)| [locked, unlocked]).collect()
 }
 
 /// Both ends, message after message. `at` says which of the four steps is counted.
-fn there_and_back(at: usize) -> u64 {
-    let (mut follower, mut leader) = (Follower::new(), Leader::new());
+fn round_trip(counted_step: usize) -> u64 {
+    let (mut follower, mut leader) = (FollowerHarness::new(), LeaderHarness::new());
     let (commands, outcomes): (Vec<Bytes>, _) = (commands(), outcomes());
     for _ in 0..MESSAGES {
-        follower.wait(&commands);
-        let message = step(at == 0, || follower.send());
-        step(at == 1, || leader.receive(message));
-        leader.outcomes(outcomes.clone());
-        let answer = step(at == 2, || leader.answer());
-        step(at == 3, || follower.settle(answer));
+        follower.enqueue(&commands);
+        let message = step(counted_step == 0, || follower.encode_request());
+        step(counted_step == 1, || leader.receive(message));
+        leader.complete(outcomes.clone());
+        let response = step(counted_step == 2, || leader.encode_response());
+        step(counted_step == 3, || follower.handle_response(response));
         assert_eq!(follower.take_outcomes(), outcomes);
     }
     MESSAGES * COMMANDS
@@ -41,20 +41,20 @@ fn step<T>(is_counted: bool, work: impl FnOnce() -> T) -> T {
 
 /// Packed into a message and encoded.
 pub(super) fn send() -> u64 {
-    there_and_back(0)
+    round_trip(0)
 }
 
 /// Decoded, looked at and queued for the proposer.
 pub(super) fn receive() -> u64 {
-    there_and_back(1)
+    round_trip(1)
 }
 
 /// Outcomes packed into a message and encoded.
-pub(super) fn answer() -> u64 {
-    there_and_back(2)
+pub(super) fn respond() -> u64 {
+    round_trip(2)
 }
 
 /// Decoded and handed to the calls that wait.
-pub(super) fn settle() -> u64 {
-    there_and_back(3)
+pub(super) fn complete() -> u64 {
+    round_trip(3)
 }

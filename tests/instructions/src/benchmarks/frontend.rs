@@ -3,21 +3,21 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use leasehold_frontend::counted;
+use leasehold_frontend::bench_support;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Limits, Operation, Outcome};
 use prost::Message as _;
 
 use super::counted as count;
-use super::log::{Log, lock};
+use super::log::{AppliedLog, lock};
 
 const ROUNDS: u64 = 32;
-const CALLERS: u64 = 128;
+const CLIENTS: u64 = 128;
 const TTL_MS: u64 = 30_000;
 
 /// The message that asks for what [`lock`] asks for.
-fn request(caller: u64) -> Bytes {
-    let Operation::Acquire(acquire) = lock(caller, 1, TTL_MS) else { panic!("an acquire was expected") };
+fn encoded_request(client_id: u64) -> Bytes {
+    let Operation::Acquire(acquire) = lock(client_id, 1, TTL_MS) else { panic!("an acquire was expected") };
     let locks = acquire.locks.into_iter().map(|lock| v1::LockRequest { name: lock.name, ..Default::default() });
     let message = v1::AcquireRequest {
         namespace: acquire.namespace,
@@ -34,33 +34,37 @@ fn request(caller: u64) -> Bytes {
 
 /// Decoded and checked.
 pub(super) fn acquire() -> u64 {
-    let (requests, limits): (Vec<Bytes>, _) = ((0..CALLERS).map(request).collect(), Limits::default());
-    let made = counted::acquire(requests[0].clone(), &limits);
-    assert_eq!(made, lock(0, 1, TTL_MS));
+    let (requests, limits): (Vec<Bytes>, _) = ((0..CLIENTS).map(encoded_request).collect(), Limits::default());
+    let operation = bench_support::decode_acquire(requests[0].clone(), &limits);
+    assert_eq!(operation, lock(0, 1, TTL_MS));
     for _ in 0..ROUNDS {
-        count(|| requests.iter().for_each(|bytes| drop(black_box(counted::acquire(bytes.clone(), &limits)))));
+        count(|| {
+            requests.iter().for_each(|bytes| drop(black_box(bench_support::decode_acquire(bytes.clone(), &limits))))
+        });
     }
-    ROUNDS * CALLERS
+    ROUNDS * CLIENTS
 }
 
-fn answers(outcomes: &[Outcome]) -> u64 {
-    assert_eq!(outcomes.len() as u64, CALLERS);
+fn encode_responses(outcomes: &[Outcome]) -> u64 {
+    assert_eq!(outcomes.len() as u64, CLIENTS);
     for _ in 0..ROUNDS {
         let outcomes = outcomes.to_vec();
-        count(|| outcomes.into_iter().for_each(|outcome| drop(black_box(counted::answer(outcome)))));
+        count(|| outcomes.into_iter().for_each(|outcome| drop(black_box(bench_support::encode_response(outcome)))));
     }
-    ROUNDS * CALLERS
+    ROUNDS * CLIENTS
 }
 
 /// Translated and encoded.
-pub(super) fn granted() -> u64 {
-    answers(&Log::new().apply((0..CALLERS).map(|caller| lock(caller, 1, TTL_MS)).collect()).outcomes)
+pub(super) fn granted_response() -> u64 {
+    encode_responses(
+        &AppliedLog::new().apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect()).outcomes,
+    )
 }
 
 /// The same of a refusal, which names the holder.
-pub(super) fn held() -> u64 {
-    let mut log = Log::new();
-    log.apply((0..CALLERS).map(|caller| lock(caller, 1, TTL_MS)).collect());
+pub(super) fn held_response() -> u64 {
+    let mut log = AppliedLog::new();
+    log.apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect());
     // Another round is another request.
-    answers(&log.apply((0..CALLERS).map(|caller| lock(caller, 2, TTL_MS)).collect()).outcomes)
+    encode_responses(&log.apply((0..CLIENTS).map(|client_id| lock(client_id, 2, TTL_MS)).collect()).outcomes)
 }

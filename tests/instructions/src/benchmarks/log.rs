@@ -2,67 +2,67 @@
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    Acquire, Batch, ClusterId, Command, Effects, EntryId, FencingToken, Found, HeldLock, LEVEL_MAX, LeaderStamp,
-    LeaseId, LeaseRequest, Limits, LockRequest, LogTime, Mode, OpenSession, Operation, Outcome, Release, RequestId,
-    StateMachine, Wait, codec,
+    Acquire, Batch, BootstrapCluster, ClusterId, Command, Effects, EntryId, FencingToken, HeldLock, LEVEL_MAX,
+    LeaderStamp, LeaseId, LeaseRequest, Limits, LockRequest, LogTime, Mode, OpenSession, Operation, Outcome, Release,
+    RequestId, StateMachine, Wait, codec,
 };
 
 /// Who leads.
 pub(crate) const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 /// Log time of the first entry, in ms.
-const FIRST_MS: u64 = 1_000;
+const START_TIME_MS: u64 = 1_000;
 /// A call may take so long, in ms.
-const CALL_MS: u64 = 6_000;
+const CALL_TIMEOUT_MS: u64 = 6_000;
 
 /// A log that is applied as it grows.
-pub(crate) struct Log {
+pub(crate) struct AppliedLog {
     pub(crate) machine: StateMachine,
     index: u64,
     now: LogTime,
 }
 
-impl Log {
+impl AppliedLog {
     /// A founded cluster.
     pub(crate) fn new() -> Self {
-        let mut log = Self { machine: StateMachine::new(), index: 0, now: LogTime(FIRST_MS) };
+        let mut log = Self { machine: StateMachine::new(), index: 0, now: LogTime(START_TIME_MS) };
         let limits = Limits::default();
-        let found = Found { cluster: ClusterId(1), counter_start: 1 << 40, limits, level: LEVEL_MAX };
-        log.apply(vec![Operation::Found(found)]);
+        let bootstrap = BootstrapCluster { cluster: ClusterId(1), counter_start: 1 << 40, limits, level: LEVEL_MAX };
+        log.apply(vec![Operation::Found(bootstrap)]);
         log
     }
 
     /// The next entry, `ms` of log time after the last one.
-    pub(crate) fn next(&mut self, ms: u64, operations: Vec<Operation>) -> (EntryId, Batch) {
+    pub(crate) fn next_entry(&mut self, elapsed_ms: u64, operations: Vec<Operation>) -> (EntryId, Batch) {
         self.index += 1;
-        self.now = self.now.plus_ms(ms);
+        self.now = self.now.plus_ms(elapsed_ms);
         let commands = operations.into_iter().map(|operation| command(self.now, operation)).collect();
         (EntryId { leader: LEADER, index: self.index }, Batch { at: self.now, stamped_by: LEADER, commands })
     }
 
     /// Applies the operations as one entry, 1 ms after the last one.
     pub(crate) fn apply(&mut self, operations: Vec<Operation>) -> Effects {
-        let (entry, batch) = self.next(1, operations);
+        let (entry, batch) = self.next_entry(1, operations);
         self.machine.apply(entry, &batch)
     }
 }
 
 /// A command whose call begins at `now`.
 pub(crate) fn command(now: LogTime, operation: Operation) -> Command {
-    Command { principal: None, not_after: Some(now.plus_ms(CALL_MS)), operation }
+    Command { principal: None, not_after: Some(now.plus_ms(CALL_TIMEOUT_MS)), operation }
 }
 
 /// The command as it is sent and logged.
-pub(crate) fn encoded(operation: Operation) -> Bytes {
-    codec::encode_command(&command(LogTime(FIRST_MS), operation))
+pub(crate) fn encode_operation(operation: Operation) -> Bytes {
+    codec::encode_command(&command(LogTime(START_TIME_MS), operation))
 }
 
-fn lock_name(caller: u64) -> String {
-    format!("bench/77000/{caller}")
+fn lock_name(client_id: u64) -> String {
+    format!("bench/77000/{client_id}")
 }
 
-fn acquire(caller: u64, round: u64, name: String, lease: LeaseRequest, wait: Wait) -> Operation {
+fn acquire(client_id: u64, round: u64, name: String, lease: LeaseRequest, wait: Wait) -> Operation {
     Operation::Acquire(Acquire {
-        request: RequestId { client: 77_000 + caller, counter: round },
+        request: RequestId { client: 77_000 + client_id, counter: round },
         attempt: 1,
         lowest_unanswered: round,
         namespace: "default".to_owned(),
@@ -78,23 +78,23 @@ fn acquire(caller: u64, round: u64, name: String, lease: LeaseRequest, wait: Wai
 }
 
 /// A try of a caller's own lock, under a lease of its own.
-pub(crate) fn lock(caller: u64, round: u64, ttl_ms: u64) -> Operation {
-    acquire(caller, round, lock_name(caller), LeaseRequest::Own { ttl_ms }, Wait::Try)
+pub(crate) fn lock(client_id: u64, round: u64, ttl_ms: u64) -> Operation {
+    acquire(client_id, round, lock_name(client_id), LeaseRequest::Own { ttl_ms }, Wait::Try)
 }
 
 /// Queues for the lock that all sessions want.
-pub(crate) fn wait_for_shared_lock(caller: u64, round: u64) -> Operation {
-    let lease = LeaseRequest::Session { session: session(caller) };
-    acquire(caller, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
+pub(crate) fn acquire_contended_lock(client_id: u64, round: u64) -> Operation {
+    let lease = LeaseRequest::Session { session: session_id(client_id) };
+    acquire(client_id, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
 }
 
 /// Releases what [`lock`] took.
-pub(crate) fn unlock(caller: u64, token: FencingToken) -> Operation {
-    release(lock_name(caller), token)
+pub(crate) fn unlock(client_id: u64, token: FencingToken) -> Operation {
+    release(lock_name(client_id), token)
 }
 
 /// Releases the lock that all sessions want.
-pub(crate) fn release_shared_lock(token: FencingToken) -> Operation {
+pub(crate) fn release_contended_lock(token: FencingToken) -> Operation {
     release("bench/wanted".to_owned(), token)
 }
 
@@ -104,15 +104,15 @@ fn release(name: String, token: FencingToken) -> Operation {
 }
 
 /// The session of a caller.
-pub(crate) fn session(caller: u64) -> LeaseId {
-    LeaseId((1 << 64) + 77_000_000_007 * u128::from(caller + 1))
+pub(crate) fn session_id(client_id: u64) -> LeaseId {
+    LeaseId((1 << 64) + 77_000_000_007 * u128::from(client_id + 1))
 }
 
 /// Opens it, for five minutes.
-pub(crate) fn open_session(caller: u64) -> Operation {
-    let (namespace, owner) = ("default".to_owned(), format!("bench-{caller}"));
+pub(crate) fn open_session(client_id: u64) -> Operation {
+    let (namespace, owner) = ("default".to_owned(), format!("bench-{client_id}"));
     Operation::OpenSession(OpenSession {
-        session: session(caller),
+        session: session_id(client_id),
         namespace,
         ttl_ms: 300_000,
         owner,
@@ -121,7 +121,7 @@ pub(crate) fn open_session(caller: u64) -> Operation {
 }
 
 /// The tokens of acquires that were all granted.
-pub(crate) fn tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
+pub(crate) fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
     let token = |outcome: &Outcome| match outcome {
         Outcome::Granted(granted) => granted.grants[0].token,
         other => panic!("granted was expected, not {other:?}"),

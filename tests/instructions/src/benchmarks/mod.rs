@@ -16,7 +16,7 @@ mod apply;
 mod codec;
 mod forwarding;
 mod frontend;
-mod largest;
+mod largest_entries;
 mod log;
 mod proposer;
 
@@ -27,40 +27,40 @@ pub(crate) struct Benchmark {
     /// Part, then what is done there.
     pub(crate) name: &'static str,
     /// What an operation is.
-    pub(crate) operation: &'static str,
+    pub(crate) unit: &'static str,
     /// Does it, and tells how many operations were inside [`counted`].
     pub(crate) run: fn() -> u64,
 }
 
 /// All of them.
-pub(crate) const ALL: &[Benchmark] = &[
-    Benchmark { name: "encode/command", operation: "command", run: codec::encode_command },
-    Benchmark { name: "encode/batch", operation: "command", run: codec::encode_batch },
-    Benchmark { name: "decode/batch", operation: "command", run: codec::decode_batch },
-    Benchmark { name: "apply/lock-unlock", operation: "cycle", run: apply::lock_unlock },
-    Benchmark { name: "apply/hand-over", operation: "release, grant and wait", run: apply::hand_over },
-    Benchmark { name: "apply/renew", operation: "lease", run: apply::renew },
-    Benchmark { name: "apply/expire", operation: "lease", run: apply::expire },
-    Benchmark { name: "apply/state-hash", operation: "command before it", run: apply::state_hash },
-    Benchmark { name: "apply/take-changes", operation: "command before it", run: apply::take_changes },
-    Benchmark { name: "propose/entry", operation: "command", run: proposer::entry },
-    Benchmark { name: "forward/send", operation: "command", run: forwarding::send },
-    Benchmark { name: "forward/receive", operation: "command", run: forwarding::receive },
-    Benchmark { name: "forward/answer", operation: "command", run: forwarding::answer },
-    Benchmark { name: "forward/settle", operation: "command", run: forwarding::settle },
-    Benchmark { name: "frontend/acquire", operation: "request", run: frontend::acquire },
-    Benchmark { name: "frontend/granted", operation: "answer", run: frontend::granted },
-    Benchmark { name: "frontend/held", operation: "answer", run: frontend::held },
-    Benchmark { name: "largest/acquire", operation: "entry", run: largest::acquire_many },
-    Benchmark { name: "largest/release", operation: "entry", run: largest::release_many },
-    Benchmark { name: "largest/renew", operation: "entry", run: largest::renew_many },
-    Benchmark { name: "largest/close", operation: "entry", run: largest::close },
-    Benchmark { name: "largest/wait", operation: "entry", run: largest::wait_for_many },
-    Benchmark { name: "largest/cancel", operation: "entry", run: largest::cancel_many },
-    Benchmark { name: "largest/wake-sharers", operation: "entry", run: largest::wake_sharers },
-    Benchmark { name: "largest/refuse", operation: "entry", run: largest::refuse_many },
-    Benchmark { name: "largest/search-cycles", operation: "entry", run: largest::search_cycles },
-    Benchmark { name: "largest/look-at-holders", operation: "entry", run: largest::look_at_holders },
+pub(crate) const BENCHMARKS: &[Benchmark] = &[
+    Benchmark { name: "encode/command", unit: "command", run: codec::encode_command },
+    Benchmark { name: "encode/batch", unit: "command", run: codec::encode_batch },
+    Benchmark { name: "decode/batch", unit: "command", run: codec::decode_batch },
+    Benchmark { name: "apply/lock-unlock", unit: "cycle", run: apply::lock_unlock },
+    Benchmark { name: "apply/hand-over", unit: "release, grant and wait", run: apply::handover },
+    Benchmark { name: "apply/renew", unit: "lease", run: apply::renew },
+    Benchmark { name: "apply/expire", unit: "lease", run: apply::expire },
+    Benchmark { name: "apply/state-hash", unit: "command before it", run: apply::state_hash },
+    Benchmark { name: "apply/take-changes", unit: "command before it", run: apply::take_changes },
+    Benchmark { name: "propose/entry", unit: "command", run: proposer::build_entry },
+    Benchmark { name: "forward/send", unit: "command", run: forwarding::send },
+    Benchmark { name: "forward/receive", unit: "command", run: forwarding::receive },
+    Benchmark { name: "forward/answer", unit: "command", run: forwarding::respond },
+    Benchmark { name: "forward/settle", unit: "command", run: forwarding::complete },
+    Benchmark { name: "frontend/acquire", unit: "request", run: frontend::acquire },
+    Benchmark { name: "frontend/granted", unit: "answer", run: frontend::granted_response },
+    Benchmark { name: "frontend/held", unit: "answer", run: frontend::held_response },
+    Benchmark { name: "largest/acquire", unit: "entry", run: largest_entries::acquire_many },
+    Benchmark { name: "largest/release", unit: "entry", run: largest_entries::release_many },
+    Benchmark { name: "largest/renew", unit: "entry", run: largest_entries::renew_many },
+    Benchmark { name: "largest/close", unit: "entry", run: largest_entries::close_session },
+    Benchmark { name: "largest/wait", unit: "entry", run: largest_entries::enqueue_many },
+    Benchmark { name: "largest/cancel", unit: "entry", run: largest_entries::cancel_many },
+    Benchmark { name: "largest/wake-sharers", unit: "entry", run: largest_entries::grant_shared_waiters },
+    Benchmark { name: "largest/refuse", unit: "entry", run: largest_entries::deny_many },
+    Benchmark { name: "largest/search-cycles", unit: "entry", run: largest_entries::detect_deadlocks },
+    Benchmark { name: "largest/look-at-holders", unit: "entry", run: largest_entries::scan_shared_holders },
 ];
 
 /// Does the work; what happens in here is counted.

@@ -1,33 +1,33 @@
 //! What the leader does to make an entry out of commands.
 
 use bytes::Bytes;
-use leasehold_consensus::counted::Leader;
+use leasehold_consensus::counted::LeaderHarness;
 use leasehold_state_machine::{FencingToken, LogTime};
 
 use super::counted;
-use super::log::{LEADER, encoded, lock, unlock};
+use super::log::{LEADER, encode_operation, lock, unlock};
 
 const ENTRIES: u64 = 32;
 pub(super) const COMMANDS: u64 = 128;
 
 /// Half of them take a lock, half of them release one.
 pub(super) fn commands() -> Vec<Bytes> {
-    let one = |caller| match caller % 2 {
-        0 => encoded(lock(caller, 1_000 + caller, 30_000)),
-        _ => encoded(unlock(caller, FencingToken((1 << 50) + caller))),
+    let make_command = |client_id| match client_id % 2 {
+        0 => encode_operation(lock(client_id, 1_000 + client_id, 30_000)),
+        _ => encode_operation(unlock(client_id, FencingToken((1 << 50) + client_id))),
     };
-    (0..COMMANDS).map(one).collect()
+    (0..COMMANDS).map(make_command).collect()
 }
 
 /// Queued by calls on this node, taken from the queue, and put into one entry.
-pub(super) fn entry() -> u64 {
-    let (mut leader, commands) = (Leader::new(), commands());
+pub(super) fn build_entry() -> u64 {
+    let (mut leader, commands) = (LeaderHarness::new(), commands());
     for nth in 0..ENTRIES {
         let bytes = counted(|| {
             leader.propose(&commands);
-            leader.entry(LogTime(nth), LEADER)
+            leader.build_entry(LogTime(nth), LEADER)
         });
-        assert_eq!(leader.in_entry() as u64, COMMANDS);
+        assert_eq!(leader.in_last_entry() as u64, COMMANDS);
         assert!(bytes.len() > commands.iter().map(Bytes::len).sum());
     }
     ENTRIES * COMMANDS

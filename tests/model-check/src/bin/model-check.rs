@@ -8,29 +8,30 @@
 
 use std::process::ExitCode;
 
-use leasehold_model_check::worlds::{Size, all};
-use leasehold_model_check::{World, check};
+use leasehold_model_check::scenarios::{ScenarioSize, all};
+use leasehold_model_check::{Scenario, check};
 
-const USAGE: u8 = 64;
+const USAGE_EXIT_CODE: u8 = 64;
 
 fn main() -> ExitCode {
-    let (flags, names): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
+    let (flags, names): (Vec<String>, Vec<String>) = std::env::args().skip(1).partition(|arg| arg.starts_with("--"));
     if flags.iter().any(|flag| flag != "--small") {
         eprintln!("usage: model-check [--small] [NAME…]");
-        return ExitCode::from(USAGE);
+        return ExitCode::from(USAGE_EXIT_CODE);
     }
-    let worlds = all(if flags.is_empty() { Size::Large } else { Size::Small });
-    let known: Vec<&str> = worlds.iter().map(|world| world.name).collect();
-    let wanted = |world: &World| names.is_empty() || names.iter().any(|name| world.name.contains(name.as_str()));
-    if !worlds.iter().any(wanted) {
-        eprintln!("no world is named so; there are: {}", known.join(", "));
-        return ExitCode::from(USAGE);
+    let scenarios = all(if flags.is_empty() { ScenarioSize::Large } else { ScenarioSize::Small });
+    let scenario_names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name).collect();
+    let is_selected =
+        |scenario: &Scenario| names.is_empty() || names.iter().any(|name| scenario.name.contains(name.as_str()));
+    if !scenarios.iter().any(is_selected) {
+        eprintln!("no world is named so; there are: {}", scenario_names.join(", "));
+        return ExitCode::from(USAGE_EXIT_CODE);
     }
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut passed = true;
-    for world in worlds.into_iter().filter(wanted) {
-        let report = check(world, threads);
-        println!("{}", report.text());
+    for scenario in scenarios.into_iter().filter(is_selected) {
+        let report = check(scenario, threads);
+        println!("{}", report.summary());
         passed &= report.passed();
     }
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }

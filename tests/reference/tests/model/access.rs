@@ -2,50 +2,51 @@
 
 use leasehold_reference::Model;
 use leasehold_state_machine::{
-    AccessEntry, ChangeAccess, Command, Denied, LeaseId, LogTime, Operation, Principal, Role, StateMachine, TokenHash,
+    AccessEntry, ChangeAccess, Command, DenialReason, LeaseId, LogTime, Operation, Principal, Role, StateMachine,
+    TokenHash,
 };
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::run::{Verdict, same};
-use crate::steps::{By, NAMESPACES, Step};
+use crate::run::{CheckResult, ensure_equal};
+use crate::steps::{NAMESPACES, Sender, Step};
 
-const NAMES: [&str; 4] = ["p", "q", "r", "s"];
+const PRINCIPAL_NAMES: [&str; 4] = ["p", "q", "r", "s"];
 /// How many tokens there are in all.
-const TOKENS: u8 = 6;
-const PATTERNS: [&[&str]; 7] = [&["*"], &["*"], &["app"], &["a*"], &["other"], &["x", "o*", "app"], &["ap"]];
-const WRONG_PATTERNS: [&[&str]; 4] = [&[], &[""], &["a*b"], &["\n"]];
+const TOKEN_COUNT: u8 = 6;
+const NAMESPACE_PATTERNS: [&[&str]; 7] = [&["*"], &["*"], &["app"], &["a*"], &["other"], &["x", "o*", "app"], &["ap"]];
+const INVALID_PATTERNS: [&[&str]; 4] = [&[], &[""], &["a*b"], &["\n"]];
 
-fn token(number: u8) -> TokenHash {
-    TokenHash::of(&[number])
+fn token_hash(number: u8) -> TokenHash {
+    TokenHash::from_token(&[number])
 }
 
 /// A command whose sender does not matter.
-pub fn by_nobody(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (By, Step)> {
-    step.prop_map(|step| (By::Nobody, step))
+pub fn anonymous_steps(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (Sender, Step)> {
+    step.prop_map(|step| (Sender::Anonymous, step))
 }
 
 /// Commands of several callers, and changes of what they may do.
-pub fn by_callers(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (By, Step)> {
-    let by = prop_oneof![
-        8 => Just(By::Usual),
-        6 => any::<Index>().prop_map(By::Known),
-        2 => Just(By::Nobody),
-        1 => Just(By::Secret),
-        1 => (0..=TOKENS).prop_map(By::Token),
+pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<Value = (Sender, Step)> {
+    let sender = prop_oneof![
+        8 => Just(Sender::ClientPrincipal),
+        6 => any::<Index>().prop_map(Sender::ExistingPrincipal),
+        2 => Just(Sender::Anonymous),
+        1 => Just(Sender::Secret),
+        1 => (0..=TOKEN_COUNT).prop_map(Sender::Token),
     ];
-    let by_operator = prop_oneof![20 => Just(By::Secret), 1 => Just(By::Nobody)];
-    prop_oneof![12 => (by, step), 2 => (by_operator, change().prop_map(Step::ChangeAccess))]
+    let admin_sender = prop_oneof![20 => Just(Sender::Secret), 1 => Just(Sender::Anonymous)];
+    prop_oneof![12 => (sender, step), 2 => (admin_sender, access_change().prop_map(Step::ChangeAccess))]
 }
 
-fn change() -> impl Strategy<Value = ChangeAccess> {
-    let name = || prop_oneof![40 => (0..NAMES.len()).prop_map(|at| NAMES[at].to_owned()), 1 => Just(String::new())];
-    let number = || (0..TOKENS).prop_map(token);
+fn access_change() -> impl Strategy<Value = ChangeAccess> {
+    let name = || prop_oneof![40 => (0..PRINCIPAL_NAMES.len()).prop_map(|at| PRINCIPAL_NAMES[at].to_owned()), 1 => Just(String::new())];
+    let number = || (0..TOKEN_COUNT).prop_map(token_hash);
     let patterns = || {
         let owned = |patterns: &[&str]| patterns.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>();
         prop_oneof![
-            12 => (0..PATTERNS.len()).prop_map(move |at| owned(PATTERNS[at])),
-            1 => (0..WRONG_PATTERNS.len()).prop_map(move |at| owned(WRONG_PATTERNS[at])),
+            12 => (0..NAMESPACE_PATTERNS.len()).prop_map(move |at| owned(NAMESPACE_PATTERNS[at])),
+            1 => (0..INVALID_PATTERNS.len()).prop_map(move |at| owned(INVALID_PATTERNS[at])),
         ]
     };
     let role = prop_oneof![1 => Just(Role::Read), 6 => Just(Role::Use), 2 => Just(Role::Admin)];
@@ -62,12 +63,12 @@ fn change() -> impl Strategy<Value = ChangeAccess> {
 }
 
 /// What was saved of a lost cluster.
-pub fn saved() -> Vec<AccessEntry> {
+pub fn backup_entries() -> Vec<AccessEntry> {
     let entry = |name: &str, tokens: &[u8], configured| AccessEntry {
         name: name.to_owned(),
         role: Role::Use,
         namespaces: vec!["*".to_owned()],
-        tokens: tokens.iter().copied().map(token).collect(),
+        tokens: tokens.iter().copied().map(token_hash).collect(),
         configured,
         since: LogTime(99),
     };
@@ -76,7 +77,7 @@ pub fn saved() -> Vec<AccessEntry> {
 }
 
 /// The principal of a command. `client` is that of its request, and mostly calls under one name.
-pub fn principal(by: &By, operation: &Operation, model: &Model) -> Option<String> {
+pub fn resolve_principal(sender: &Sender, operation: &Operation, model: &Model) -> Option<String> {
     let client = match operation {
         // Nodes send it on their own.
         Operation::AbandonAcquire(_) => return None,
@@ -84,55 +85,57 @@ pub fn principal(by: &By, operation: &Operation, model: &Model) -> Option<String
         Operation::CancelAcquire(cancel) => cancel.request.client,
         _ => 0,
     };
-    let known = |index: usize| {
-        let tokens: Vec<TokenHash> = model.callers().flat_map(|caller| &caller.tokens).copied().collect();
+    let existing_principal = |index: usize| {
+        let tokens: Vec<TokenHash> = model.principals().flat_map(|entry| &entry.tokens).copied().collect();
         (!tokens.is_empty()).then(|| Principal::Token(tokens[index % tokens.len()]))
     };
-    let principal = match by {
-        By::Nobody => None,
-        By::Secret => Some(Principal::Secret),
-        By::Token(TOKENS) => return Some("nonsense".to_owned()),
-        By::Token(number) => Some(Principal::Token(token(*number))),
-        By::Known(index) => known(index.index(usize::MAX)),
-        By::Usual => known(client as usize),
+    let principal = match sender {
+        Sender::Anonymous => None,
+        Sender::Secret => Some(Principal::Secret),
+        Sender::Token(TOKEN_COUNT) => return Some("nonsense".to_owned()),
+        Sender::Token(number) => Some(Principal::Token(token_hash(*number))),
+        Sender::ExistingPrincipal(index) => existing_principal(index.index(usize::MAX)),
+        Sender::ClientPrincipal => existing_principal(client as usize),
     };
     principal.map(|principal| principal.to_text())
 }
 
 /// Whether both say the same of every caller.
-pub fn compare(machine: &StateMachine, model: &Model, leases: &[LeaseId]) -> Verdict {
-    same("whether tokens are required", &machine.access_required(), &model.access_required())?;
-    same("callers", &machine.access_entries().collect::<Vec<_>>(), &model.callers().collect())?;
-    if !model.access_required() && model.callers().next().is_none() {
+pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId]) -> CheckResult {
+    ensure_equal("whether tokens are required", &machine.is_token_required(), &model.is_token_required())?;
+    ensure_equal("callers", &machine.access_entries().collect::<Vec<_>>(), &model.principals().collect())?;
+    if !model.is_token_required() && model.principals().next().is_none() {
         return Ok(());
     }
-    let tokens = (0..TOKENS).map(|number| Some(Principal::Token(token(number))));
-    for caller in tokens.chain([None, Some(Principal::Secret)]) {
-        let caller = caller.as_ref();
+    let tokens = (0..TOKEN_COUNT).map(|number| Some(Principal::Token(token_hash(number))));
+    for principal in tokens.chain([None, Some(Principal::Secret)]) {
+        let principal = principal.as_ref();
         for role in Role::ALL {
             for namespace in NAMESPACES.into_iter().chain(["*"]) {
-                let (found, expected) =
-                    (machine.check_access(caller, role, namespace), model.permits(caller, role, namespace));
-                same("role", &found, &expected)?;
+                let (actual, expected) = (
+                    machine.check_access(principal, role, namespace),
+                    model.check_permission(principal, role, namespace),
+                );
+                ensure_equal("role", &actual, &expected)?;
             }
         }
         for lease in leases {
-            let (found, expected) = (machine.may_see_lease(caller, *lease), model.shows_lease(caller, *lease));
-            same("whether a caller may see a lease", &found, &expected)?;
+            let (actual, expected) = (machine.may_see_lease(principal, *lease), model.may_see_lease(principal, *lease));
+            ensure_equal("whether a caller may see a lease", &actual, &expected)?;
         }
     }
     Ok(())
 }
 
-pub fn label(denied: &Denied) -> String {
+pub fn denial_label(denied: &DenialReason) -> String {
     match denied {
-        Denied::Role { needed, .. } => format!("Denied Role {needed}"),
+        DenialReason::Role { needed, .. } => format!("Denied Role {needed}"),
         other => format!("Denied {other:?}"),
     }
 }
 
 /// A wait that ended although nobody gave it up: its caller may not have the lock any more.
-pub fn ends_no_wait(command: &Command) -> bool {
+pub fn cannot_cancel_wait(command: &Command) -> bool {
     match &command.operation {
         Operation::Acquire(acquire) => acquire.attempt == 1,
         Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Hold(_) | Operation::EndHold(_) => {

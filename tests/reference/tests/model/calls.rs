@@ -2,12 +2,12 @@
 //! each was told, and which ones broke off.
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, Attempt, Batch, CancelAcquire, Cancelled, Effects, EventKind, FencingToken, LEVEL_REPEATS,
-    LeaseRequest, LogTime, Operation, Outcome, REMEMBER_MS, RequestId,
+    AbandonAcquire, Acquire, Attempt, Batch, CancelAcquire, CancelOutcome, Effects, EventKind, FencingToken,
+    LEVEL_RESEND_TRACKING, LeaseRequest, LogTime, Operation, Outcome, REQUEST_RETENTION_MS, RequestId,
 };
 
 use crate::invariants;
-use crate::run::Verdict;
+use crate::run::CheckResult;
 
 /// One send of an acquire that was applied.
 #[derive(Debug)]
@@ -15,127 +15,129 @@ pub struct Call {
     request: RequestId,
     pub attempt: Attempt,
     /// It has a lease of its own. Otherwise what it asked for outlives the call.
-    own: bool,
+    has_dedicated_lease: bool,
     /// When.
-    came: LogTime,
+    applied_at: LogTime,
     /// The format level at that time.
     level: u32,
     /// It broke off, so its client does not get the answer.
-    broken: bool,
+    is_aborted: bool,
     /// It was queued.
-    pub waits: bool,
+    pub is_queued: bool,
     /// The grants that it was told of.
-    pub told: Vec<FencingToken>,
+    pub granted_tokens: Vec<FencingToken>,
 }
 
 /// See the top.
 #[derive(Default)]
-pub struct Calls {
+pub struct CallTracker {
     calls: Vec<Call>,
     /// For each command that is applied next: when the call came for which a node sends it on its own.
-    by_nodes: Vec<Option<LogTime>>,
+    aborted_call_times: Vec<Option<LogTime>>,
 }
 
-impl Calls {
+impl CallTracker {
     /// A client sends a command.
-    pub fn client_sends(&mut self) {
-        self.by_nodes.push(None);
+    pub fn record_client_command(&mut self) {
+        self.aborted_call_times.push(None);
     }
 
     /// Breaks a call off. `back` counts back among the calls that got something which their nodes give up then. Returns
     /// the command of its node.
-    pub fn break_off(&mut self, back: usize) -> Option<Operation> {
-        let gives_up = |at: &usize| self.gives_up(*at);
-        let at = (0..self.calls.len()).rev().filter(gives_up).nth(back)?;
-        let call = &mut self.calls[at];
-        call.broken = true;
-        if let Some(last) = self.by_nodes.last_mut() {
-            *last = Some(call.came);
+    pub fn abort_call(&mut self, nth_last: usize) -> Option<Operation> {
+        let is_candidate = |index: &usize| self.is_abandonable(*index);
+        let index = (0..self.calls.len()).rev().filter(is_candidate).nth(nth_last)?;
+        let call = &mut self.calls[index];
+        call.is_aborted = true;
+        if let Some(last) = self.aborted_call_times.last_mut() {
+            *last = Some(call.applied_at);
         }
         let Call { request, attempt, level, .. } = *call;
-        Some(if level >= LEVEL_REPEATS {
+        Some(if level >= LEVEL_RESEND_TRACKING {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         } else {
             Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })
         })
     }
 
-    fn gives_up(&self, at: usize) -> bool {
-        let call = &self.calls[at];
-        let got = call.own && !call.broken && (call.waits || !call.told.is_empty());
+    fn is_abandonable(&self, index: usize) -> bool {
+        let call = &self.calls[index];
+        let has_wait_or_grant =
+            call.has_dedicated_lease && !call.is_aborted && (call.is_queued || !call.granted_tokens.is_empty());
         // Below that level nodes give up only waits, because another call may have told of a grant.
-        got && (call.level >= LEVEL_REPEATS || (call.waits && call.told.is_empty()))
+        has_wait_or_grant && (call.level >= LEVEL_RESEND_TRACKING || (call.is_queued && call.granted_tokens.is_empty()))
     }
 
     /// Calls of a request whose clients are still there.
-    pub fn heard(&self, request: RequestId) -> impl Iterator<Item = &Call> {
-        self.calls.iter().filter(move |call| call.request == request && !call.broken)
+    pub fn live_calls(&self, request: RequestId) -> impl Iterator<Item = &Call> {
+        self.calls.iter().filter(move |call| call.request == request && !call.is_aborted)
     }
 
     /// Tells the calls their answers after an entry was applied. `seen` gets the results of the cancels that nodes
     /// sent.
-    pub fn hear(
+    pub fn record_effects(
         &mut self,
         batch: &Batch,
         effects: &Effects,
         now: LogTime,
         level: u32,
-        mut seen: impl FnMut(String),
-    ) -> Verdict {
-        let by_nodes = std::mem::take(&mut self.by_nodes);
+        mut record_coverage: impl FnMut(String),
+    ) -> CheckResult {
+        let aborted_call_times = std::mem::take(&mut self.aborted_call_times);
         // Calls have ended by the time at which their ids may be forgotten, and used anew.
-        let lasts = |came: LogTime| now <= came.plus_ms(REMEMBER_MS);
-        self.calls.retain(|call| lasts(call.came));
-        for (at, (command, outcome)) in batch.commands.iter().zip(&effects.outcomes).enumerate() {
-            let by_node = by_nodes.get(at).copied().flatten().is_some_and(lasts);
+        let is_retained = |applied_at: LogTime| now <= applied_at.plus_ms(REQUEST_RETENTION_MS);
+        self.calls.retain(|call| is_retained(call.applied_at));
+        for (index, (command, outcome)) in batch.commands.iter().zip(&effects.outcomes).enumerate() {
+            let is_node_cancel = aborted_call_times.get(index).copied().flatten().is_some_and(is_retained);
             match (&command.operation, outcome) {
-                (Operation::Acquire(acquire), outcome) => self.answer(acquire, now, level, outcome),
-                (operation, Outcome::Cancelled(cancelled)) if by_node => {
-                    seen(format!("broken call {}", cancelled_label(cancelled)));
-                    invariants::nothing_is_taken_back(self, operation, cancelled, effects)?;
+                (Operation::Acquire(acquire), outcome) => self.record_acquire(acquire, now, level, outcome),
+                (operation, Outcome::Cancelled(cancelled)) if is_node_cancel => {
+                    record_coverage(format!("broken call {}", cancelled_label(cancelled)));
+                    invariants::check_abandon_spares_other_calls(self, operation, cancelled, effects)?;
                 }
                 // Its client knows that it holds nothing any more.
-                (Operation::CancelAcquire(cancel), Outcome::Cancelled(Cancelled::UndidGrant)) => {
-                    let own = self.calls.iter_mut().filter(|call| call.request == cancel.request);
-                    own.for_each(|call| call.told.clear());
+                (Operation::CancelAcquire(cancel), Outcome::Cancelled(CancelOutcome::UndidGrant)) => {
+                    let request_calls = self.calls.iter_mut().filter(|call| call.request == cancel.request);
+                    request_calls.for_each(|call| call.granted_tokens.clear());
                 }
                 _ => {}
             }
         }
         for event in &effects.events {
             let EventKind::Granted { request, attempt, granted, .. } = &event.kind else { continue };
-            let heard = |call: &&mut Call| call.waits && (call.request, call.attempt) == (*request, *attempt);
-            for call in self.calls.iter_mut().filter(heard) {
-                call.told = granted.grants.iter().map(|grant| grant.token).collect();
+            let is_recipient =
+                |call: &&mut Call| call.is_queued && (call.request, call.attempt) == (*request, *attempt);
+            for call in self.calls.iter_mut().filter(is_recipient) {
+                call.granted_tokens = granted.grants.iter().map(|grant| grant.token).collect();
             }
         }
         Ok(())
     }
 
-    fn answer(&mut self, acquire: &Acquire, came: LogTime, level: u32, outcome: &Outcome) {
-        let told = match outcome {
+    fn record_acquire(&mut self, acquire: &Acquire, applied_at: LogTime, level: u32, outcome: &Outcome) {
+        let granted_tokens = match outcome {
             Outcome::Granted(granted) => granted.grants.iter().map(|grant| grant.token).collect(),
             _ => Vec::new(),
         };
         self.calls.push(Call {
             request: acquire.request,
             attempt: acquire.attempt,
-            own: matches!(acquire.lease, LeaseRequest::Own { .. }),
-            came,
+            has_dedicated_lease: matches!(acquire.lease, LeaseRequest::Own { .. }),
+            applied_at,
             level,
-            broken: false,
-            waits: matches!(outcome, Outcome::Queued(_)),
-            told,
+            is_aborted: false,
+            is_queued: matches!(outcome, Outcome::Queued(_)),
+            granted_tokens,
         });
     }
 }
 
-fn cancelled_label(cancelled: &Cancelled) -> &'static str {
+fn cancelled_label(cancelled: &CancelOutcome) -> &'static str {
     match cancelled {
-        Cancelled::LeftQueue => "LeftQueue",
-        Cancelled::UndidGrant => "UndidGrant",
-        Cancelled::Kept { .. } => "Kept",
-        Cancelled::Superseded => "Superseded",
-        Cancelled::NotFound => "NotFound",
+        CancelOutcome::LeftQueue => "LeftQueue",
+        CancelOutcome::UndidGrant => "UndidGrant",
+        CancelOutcome::Kept { .. } => "Kept",
+        CancelOutcome::Superseded => "Superseded",
+        CancelOutcome::NotFound => "NotFound",
     }
 }

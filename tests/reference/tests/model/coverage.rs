@@ -3,32 +3,33 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    Cancelled, Effects, Ended, EventKind, Granted, Mode, Outcome, Refusal, Released, Renewed, ValueSet,
+    CancelOutcome, Effects, EndedOutcome, EventKind, GrantOutcome, Mode, Outcome, Rejection, ReleaseOutcome,
+    RenewOutcome, SetValueOutcome,
 };
 
 #[derive(Default, Debug)]
-pub struct Seen(BTreeMap<String, usize>);
+pub struct Coverage(BTreeMap<String, usize>);
 
-impl Seen {
-    pub fn count(&mut self, effects: &Effects) {
+impl Coverage {
+    pub fn record_effects(&mut self, effects: &Effects) {
         for outcome in &effects.outcomes {
-            self.one(outcome_label(outcome));
+            self.record(outcome_label(outcome));
             match outcome {
-                Outcome::Released(all) => all.iter().for_each(|one| self.one(released_label("lock", one))),
-                Outcome::Renewed(all) => all.iter().for_each(|one| self.one(renewed_label(one))),
+                Outcome::Released(all) => all.iter().for_each(|item| self.record(released_label("lock", item))),
+                Outcome::Renewed(all) => all.iter().for_each(|item| self.record(renewed_label(item))),
                 _ => {}
             }
         }
         for event in &effects.events {
-            self.one(event_label(&event.kind));
+            self.record(event_label(&event.kind));
         }
     }
 
-    pub fn one(&mut self, label: String) {
+    pub fn record(&mut self, label: String) {
         *self.0.entry(label).or_default() += 1;
     }
 
-    pub fn add(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         for (label, count) in other.0 {
             *self.0.entry(label).or_default() += count;
         }
@@ -39,7 +40,7 @@ impl Seen {
     }
 }
 
-impl std::fmt::Display for Seen {
+impl std::fmt::Display for Coverage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.iter().try_for_each(|(label, count)| writeln!(f, "{count:9} {label}"))
     }
@@ -53,7 +54,7 @@ fn mode_label(mode: Mode) -> &'static str {
     }
 }
 
-fn granted_label(granted: &Granted) -> String {
+fn granted_label(granted: &GrantOutcome) -> String {
     let lease = if granted.lease.is_session() { "session" } else { "lease" };
     let locks = if granted.grants.len() > 1 { "several" } else { mode_label(granted.grants[0].mode) };
     format!("{locks} {lease} confirm={}", granted.confirm)
@@ -73,7 +74,7 @@ fn outcome_label(outcome: &Outcome) -> String {
         }
         Outcome::Ended(ended) => ended_label(*ended),
         Outcome::Cancelled(cancelled) => match cancelled {
-            Cancelled::Kept { .. } => "Cancelled Kept".into(),
+            CancelOutcome::Kept { .. } => "Cancelled Kept".into(),
             other => format!("Cancelled {other:?}"),
         },
         Outcome::Released(all) => format!("Released several={}", all.len() > 1),
@@ -81,13 +82,13 @@ fn outcome_label(outcome: &Outcome) -> String {
         Outcome::Closed(closed) => format!("Closed {} grants={}", closed.closed, closed.grants_ended.min(2)),
         Outcome::Founded => "Founded".into(),
         Outcome::Done => "Done".into(),
-        Outcome::Refused(refusal) => refusal_label(refusal),
+        Outcome::Refused(rejection) => rejection_label(rejection),
         Outcome::Deadlock(deadlock) => format!("Deadlock of {}", deadlock.cycle.len().min(4)),
         Outcome::Opened(_) => "Opened".into(),
         Outcome::ValueSet(set) => match set {
-            ValueSet::Set { .. } => "ValueSet Set".into(),
-            ValueSet::Conflict { .. } => "ValueSet Conflict".into(),
-            ValueSet::NotHeld { reason } => format!("ValueSet NotHeld reason={}", reason.is_some()),
+            SetValueOutcome::Set { .. } => "ValueSet Set".into(),
+            SetValueOutcome::Conflict { .. } => "ValueSet Conflict".into(),
+            SetValueOutcome::NotHeld { reason } => format!("ValueSet NotHeld reason={}", reason.is_some()),
         },
         Outcome::ForceReleased(released) => released_label("force", released),
         Outcome::AccessChanged => "AccessChanged".into(),
@@ -95,41 +96,41 @@ fn outcome_label(outcome: &Outcome) -> String {
     }
 }
 
-fn ended_label(ended: Ended) -> String {
+fn ended_label(ended: EndedOutcome) -> String {
     format!("Ended {:?} granted={}", ended.reason, ended.token.is_some())
 }
 
-fn released_label(what: &str, released: &Released) -> String {
-    let Released { released, reason, still_held } = released;
-    format!("{what} released={released} {reason:?} still={still_held}")
+fn released_label(prefix: &str, released: &ReleaseOutcome) -> String {
+    let ReleaseOutcome { released, reason, still_held } = released;
+    format!("{prefix} released={released} {reason:?} still={still_held}")
 }
 
-fn renewed_label(renewed: &Renewed) -> String {
+fn renewed_label(renewed: &RenewOutcome) -> String {
     match renewed {
-        Renewed::Alive { .. } => "renewed Alive".into(),
-        Renewed::Gone { reason } => format!("renewed Gone {reason:?}"),
-        Renewed::TtlOutOfRange { .. } => "renewed TtlOutOfRange".into(),
-        Renewed::Untouched => "renewed Untouched".into(),
-        Renewed::Denied => "renewed Denied".into(),
+        RenewOutcome::Alive { .. } => "renewed Alive".into(),
+        RenewOutcome::Gone { reason } => format!("renewed Gone {reason:?}"),
+        RenewOutcome::TtlOutOfRange { .. } => "renewed TtlOutOfRange".into(),
+        RenewOutcome::Untouched => "renewed Untouched".into(),
+        RenewOutcome::Denied => "renewed Denied".into(),
     }
 }
 
-fn refusal_label(refusal: &Refusal) -> String {
-    match refusal {
-        Refusal::NotFounded => "Refused NotFounded".into(),
-        Refusal::TooLate { .. } => "Refused TooLate".into(),
-        Refusal::Invalid { field, .. } => format!("Invalid {field}"),
-        Refusal::LimitReached { limit, .. } => format!("LimitReached {limit}"),
-        Refusal::WrongToken { .. } => "Refused WrongToken".into(),
-        Refusal::BodyMismatch => "Refused BodyMismatch".into(),
-        Refusal::AlreadyAnswered { .. } => "Refused AlreadyAnswered".into(),
-        Refusal::Superseded { .. } => "Refused Superseded".into(),
-        Refusal::NoSession { reason, .. } => format!("Refused NoSession {reason:?}"),
-        Refusal::LimitConflict { .. } => "Refused LimitConflict".into(),
-        Refusal::NotHeld { reason, .. } => format!("Refused NotHeld {reason:?}"),
-        Refusal::Level { .. } => "Refused Level".into(),
-        Refusal::Denied(denied) => crate::access::label(denied),
-        Refusal::Quiet { left_ms } => format!("Refused Quiet over={}", *left_ms == 0),
+fn rejection_label(rejection: &Rejection) -> String {
+    match rejection {
+        Rejection::NotFounded => "Refused NotFounded".into(),
+        Rejection::TooLate { .. } => "Refused TooLate".into(),
+        Rejection::Invalid { field, .. } => format!("Invalid {field}"),
+        Rejection::LimitReached { limit, .. } => format!("LimitReached {limit}"),
+        Rejection::WrongToken { .. } => "Refused WrongToken".into(),
+        Rejection::BodyMismatch => "Refused BodyMismatch".into(),
+        Rejection::AlreadyAnswered { .. } => "Refused AlreadyAnswered".into(),
+        Rejection::Superseded { .. } => "Refused Superseded".into(),
+        Rejection::NoSession { reason, .. } => format!("Refused NoSession {reason:?}"),
+        Rejection::LimitConflict { .. } => "Refused LimitConflict".into(),
+        Rejection::NotHeld { reason, .. } => format!("Refused NotHeld {reason:?}"),
+        Rejection::Level { .. } => "Refused Level".into(),
+        Rejection::Denied(denied) => crate::access::denial_label(denied),
+        Rejection::Quiet { left_ms } => format!("Refused Quiet over={}", *left_ms == 0),
     }
 }
 
@@ -150,7 +151,7 @@ fn event_label(kind: &EventKind) -> String {
 
 /// What a run of the usual length must have met: all outcomes, refusals and events, and the reasons that make a
 /// difference. Each comes at least sixty times in a million commands.
-pub const EXPECTED: &[&str] = &[
+pub const EXPECTED_LABELS: &[&str] = &[
     "busy before the entry: a lock-delay",
     "busy before the entry: exclusive",
     "busy before the entry: permits",

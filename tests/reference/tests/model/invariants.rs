@@ -3,83 +3,83 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    Cancelled, Effects, Event, EventKind, LockView, LogTime, LossReason, Mode, Operation, RequestId, StateMachine,
+    CancelOutcome, Effects, Event, EventKind, LockView, LogTime, LossReason, Mode, Operation, RequestId, StateMachine,
     WaiterView,
 };
 
-use crate::calls::Calls;
-use crate::run::Verdict;
+use crate::calls::CallTracker;
+use crate::run::CheckResult;
 use crate::steps::NAMESPACES;
 
 /// The state before an entry, as far as the invariants compare with it.
-pub struct Before {
+pub struct StateBeforeEntry {
     now: LogTime,
     /// Deadlines of the waits, by request: queues at the time.
-    waits: BTreeMap<RequestId, u64>,
-    greatest_token: u64,
+    wait_deadlines: BTreeMap<RequestId, u64>,
+    highest_token: u64,
 }
 
-fn locks(machine: &StateMachine) -> impl Iterator<Item = LockView> {
+fn all_locks(machine: &StateMachine) -> impl Iterator<Item = LockView> {
     NAMESPACES.iter().flat_map(|namespace| machine.locks(namespace, "", None, usize::MAX))
 }
 
-impl Before {
-    pub fn of(machine: &StateMachine) -> Self {
+impl StateBeforeEntry {
+    pub fn capture(machine: &StateMachine) -> Self {
         let now = machine.now();
-        let mut waits = BTreeMap::new();
-        let mut greatest_token = 0;
-        for lock in locks(machine) {
-            waits.extend(lock.waiters.iter().map(|waiter| (waiter.request, now.0 + waiter.left_ms)));
-            greatest_token = lock.holders.iter().map(|holder| holder.token.0).fold(greatest_token, u64::max);
+        let mut wait_deadlines = BTreeMap::new();
+        let mut highest_token = 0;
+        for lock in all_locks(machine) {
+            wait_deadlines.extend(lock.waiters.iter().map(|waiter| (waiter.request, now.0 + waiter.left_ms)));
+            highest_token = lock.holders.iter().map(|holder| holder.token.0).fold(highest_token, u64::max);
         }
-        Self { now, waits, greatest_token }
+        Self { now, wait_deadlines, highest_token }
     }
 }
 
-pub fn check(machine: &StateMachine, before: &Before, effects: &Effects) -> Verdict {
+pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effects: &Effects) -> CheckResult {
     if machine.now() < before.now {
         return Err("log time went back".into());
     }
-    let locks: Vec<LockView> = locks(machine).collect();
+    let locks: Vec<LockView> = all_locks(machine).collect();
     for lock in &locks {
-        holders_go_together(lock)?;
+        check_holders_compatible(lock)?;
     }
     // What is due but has not ended still blocks others.
     let overdue = machine.earliest_deadline().is_some_and(|deadline| deadline < machine.now());
     if !overdue {
-        nobody_waits_who_could_go(&locks)?;
+        check_no_unblocked_waiter(&locks)?;
     }
-    grants_are_right(machine, before, effects)
+    check_grants(machine, before, effects)
 }
 
-fn holders_go_together(lock: &LockView) -> Verdict {
+fn check_holders_compatible(lock: &LockView) -> CheckResult {
     let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
-    if room_for_all(&modes) { Ok(()) } else { Err(format!("{} has incompatible holders {modes:?}", lock.name)) }
+    if are_all_compatible(&modes) { Ok(()) } else { Err(format!("{} has incompatible holders {modes:?}", lock.name)) }
 }
 
 /// One exclusive, or shared ones, or permits of one limit that suffices.
-fn room_for_all(modes: &[Mode]) -> bool {
+fn are_all_compatible(modes: &[Mode]) -> bool {
     let permits = |mode: &Mode| match mode {
         Mode::Permits { permits, limit } => Some((u64::from(*permits), *limit)),
         Mode::Exclusive | Mode::Shared => None,
     };
-    let taken: Vec<(u64, u32)> = modes.iter().filter_map(permits).collect();
-    let limit = taken.first().map_or(0, |(_, limit)| *limit);
-    let semaphore = taken.len() == modes.len()
-        && taken.iter().all(|(_, other)| *other == limit)
-        && taken.iter().map(|(permits, _)| permits).sum::<u64>() <= limit.into();
+    let permit_requests: Vec<(u64, u32)> = modes.iter().filter_map(permits).collect();
+    let limit = permit_requests.first().map_or(0, |(_, limit)| *limit);
+    let semaphore = permit_requests.len() == modes.len()
+        && permit_requests.iter().all(|(_, other)| *other == limit)
+        && permit_requests.iter().map(|(permits, _)| permits).sum::<u64>() <= limit.into();
     modes.len() <= 1 || modes.iter().all(|mode| *mode == Mode::Shared) || semaphore
 }
 
 /// First come, first served: a waiter is blocked only by a lock-delay, or if it does not fit beside the holders and the
 /// waiters ahead at one of its locks.
-fn nobody_waits_who_could_go(locks: &[LockView]) -> Verdict {
+fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
     let mut blocked: BTreeSet<RequestId> = BTreeSet::new();
     let mut waiting: BTreeSet<RequestId> = BTreeSet::new();
     for lock in locks {
-        for (place, waiter) in lock.waiters.iter().enumerate() {
+        for (position, waiter) in lock.waiters.iter().enumerate() {
             waiting.insert(waiter.request);
-            if lock.delay_left_ms > 0 || !has_room(lock, place, waiter) {
+            if lock.delay_left_ms > 0 || !is_grantable(lock, position, waiter) {
                 blocked.insert(waiter.request);
             }
         }
@@ -90,48 +90,55 @@ fn nobody_waits_who_could_go(locks: &[LockView]) -> Verdict {
     }
 }
 
-fn has_room(lock: &LockView, place: usize, waiter: &WaiterView) -> bool {
-    let holders = lock.holders.iter().filter(|holder| Some(holder.token) != waiter.converts);
-    let ahead = lock.waiters[..place].iter().map(|other| other.mode);
+fn is_grantable(lock: &LockView, position: usize, waiter: &WaiterView) -> bool {
+    let holders = lock.holders.iter().filter(|holder| Some(holder.token) != waiter.converted_token);
+    let ahead = lock.waiters[..position].iter().map(|other| other.mode);
     let modes: Vec<Mode> = holders.map(|holder| holder.mode).chain(ahead).chain([waiter.mode]).collect();
-    room_for_all(&modes)
+    are_all_compatible(&modes)
 }
 
 /// A node gave up a call on its own, in an entry with these effects. What another call was told as granted must still
 /// be held, and what another call waits for must still be awaited. Only their client may give that up.
-pub fn nothing_is_taken_back(calls: &Calls, by: &Operation, came_to: &Cancelled, effects: &Effects) -> Verdict {
-    let (request, attempt, spares_repeats) = match by {
+pub fn check_abandon_spares_other_calls(
+    calls: &CallTracker,
+    operation: &Operation,
+    outcome: &CancelOutcome,
+    effects: &Effects,
+) -> CheckResult {
+    let (request, attempt, tracks_resends) = match operation {
         Operation::AbandonAcquire(abandon) => (abandon.request, abandon.attempt, true),
         // Below the level of the other nobody can tell two sends of one attempt apart.
         Operation::CancelAcquire(cancel) => (cancel.request, cancel.attempt, false),
         other => return Err(format!("no node gives up a call by {other:?}")),
     };
-    let what = format!("a node gave up attempt {attempt} of {request} on its own");
-    let mut others = calls.heard(request).filter(|call| spares_repeats || call.attempt != attempt);
+    let context = format!("a node gave up attempt {attempt} of {request} on its own");
+    let mut others = calls.live_calls(request).filter(|call| tracks_resends || call.attempt != attempt);
     let lost = |event: &Event| match event.kind {
         EventKind::Lost { token, reason: LossReason::Cancelled, .. } => Some(token),
         _ => None,
     };
     let ended: Vec<_> = effects.events.iter().filter_map(lost).collect();
-    match came_to {
-        Cancelled::LeftQueue if others.any(|call| call.waits && call.attempt == attempt) => {
-            Err(format!("{what}, and another call waits for it"))
+    match outcome {
+        CancelOutcome::LeftQueue if others.any(|call| call.is_queued && call.attempt == attempt) => {
+            Err(format!("{context}, and another call waits for it"))
         }
-        Cancelled::UndidGrant if others.any(|call| call.told.iter().any(|token| ended.contains(token))) => {
-            Err(format!("{what}, and another call was told that it holds the lock"))
+        CancelOutcome::UndidGrant
+            if others.any(|call| call.granted_tokens.iter().any(|token| ended.contains(token))) =>
+        {
+            Err(format!("{context}, and another call was told that it holds the lock"))
         }
         _ => Ok(()),
     }
 }
 
 /// Tokens go up, and no wait that was over before this entry's time is granted.
-fn grants_are_right(machine: &StateMachine, before: &Before, effects: &Effects) -> Verdict {
-    let mut last = before.greatest_token;
+fn check_grants(machine: &StateMachine, before: &StateBeforeEntry, effects: &Effects) -> CheckResult {
+    let mut last = before.highest_token;
     // Waits that ended or were armed anew in this entry.
-    let mut renewed = BTreeSet::new();
+    let mut rearmed = BTreeSet::new();
     for event in &effects.events {
         match &event.kind {
-            EventKind::Queued { request, .. } | EventKind::WaitEnded { request, .. } => drop(renewed.insert(*request)),
+            EventKind::Queued { request, .. } | EventKind::WaitEnded { request, .. } => drop(rearmed.insert(*request)),
             EventKind::Granted { request, granted, .. } => {
                 for lock in granted.grants.iter() {
                     if lock.token.0 <= last {
@@ -139,7 +146,7 @@ fn grants_are_right(machine: &StateMachine, before: &Before, effects: &Effects) 
                     }
                     last = lock.token.0;
                 }
-                let wait = before.waits.get(request).filter(|_| !renewed.contains(request));
+                let wait = before.wait_deadlines.get(request).filter(|_| !rearmed.contains(request));
                 if wait.is_some_and(|deadline| *deadline < machine.now().0) {
                     return Err(format!("request {request} was granted after its wait was over"));
                 }

@@ -4,11 +4,11 @@
 mod access;
 mod calls;
 mod coverage;
-mod draw;
-mod golden;
+mod handwritten;
 mod invariants;
 mod random_logs;
 mod resolve;
 mod run;
-mod script;
 mod steps;
+mod strategies;
+mod transcript;

@@ -10,24 +10,24 @@ use std::thread;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-use crate::coverage::{EXPECTED, Seen};
-use crate::draw::log;
-use crate::run::{Run, Verdict};
-use crate::script::Script;
-use crate::steps::Log;
+use crate::coverage::{Coverage, EXPECTED_LABELS};
+use crate::run::{CheckResult, ComparisonRun};
+use crate::steps::LogSpec;
+use crate::strategies::log_strategy;
+use crate::transcript::Transcript;
 
-const COMMANDS: u64 = 1_000_000;
+const DEFAULT_COMMAND_COUNT: u64 = 1_000_000;
 /// Parts of a run, each with a seed of its own, on as many threads.
-const PARTS: u64 = 4;
+const THREAD_COUNT: u64 = 4;
 /// Logs that are tried to make a failed one smaller.
-const SHRINKS_MAX: usize = 4_000;
+const SHRINK_STEPS_MAX: usize = 4_000;
 
-fn environment(name: &str) -> Option<u64> {
+fn env_u64(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
 
 /// Runs a log. A panic of the state machine is a verdict too.
-fn judge(log: &Log, run: &mut Run) -> Verdict {
+fn check_log(log: &LogSpec, run: &mut ComparisonRun) -> CheckResult {
     catch_unwind(AssertUnwindSafe(|| run.log(log))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied());
@@ -35,20 +35,20 @@ fn judge(log: &Log, run: &mut Run) -> Verdict {
     })
 }
 
-fn fails(log: &Log) -> bool {
-    judge(log, &mut Run::new(log.tight)).is_err()
+fn fails(log: &LogSpec) -> bool {
+    check_log(log, &mut ComparisonRun::new(log.tight_bounds)).is_err()
 }
 
 /// The smallest log found that still fails.
-fn shrink(tree: &mut impl ValueTree<Value = Log>) -> Log {
+fn shrink(tree: &mut impl ValueTree<Value = LogSpec>) -> LogSpec {
     let mut smallest = tree.current();
-    let mut going = tree.simplify();
-    for _ in 0..SHRINKS_MAX {
-        if !going {
+    let mut has_candidate = tree.simplify();
+    for _ in 0..SHRINK_STEPS_MAX {
+        if !has_candidate {
             break;
         }
         let log = tree.current();
-        going = if fails(&log) {
+        has_candidate = if fails(&log) {
             smallest = log;
             tree.simplify()
         } else {
@@ -60,17 +60,17 @@ fn shrink(tree: &mut impl ValueTree<Value = Log>) -> Log {
 
 /// Removes entries and steps as long as the log still fails. The rest was simplified before, and may no longer need
 /// them.
-fn without_the_needless(mut log: Log) -> Log {
-    for at in (0..log.entries.len()).rev() {
+fn remove_redundant_steps(mut log: LogSpec) -> LogSpec {
+    for index in (0..log.entries.len()).rev() {
         let mut shorter = log.clone();
-        shorter.entries.remove(at);
+        shorter.entries.remove(index);
         if fails(&shorter) {
             log = shorter;
             continue;
         }
-        for step in (0..log.entries[at].steps.len()).rev() {
+        for step in (0..log.entries[index].steps.len()).rev() {
             let mut shorter = log.clone();
-            shorter.entries[at].steps.remove(step);
+            shorter.entries[index].steps.remove(step);
             if fails(&shorter) {
                 log = shorter;
             }
@@ -79,73 +79,73 @@ fn without_the_needless(mut log: Log) -> Log {
     log
 }
 
-fn run_seed(seed: u64, commands: u64) -> Seen {
+fn run_seed(seed: u64, commands: u64) -> Coverage {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
     let mut runner = TestRunner::new_with_rng(Config { failure_persistence: None, ..Config::default() }, rng);
-    let strategy = log();
-    let seen = RefCell::new(Seen::default());
+    let strategy = log_strategy();
+    let coverage = RefCell::new(Coverage::default());
     let (mut count, mut logs) = (0, 0);
     while count < commands {
         let mut tree = strategy.new_tree(&mut runner).expect("every draw is a log");
         let log = tree.current();
-        let mut run = Run::new(log.tight);
+        let mut run = ComparisonRun::new(log.tight_bounds);
         logs += 1;
-        if judge(&log, &mut run).is_err() {
+        if check_log(&log, &mut run).is_err() {
             println!("seed {seed}: log {logs} fails, after {count} commands that agree");
-            tell(seed, &without_the_needless(shrink(&mut tree)));
+            report_failure(seed, &remove_redundant_steps(shrink(&mut tree)));
         }
         count += log.entries.iter().map(|entry| entry.steps.len() as u64).sum::<u64>();
-        seen.borrow_mut().add(run.seen);
+        coverage.borrow_mut().merge(run.coverage);
     }
     println!("seed {seed}: {count} commands agree");
-    seen.into_inner()
+    coverage.into_inner()
 }
 
-fn tell(seed: u64, log: &Log) -> ! {
-    let mut run = Run::new(log.tight);
-    run.script = Some(Script::default());
-    let why = judge(log, &mut run).expect_err("the shrunk log fails");
-    let script = run.script.unwrap_or_default().0;
+fn report_failure(seed: u64, log: &LogSpec) -> ! {
+    let mut run = ComparisonRun::new(log.tight_bounds);
+    run.transcript = Some(Transcript::default());
+    let failure = check_log(log, &mut run).expect_err("the shrunk log fails");
+    let transcript = run.transcript.unwrap_or_default().0;
     panic!(
         "the state machine and the reference model differ in the last entry of this log (tight bounds: {}, level {}):\n\
-         {script}\n{why}\n\
+         {transcript}\n{failure}\n\
          repeat with: LEASEHOLD_PROPTEST_SEED={seed} cargo test -p leasehold-reference --test model random_logs",
-        log.tight, log.level
+        log.tight_bounds, log.level
     )
 }
 
 /// Takes longer than 5 s: hundreds of thousands of random commands, as rare mixtures are what differs.
 #[test]
-fn random_logs_agree_with_the_reference_model() {
-    let commands = environment("LEASEHOLD_PROPTEST_COMMANDS").unwrap_or(COMMANDS);
-    let seeds: Vec<u64> = match environment("LEASEHOLD_PROPTEST_SEED") {
+fn state_machine_matches_reference_model_on_random_logs() {
+    let commands = env_u64("LEASEHOLD_PROPTEST_COMMANDS").unwrap_or(DEFAULT_COMMAND_COUNT);
+    let seeds: Vec<u64> = match env_u64("LEASEHOLD_PROPTEST_SEED") {
         Some(seed) => vec![seed],
-        None => (0..PARTS).map(|_| rand::random()).collect(),
+        None => (0..THREAD_COUNT).map(|_| rand::random()).collect(),
     };
-    let parts: Vec<_> = seeds
+    let workers: Vec<_> = seeds
         .iter()
         .map(|seed| {
             (
                 *seed,
                 thread::spawn({
                     let seed = *seed;
-                    move || run_seed(seed, commands / PARTS)
+                    move || run_seed(seed, commands / THREAD_COUNT)
                 }),
             )
         })
         .collect();
-    let mut seen = Seen::default();
-    for (seed, part) in parts {
-        match part.join() {
-            Ok(part) => seen.add(part),
+    let mut coverage = Coverage::default();
+    for (seed, worker) in workers {
+        match worker.join() {
+            Ok(worker) => coverage.merge(worker),
             Err(_) => panic!("the part with seed {seed} failed: see above"),
         }
     }
-    println!("{seen}");
-    if commands >= COMMANDS && seeds.len() > 1 {
-        let missing = seen.missing(EXPECTED);
+    println!("{coverage}");
+    if commands >= DEFAULT_COMMAND_COUNT && seeds.len() > 1 {
+        let missing = coverage.missing(EXPECTED_LABELS);
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }

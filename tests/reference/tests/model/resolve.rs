@@ -3,22 +3,25 @@
 use bytes::Bytes;
 use leasehold_reference::Model;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, ChangeLimits, CloseLease, EndHold, FencingToken, ForceRelease, HeldLock, Hold, LeaseId,
-    LeaseRequest, Limit, LimitChange, LimitRange, LimitUnit, LockRequest, LogTime, Mode, OpenSession, Operation,
-    RaiseCounters, Release, Renew, RenewLease, RenewSeen, RequestId, SetLevel, SetLimits, SetValue, ShortenQuiet, Wait,
+    Acquire, CancelAcquire, ChangeLimits, CloseLease, ConditionalRenew, EndHold, FencingToken, ForceRelease, HeldLock,
+    Hold, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, LimitUnit, LockRequest, LogTime, Mode, OpenSession,
+    Operation, RaiseCounters, Release, Renew, RenewLease, RequestId, SetLevel, SetLimits, SetValue, ShortenGracePeriod,
+    Wait,
 };
 use proptest::sample::Index;
 
-use crate::calls::Calls;
-use crate::steps::{self, ACTORS, CLIENTS, Exact, Lease, NAMES, NAMESPACES, SESSIONS, Step, Token};
+use crate::calls::CallTracker;
+use crate::steps::{
+    self, ACTORS, CLIENT_COUNT, ExactRenewal, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT, Step, TokenSelector,
+};
 
 /// Clients' counters and what they sent.
 #[derive(Default)]
-pub struct Sent {
-    counters: [u64; CLIENTS as usize],
+pub struct StepResolver {
+    counters: [u64; CLIENT_COUNT as usize],
     pub acquires: Vec<Acquire>,
     pub holds: Vec<Acquire>,
-    pub calls: Calls,
+    pub calls: CallTracker,
 }
 
 /// The request id of a hold. No other request has it.
@@ -27,45 +30,45 @@ fn hold_id(number: usize) -> RequestId {
 }
 
 /// A session's id.
-pub fn session(number: u64) -> LeaseId {
+pub fn session_id(number: u64) -> LeaseId {
     LeaseId((1 << 64) + u128::from(number))
 }
 
-pub fn mode(mode: steps::Mode) -> Mode {
+pub fn resolve_mode(mode: steps::ModeSpec) -> Mode {
     match mode {
-        steps::Mode::Exclusive => Mode::Exclusive,
-        steps::Mode::Shared => Mode::Shared,
-        steps::Mode::Permits(permits, limit) => Mode::Permits { permits, limit },
+        steps::ModeSpec::Exclusive => Mode::Exclusive,
+        steps::ModeSpec::Shared => Mode::Shared,
+        steps::ModeSpec::Permits(permits, limit) => Mode::Permits { permits, limit },
     }
 }
 
-fn value(value: u8) -> Bytes {
+fn value_bytes(value: u8) -> Bytes {
     Bytes::from(vec![value; value.into()])
 }
 
 /// One of several flaws, if any.
-fn spoil<T>(of: &mut T, flaw: Option<&Index>, flaws: &[fn(&mut T)]) {
-    if let Some(flaw) = flaw {
-        flaw.get(flaws)(of);
+fn apply_mutation<T>(target: &mut T, mutation: Option<&Index>, mutations: &[fn(&mut T)]) {
+    if let Some(mutation) = mutation {
+        mutation.get(mutations)(target);
     }
 }
 
-fn wait(wait_ms: Option<u64>) -> Wait {
+fn to_wait(wait_ms: Option<u64>) -> Wait {
     wait_ms.map_or(Wait::Try, |wait_ms| Wait::For { wait_ms })
 }
 
-fn lowest(counter: u64, distance: u64) -> u64 {
+fn low_water_mark(counter: u64, distance: u64) -> u64 {
     if distance == 0 { 0 } else { counter.saturating_sub(distance - 1) }
 }
 
-const ACQUIRE_FLAWS: &[fn(&mut Acquire)] = &[
+const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.request.counter = 0,
     |a| a.attempt = 0,
     |a| a.lowest_unanswered = a.request.counter + 1,
     |a| a.namespace.clear(),
     |a| a.namespace = "n".repeat(200),
     |a| a.locks.clear(),
-    |a| a.locks = NAMES.map(|name| LockRequest { name: name.into(), mode: Mode::Shared }).to_vec(),
+    |a| a.locks = LOCK_NAMES.map(|name| LockRequest { name: name.into(), mode: Mode::Shared }).to_vec(),
     |a| a.locks[0].name.clear(),
     |a| a.locks[0].name = "long".into(),
     |a| a.locks[0].name = "\n".into(),
@@ -90,7 +93,7 @@ const ACQUIRE_FLAWS: &[fn(&mut Acquire)] = &[
 ];
 
 /// What a convert must not say, although an acquire may.
-const CONVERT_FLAWS: &[fn(&mut Acquire)] = &[
+const INVALID_CONVERT_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.locks.clear(),
     |a| a.locks.push(LockRequest { name: "c".into(), mode: Mode::Shared }),
     |a| a.locks[0].mode = Mode::Permits { permits: 1, limit: 3 },
@@ -102,7 +105,7 @@ const CONVERT_FLAWS: &[fn(&mut Acquire)] = &[
     |a| a.wait = Wait::For { wait_ms: 2_001 },
 ];
 
-const RELEASE_FLAWS: &[fn(&mut Release)] = &[
+const INVALID_RELEASE_MUTATIONS: &[fn(&mut Release)] = &[
     |r| r.namespace.clear(),
     |r| r.locks.clear(),
     |r| r.locks.push(HeldLock { name: String::new(), token: FencingToken(1) }),
@@ -110,7 +113,7 @@ const RELEASE_FLAWS: &[fn(&mut Release)] = &[
     |r| r.locks = (1..=1_025).map(|token| HeldLock { name: "a".into(), token: FencingToken(token) }).collect(),
 ];
 
-const OPEN_FLAWS: &[fn(&mut OpenSession)] = &[
+const INVALID_OPEN_SESSION_MUTATIONS: &[fn(&mut OpenSession)] = &[
     |o| o.session = LeaseId(7),
     |o| o.namespace.clear(),
     |o| o.ttl_ms = 5,
@@ -120,19 +123,19 @@ const OPEN_FLAWS: &[fn(&mut OpenSession)] = &[
     |o| o.metadata = "metadata".into(),
 ];
 
-const VALUE_FLAWS: &[fn(&mut SetValue)] =
+const INVALID_SET_VALUE_MUTATIONS: &[fn(&mut SetValue)] =
     &[|s| s.namespace.clear(), |s| s.name.clear(), |s| s.value = Bytes::from_static(b"long")];
 
-const FORCE_FLAWS: &[fn(&mut ForceRelease)] =
+const INVALID_FORCE_RELEASE_MUTATIONS: &[fn(&mut ForceRelease)] =
     &[|f| f.namespace.clear(), |f| f.name.clear(), |f| f.reason.clear(), |f| f.reason = "for a long reason".into()];
 
-const LIMITS_FLAWS: &[fn(&mut SetLimits)] = &[
+const INVALID_SET_LIMITS_MUTATIONS: &[fn(&mut SetLimits)] = &[
     |s| s.namespace = Some(String::new()),
     |s| s.limits.ttl_ms_min = 0,
     |s| s.limits.ttl_ms_max = s.limits.ttl_ms_min - 1,
 ];
 
-const CHANGE_FLAWS: &[fn(&mut ChangeLimits)] = &[
+const INVALID_CHANGE_LIMITS_MUTATIONS: &[fn(&mut ChangeLimits)] = &[
     |c| c.namespace = Some(String::new()),
     |c| c.changes.clear(),
     |c| c.changes = [c.changes[0]; 15].to_vec(),
@@ -140,24 +143,32 @@ const CHANGE_FLAWS: &[fn(&mut ChangeLimits)] = &[
     |c| c.changes.push(LimitChange { limit: Limit::TtlMsMax, value: Some(u64::MAX) }),
 ];
 
-impl Sent {
-    fn earlier(&self, back: usize) -> Option<Acquire> {
-        self.acquires.len().checked_sub(1 + back).map(|at| self.acquires[at].clone())
+impl StepResolver {
+    fn earlier_acquire(&self, nth_last: usize) -> Option<Acquire> {
+        self.acquires.len().checked_sub(1 + nth_last).map(|index| self.acquires[index].clone())
     }
 
-    fn next(&mut self, client: u64) -> RequestId {
+    fn next_request_id(&mut self, client: u64) -> RequestId {
         let counter = &mut self.counters[client as usize];
         *counter += 1;
         RequestId { client, counter: *counter }
     }
 
-    pub fn operation(&mut self, step: &Step, model: &Model) -> Operation {
-        self.calls.client_sends();
+    pub fn resolve(&mut self, step: &Step, model: &Model) -> Operation {
+        self.calls.record_client_command();
         match step {
-            Step::Acquire(acquire) => Operation::Acquire(self.acquire(acquire, model)),
-            Step::Convert { client, token, wrong_mode, wait_ms, lowest: distance, actor, flaw } => {
-                let held = lock_of(token, model);
-                let request = self.next(*client);
+            Step::Acquire(acquire) => Operation::Acquire(self.new_acquire(acquire, model)),
+            Step::Convert {
+                client,
+                token,
+                invalid_mode,
+                wait_ms,
+                low_water_mark_distance: distance,
+                actor,
+                mutation,
+            } => {
+                let held = resolve_token(token, model);
+                let request = self.next_request_id(*client);
                 let other = match model.grant(held.1).map(|grant| grant.mode) {
                     Some(Mode::Shared) => Mode::Exclusive,
                     _ => Mode::Shared,
@@ -165,13 +176,13 @@ impl Sent {
                 let mut acquire = Acquire {
                     request,
                     attempt: 1,
-                    lowest_unanswered: lowest(request.counter, *distance),
+                    lowest_unanswered: low_water_mark(request.counter, *distance),
                     namespace: held.0.0,
-                    locks: vec![LockRequest { name: held.0.1, mode: wrong_mode.map_or(other, mode) }],
+                    locks: vec![LockRequest { name: held.0.1, mode: invalid_mode.map_or(other, resolve_mode) }],
                     owner: String::new(),
                     metadata: String::new(),
                     lease: LeaseRequest::Convert { token: held.1 },
-                    wait: wait(*wait_ms),
+                    wait: to_wait(*wait_ms),
                     // Mostly none, sometimes the grant's, or another one.
                     actor: match actor {
                         None => None,
@@ -181,17 +192,17 @@ impl Sent {
                     lock_delay_ms: 0,
                     value: Bytes::new(),
                 };
-                spoil(&mut acquire, flaw.as_ref(), CONVERT_FLAWS);
+                apply_mutation(&mut acquire, mutation.as_ref(), INVALID_CONVERT_MUTATIONS);
                 self.acquires.push(acquire.clone());
                 Operation::Acquire(acquire)
             }
-            Step::Again { back } => self.earlier(*back).map_or(Operation::Tick, Operation::Acquire),
-            Step::Later { back, more, wait_ms, lowest: distance, change_body } => {
-                let Some(mut acquire) = self.earlier(*back) else { return Operation::Tick };
-                acquire.attempt = acquire.attempt.saturating_add_signed(*more).max(1);
-                acquire.lowest_unanswered = lowest(acquire.request.counter, *distance);
+            Step::Resend { nth_last } => self.earlier_acquire(*nth_last).map_or(Operation::Tick, Operation::Acquire),
+            Step::OtherAttempt { nth_last, attempt_delta, wait_ms, low_water_mark_distance: distance, change_body } => {
+                let Some(mut acquire) = self.earlier_acquire(*nth_last) else { return Operation::Tick };
+                acquire.attempt = acquire.attempt.saturating_add_signed(*attempt_delta).max(1);
+                acquire.lowest_unanswered = low_water_mark(acquire.request.counter, *distance);
                 if let Some(wait_ms) = wait_ms {
-                    acquire.wait = wait(*wait_ms);
+                    acquire.wait = to_wait(*wait_ms);
                 }
                 if *change_body {
                     acquire.metadata.push('x');
@@ -200,44 +211,46 @@ impl Sent {
                 }
                 Operation::Acquire(acquire)
             }
-            Step::Cancel { back, attempt, unless_renewed } => {
-                let Some(acquire) = self.earlier(*back) else { return Operation::Tick };
+            Step::Cancel { nth_last, attempt, unless_renewed } => {
+                let Some(acquire) = self.earlier_acquire(*nth_last) else { return Operation::Tick };
                 Operation::CancelAcquire(CancelAcquire {
                     request: acquire.request,
                     attempt: *attempt,
                     unless_renewed: *unless_renewed,
                 })
             }
-            Step::Hold { back, new, send, token, change } => {
-                let known = back.and_then(|back| self.holds.len().checked_sub(1 + back));
-                let acquire = match known {
-                    Some(at) => changed_hold(self.holds[at].clone(), *change),
-                    None => self.new_hold(new, model),
+            Step::Hold { nth_last, new_acquire, send_number, token, variation } => {
+                let existing = nth_last.and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last));
+                let acquire = match existing {
+                    Some(index) => vary_hold(self.holds[index].clone(), *variation),
+                    None => self.new_hold(new_acquire, model),
                 };
-                let token = token.as_ref().map(|token| lock_of(token, model).1);
-                Operation::Hold(Hold { acquire: Acquire { attempt: *send, ..acquire }, token })
+                let token = token.as_ref().map(|token| resolve_token(token, model).1);
+                Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token })
             }
-            Step::EndHold { back } => {
-                let at = back.and_then(|back| self.holds.len().checked_sub(1 + back)).unwrap_or(self.holds.len());
-                Operation::EndHold(EndHold { request: hold_id(at) })
+            Step::EndHold { nth_last } => {
+                let index = nth_last
+                    .and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last))
+                    .unwrap_or(self.holds.len());
+                Operation::EndHold(EndHold { request: hold_id(index) })
             }
-            Step::Break { back } => self.calls.break_off(*back).unwrap_or(Operation::Tick),
-            Step::CancelUnknown { client, ahead, attempt } => {
-                let counter = self.counters[*client as usize] + ahead;
+            Step::AbortCall { nth_last } => self.calls.abort_call(*nth_last).unwrap_or(Operation::Tick),
+            Step::CancelUnknown { client, counter_offset, attempt } => {
+                let counter = self.counters[*client as usize] + counter_offset;
                 let request = RequestId { client: *client, counter };
                 Operation::CancelAcquire(CancelAcquire { request, attempt: *attempt, unless_renewed: false })
             }
-            other => by_token(other, model),
+            other => resolve_stateless_step(other, model),
         }
     }
 
-    fn new_hold(&mut self, step: &steps::Acquire, model: &Model) -> Acquire {
-        let acquire = self.acquire(step, model);
+    fn new_hold(&mut self, step: &steps::AcquireSpec, model: &Model) -> Acquire {
+        let acquire = self.new_acquire(step, model);
         self.acquires.pop();
         let lease = match acquire.lease {
             LeaseRequest::Own { ttl_ms } => LeaseRequest::Hold { ttl_ms },
             // Not that of a hold.
-            LeaseRequest::Session { .. } if step.flaw.is_some() => acquire.lease,
+            LeaseRequest::Session { .. } if step.mutation.is_some() => acquire.lease,
             _ => LeaseRequest::Hold { ttl_ms: 1_000 },
         };
         let hold = Acquire {
@@ -252,135 +265,140 @@ impl Sent {
         hold
     }
 
-    fn acquire(&mut self, step: &steps::Acquire, model: &Model) -> Acquire {
-        let request = self.next(step.client);
+    fn new_acquire(&mut self, step: &steps::AcquireSpec, model: &Model) -> Acquire {
+        let request = self.next_request_id(step.client);
         let mut locks: Vec<LockRequest> = Vec::new();
-        for (name, wanted) in &step.locks {
-            if locks.iter().all(|lock| lock.name != NAMES[*name]) {
-                locks.push(LockRequest { name: NAMES[*name].into(), mode: mode(*wanted) });
+        for (name, requested) in &step.locks {
+            if locks.iter().all(|lock| lock.name != LOCK_NAMES[*name]) {
+                locks.push(LockRequest { name: LOCK_NAMES[*name].into(), mode: resolve_mode(*requested) });
             }
         }
         let mut namespace = NAMESPACES[step.namespace].to_owned();
-        let (lease, actor, owner) = match &step.lease {
-            steps::LeaseRequest::Own { ttl_ms } => (LeaseRequest::Own { ttl_ms: *ttl_ms }, None, true),
-            steps::LeaseRequest::Session { open, session: number, owner } => {
+        let (lease, actor, sets_owner) = match &step.lease {
+            steps::LeaseRequestSpec::Dedicated { ttl_ms } => (LeaseRequest::Own { ttl_ms: *ttl_ms }, None, true),
+            steps::LeaseRequestSpec::Session { open_session_index, session: number, sets_owner } => {
                 let sessions: Vec<LeaseId> = model.leases().filter(|lease| lease.is_session()).collect();
                 // Numbers beyond the sessions there may be stand for any open one.
-                if *number < SESSIONS {
-                    (LeaseRequest::Session { session: session(*number) }, step.actor, *owner)
+                if *number < SESSION_COUNT {
+                    (LeaseRequest::Session { session: session_id(*number) }, step.actor, *sets_owner)
                 } else if sessions.is_empty() {
                     (LeaseRequest::Own { ttl_ms: 1_000 }, None, true)
                 } else {
-                    let any = *open.get(&sessions);
-                    namespace = model.opened_as(any).map_or(namespace, |known| known.namespace.clone());
-                    (LeaseRequest::Session { session: any }, step.actor, *owner)
+                    let any = *open_session_index.get(&sessions);
+                    namespace =
+                        model.open_session_command(any).map_or(namespace, |existing| existing.namespace.clone());
+                    (LeaseRequest::Session { session: any }, step.actor, *sets_owner)
                 }
             }
         };
         let mut acquire = Acquire {
             request,
             attempt: 1,
-            lowest_unanswered: lowest(request.counter, step.lowest),
+            lowest_unanswered: low_water_mark(request.counter, step.low_water_mark_distance),
             namespace,
             locks,
-            owner: if owner { format!("owner {}", step.client) } else { String::new() },
+            owner: if sets_owner { format!("owner {}", step.client) } else { String::new() },
             metadata: "m".repeat(step.client as usize),
             lease,
-            wait: wait(step.wait_ms),
+            wait: to_wait(step.wait_ms),
             actor: actor.map(|actor| ACTORS[actor].into()),
-            lock_delay_ms: step.delay_ms,
-            value: value(step.value),
+            lock_delay_ms: step.lock_delay_ms,
+            value: value_bytes(step.value),
         };
-        spoil(&mut acquire, step.flaw.as_ref(), ACQUIRE_FLAWS);
+        apply_mutation(&mut acquire, step.mutation.as_ref(), INVALID_ACQUIRE_MUTATIONS);
         self.acquires.push(acquire.clone());
         acquire
     }
 }
 
 /// Commands that name tokens and leases, and the cluster's own.
-fn by_token(step: &Step, model: &Model) -> Operation {
+fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
     match step {
-        Step::Release { tokens, all_or_nothing, flaw } => {
-            let mut named: Vec<((String, String), FencingToken)> = Vec::new();
-            for one in tokens.iter().map(|token| lock_of(token, model)) {
-                if named.iter().all(|other| other.1 != one.1 && other.0.0 == one.0.0) {
-                    named.push(one);
+        Step::Release { tokens, all_or_nothing, mutation } => {
+            let mut requested: Vec<((String, String), FencingToken)> = Vec::new();
+            for item in tokens.iter().map(|token| resolve_token(token, model)) {
+                if requested.iter().all(|other| other.1 != item.1 && other.0.0 == item.0.0) {
+                    requested.push(item);
                 }
             }
-            let namespace = named.first().map_or(NAMESPACES[0].into(), |one| one.0.0.clone());
-            let locks = named.into_iter().map(|((_, name), token)| HeldLock { name, token }).collect();
+            let namespace = requested.first().map_or(NAMESPACES[0].into(), |item| item.0.0.clone());
+            let locks = requested.into_iter().map(|((_, name), token)| HeldLock { name, token }).collect();
             let mut release = Release { namespace, locks, all_or_nothing: *all_or_nothing };
-            spoil(&mut release, flaw.as_ref(), RELEASE_FLAWS);
+            apply_mutation(&mut release, mutation.as_ref(), INVALID_RELEASE_MUTATIONS);
             Operation::Release(release)
         }
-        Step::Renew { leases, all_or_nothing, seen } => {
-            let leases: Vec<RenewLease> = leases.iter().map(|one| renewal(one, model)).collect();
+        Step::Renew { leases, all_or_nothing, renewal_count_lag } => {
+            let leases: Vec<RenewLease> = leases.iter().map(|item| resolve_renewal(item, model)).collect();
             let renewals =
-                |late: &u32| leases.iter().map(|one| model.renewals(one.lease).wrapping_sub(*late)).collect();
-            let seen = seen.as_ref().map(renewals);
+                |lag: &u32| leases.iter().map(|item| model.renewal_count(item.lease).wrapping_sub(*lag)).collect();
+            let renewal_count_lag = renewal_count_lag.as_ref().map(renewals);
             let renew = Renew { leases, all_or_nothing: *all_or_nothing };
-            match seen {
-                Some(seen) => Operation::RenewSeen(RenewSeen { renew, seen }),
+            match renewal_count_lag {
+                Some(renewal_count_lag) => Operation::RenewSeen(ConditionalRenew { renew, seen: renewal_count_lag }),
                 None => Operation::Renew(renew),
             }
         }
-        Step::Close { lease } => Operation::CloseLease(CloseLease { lease: lease_of(lease, model) }),
-        Step::Open { session: number, namespace, ttl_ms, owner, flaw } => {
+        Step::CloseLease { lease } => Operation::CloseLease(CloseLease { lease: resolve_lease(lease, model) }),
+        Step::OpenSession { session: number, namespace, ttl_ms, owner, mutation } => {
             let mut open = OpenSession {
-                session: session(*number),
+                session: session_id(*number),
                 namespace: NAMESPACES[*namespace].into(),
                 ttl_ms: *ttl_ms,
                 owner: format!("opener {owner}"),
                 metadata: String::new(),
             };
             // Most duplicates are true ones.
-            if let Some(known) = model.opened_as(open.session).filter(|_| *owner == 0) {
-                open = known.clone();
+            if let Some(existing) = model.open_session_command(open.session).filter(|_| *owner == 0) {
+                open = existing.clone();
             }
-            spoil(&mut open, flaw.as_ref(), OPEN_FLAWS);
+            apply_mutation(&mut open, mutation.as_ref(), INVALID_OPEN_SESSION_MUTATIONS);
             Operation::OpenSession(open)
         }
-        Step::SetValue { token, version, value: number, flaw } => {
-            let ((namespace, name), token) = lock_of(token, model);
-            let known = model.grant(token).map_or(0, |grant| grant.version).saturating_add_signed(*version);
-            let mut set = SetValue { namespace, name, token, version: known, value: value(*number) };
-            spoil(&mut set, flaw.as_ref(), VALUE_FLAWS);
+        Step::SetValue { token, version, value: number, mutation } => {
+            let ((namespace, name), token) = resolve_token(token, model);
+            let existing = model.grant(token).map_or(0, |grant| grant.version).saturating_add_signed(*version);
+            let mut set = SetValue { namespace, name, token, version: existing, value: value_bytes(*number) };
+            apply_mutation(&mut set, mutation.as_ref(), INVALID_SET_VALUE_MUTATIONS);
             Operation::SetValue(set)
         }
-        Step::Force { token, flaw } => {
-            let ((namespace, name), token) = lock_of(token, model);
+        Step::ForceRelease { token, mutation } => {
+            let ((namespace, name), token) = resolve_token(token, model);
             let mut force = ForceRelease { namespace, name, token, reason: "why".into() };
-            spoil(&mut force, flaw.as_ref(), FORCE_FLAWS);
+            apply_mutation(&mut force, mutation.as_ref(), INVALID_FORCE_RELEASE_MUTATIONS);
             Operation::ForceRelease(force)
         }
-        Step::Limits { namespace, limits, flaw } => {
+        Step::SetLimits { namespace, limits, mutation } => {
             let namespace = namespace.map(|namespace| NAMESPACES[namespace].to_owned());
             let mut set = SetLimits { namespace, limits: limits.clone() };
-            spoil(&mut set, flaw.as_ref(), LIMITS_FLAWS);
+            apply_mutation(&mut set, mutation.as_ref(), INVALID_SET_LIMITS_MUTATIONS);
             Operation::SetLimits(set)
         }
-        Step::ChangeLimits { namespace, changes, flaw } => {
-            let one = |(limit, value): &(Index, Option<Index>)| {
+        Step::ChangeLimits { namespace, changes, mutation } => {
+            let item = |(limit, value): &(Index, Option<Index>)| {
                 // Few of what counts things: otherwise the limits would never be reached again.
                 let limit = *limit.get(&Limit::ALL);
                 let LimitRange { lowest, highest, .. } = limit.range();
-                let most = if limit.unit() == LimitUnit::Count { highest.min(6) } else { highest };
-                LimitChange { limit, value: value.map(|at| lowest + at.index((most - lowest) as usize + 1) as u64) }
+                let upper = if limit.unit() == LimitUnit::Count { highest.min(6) } else { highest };
+                LimitChange {
+                    limit,
+                    value: value.map(|index| lowest + index.index((upper - lowest) as usize + 1) as u64),
+                }
             };
             let namespace = namespace.map(|namespace| NAMESPACES[namespace].to_owned());
-            let mut change = ChangeLimits { namespace, changes: changes.iter().map(one).collect() };
-            spoil(&mut change, flaw.as_ref(), CHANGE_FLAWS);
+            let mut change = ChangeLimits { namespace, changes: changes.iter().map(item).collect() };
+            apply_mutation(&mut change, mutation.as_ref(), INVALID_CHANGE_LIMITS_MUTATIONS);
             Operation::ChangeLimits(change)
         }
-        Step::Level { level } => Operation::SetLevel(SetLevel { level: *level }),
-        Step::RaiseCounters { by } => {
-            Operation::RaiseCounters(RaiseCounters { to: model.next_token().0.saturating_add_signed(*by) })
+        Step::SetLevel { level } => Operation::SetLevel(SetLevel { level: *level }),
+        Step::RaiseCounters { delta } => {
+            Operation::RaiseCounters(RaiseCounters { to: model.next_token().0.saturating_add_signed(*delta) })
         }
-        Step::Found => Operation::Found(crate::run::found(2, crate::draw::founding_limits())),
-        Step::OpenCluster => Operation::Open,
-        Step::ShortenQuiet { by_ms } => {
-            let until = LogTime((model.now().0 + model.quiet_left_ms().unwrap_or(0)).saturating_add_signed(*by_ms));
-            Operation::ShortenQuiet(ShortenQuiet { until })
+        Step::Bootstrap => Operation::Found(crate::run::bootstrap_command(2, crate::strategies::bootstrap_limits())),
+        Step::EndGracePeriod => Operation::Open,
+        Step::ShortenGracePeriod { delta_ms } => {
+            let until =
+                LogTime((model.now().0 + model.grace_period_left_ms().unwrap_or(0)).saturating_add_signed(*delta_ms));
+            Operation::ShortenQuiet(ShortenGracePeriod { until })
         }
         Step::ChangeAccess(change) => Operation::ChangeAccess(change.clone()),
         _ => Operation::Tick,
@@ -388,51 +406,51 @@ fn by_token(step: &Step, model: &Model) -> Operation {
 }
 
 /// The lock and the token that are meant.
-fn lock_of(token: &Token, model: &Model) -> ((String, String), FencingToken) {
+fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String), FencingToken) {
     let held: Vec<_> =
-        model.held().map(|(token, namespace, name)| (token, namespace.to_owned(), name.to_owned())).collect();
-    let (index, of_another) = match token {
-        Token::Held(index) => (index, false),
-        Token::OfAnother(index) => (index, true),
-        Token::Back(back) => {
-            let token = FencingToken(model.next_token().0.saturating_sub(*back));
-            let lock = model.lost_lock(token).unwrap_or((NAMESPACES[0].into(), NAMES[0].into()));
+        model.held_locks().map(|(token, namespace, name)| (token, namespace.to_owned(), name.to_owned())).collect();
+    let (index, use_wrong_lock) = match token {
+        TokenSelector::Held(index) => (index, false),
+        TokenSelector::WrongLock(index) => (index, true),
+        TokenSelector::Recent(nth_last) => {
+            let token = FencingToken(model.next_token().0.saturating_sub(*nth_last));
+            let lock = model.lock_of_lost_token(token).unwrap_or((NAMESPACES[0].into(), LOCK_NAMES[0].into()));
             return (lock, token);
         }
     };
     if held.is_empty() {
-        return lock_of(&Token::Back(1), model);
+        return resolve_token(&TokenSelector::Recent(1), model);
     }
     let (token, namespace, name) = index.get(&held).clone();
     let other = if name == "a" { "b" } else { "a" };
-    ((namespace, if of_another { other.into() } else { name }), token)
+    ((namespace, if use_wrong_lock { other.into() } else { name }), token)
 }
 
-fn lease_of(lease: &Lease, model: &Model) -> LeaseId {
+fn resolve_lease(lease: &LeaseSelector, model: &Model) -> LeaseId {
     let live: Vec<LeaseId> = model.leases().collect();
     match lease {
-        Lease::Live(index) if !live.is_empty() => *index.get(&live),
-        Lease::Live(_) => model.next_lease(),
-        Lease::Back(back) => LeaseId(model.next_lease().0.saturating_sub(u128::from(*back))),
-        Lease::Session(number) => session(*number),
+        LeaseSelector::Live(index) if !live.is_empty() => *index.get(&live),
+        LeaseSelector::Live(_) => model.next_lease(),
+        LeaseSelector::Recent(nth_last) => LeaseId(model.next_lease().0.saturating_sub(u128::from(*nth_last))),
+        LeaseSelector::Session(number) => session_id(*number),
     }
 }
 
-fn renewal(one: &steps::RenewLease, model: &Model) -> RenewLease {
-    let lease = lease_of(&one.lease, model);
-    let exact = match &one.exact {
-        Exact::No => None,
-        Exact::Own(index) => {
-            let tokens: Vec<FencingToken> = model.tokens_under(lease).collect();
+fn resolve_renewal(item: &steps::RenewalSpec, model: &Model) -> RenewLease {
+    let lease = resolve_lease(&item.lease, model);
+    let exact = match &item.exact {
+        ExactRenewal::Disabled => None,
+        ExactRenewal::LeaseToken(index) => {
+            let tokens: Vec<FencingToken> = model.tokens_of_lease(lease).collect();
             if tokens.is_empty() { None } else { Some(*index.get(&tokens)) }
         }
-        Exact::Other(token) => Some(lock_of(token, model).1),
+        ExactRenewal::AnyToken(token) => Some(resolve_token(token, model).1),
     };
-    RenewLease { lease, ttl_ms: one.ttl_ms, exact }
+    RenewLease { lease, ttl_ms: item.ttl_ms, exact }
 }
 
 /// Another request of a hold, with a change of what may differ between its requests.
-fn changed_hold(mut hold: Acquire, change: u8) -> Acquire {
+fn vary_hold(mut hold: Acquire, change: u8) -> Acquire {
     match (change, &mut hold.lease) {
         (0, LeaseRequest::Hold { ttl_ms }) => *ttl_ms = ttl_ms.saturating_mul(3),
         (1, _) => hold.wait = Wait::Try,

@@ -4,61 +4,61 @@
 use leasehold_state_machine::{ChangeAccess, Limits};
 use proptest::sample::Index;
 
-pub const NAMES: [&str; 4] = ["a", "b", "c", "dd"];
+pub const LOCK_NAMES: [&str; 4] = ["a", "b", "c", "dd"];
 pub const NAMESPACES: [&str; 2] = ["app", "other"];
 pub const ACTORS: [&str; 3] = ["x", "y", "z"];
-pub const CLIENTS: u64 = 4;
-pub const SESSIONS: u64 = 4;
+pub const CLIENT_COUNT: u64 = 4;
+pub const SESSION_COUNT: u64 = 4;
 
 /// A cluster's whole life.
 #[derive(Debug, Clone)]
-pub struct Log {
+pub struct LogSpec {
     /// Small capacities of the tables.
-    pub tight: bool,
+    pub tight_bounds: bool,
     /// How many times slower than drawn the time runs.
-    pub pace: u64,
+    pub time_divisor: u64,
     /// The format level that it is founded with.
     pub level: u32,
     /// Begins with open sessions that live long, and with roomy limits: there is much waiting, also in circles.
-    pub crowd: bool,
+    pub high_contention: bool,
     /// It takes the place of a lost cluster, and begins with a quiet time of so many ms.
-    pub quiet_ms: Option<u64>,
+    pub grace_period_ms: Option<u64>,
     /// What was saved says who may do what.
-    pub saved_access: bool,
-    pub entries: Vec<Entry>,
+    pub restores_access: bool,
+    pub entries: Vec<EntrySpec>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Entry {
-    pub time: Time,
-    pub stamp: Stamp,
+pub struct EntrySpec {
+    pub time: TimeSpec,
+    pub stamped_by: StampedBy,
     /// Relative to log time before the entry.
     pub not_after: Option<i64>,
-    pub steps: Vec<(By, Step)>,
-    pub then: Then,
+    pub steps: Vec<(Sender, Step)>,
+    pub follow_up: FollowUp,
 }
 
 /// What the entry's stamp says.
 #[derive(Debug, Clone)]
-pub enum Time {
+pub enum TimeSpec {
     /// So much after log time.
-    Passes(i64),
+    Advance(i64),
     /// The earliest deadline, or a little before or after it.
-    Deadline(i64),
+    NearDeadline(i64),
 }
 
 /// Under which leader the entry lies, and which one stamped it.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Stamp {
+pub enum StampedBy {
     Leader,
     NewLeader,
     /// A leader of an earlier term.
-    Deposed,
+    DeposedLeader,
 }
 
 /// What is tried after the entry.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Then {
+pub enum FollowUp {
     Nothing,
     /// Take the changed rows.
     Checkpoint,
@@ -72,197 +72,197 @@ pub enum Then {
 
 /// Who sends a command.
 #[derive(Debug, Clone)]
-pub enum By {
-    Nobody,
+pub enum Sender {
+    Anonymous,
     Secret,
     /// Who has a token, known or not.
     Token(u8),
     /// A caller that is known, if there is one.
-    Known(Index),
+    ExistingPrincipal(Index),
     /// The same for all requests of a client, as long as nobody comes or goes.
-    Usual,
+    ClientPrincipal,
 }
 
 /// One command.
 #[derive(Debug, Clone)]
 pub enum Step {
-    Acquire(Acquire),
+    Acquire(AcquireSpec),
     /// Converts a grant.
     Convert {
         client: u64,
-        token: Token,
+        token: TokenSelector,
         /// To the mode that it has, or to permits.
-        wrong_mode: Option<Mode>,
+        invalid_mode: Option<ModeSpec>,
         wait_ms: Option<u64>,
-        lowest: u64,
+        low_water_mark_distance: u64,
         actor: Option<usize>,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
     /// The very same command as an earlier acquire.
-    Again {
-        back: usize,
+    Resend {
+        nth_last: usize,
     },
     /// A later or earlier attempt of an earlier acquire, perhaps with another wait or another body.
-    Later {
-        back: usize,
-        more: i32,
+    OtherAttempt {
+        nth_last: usize,
+        attempt_delta: i32,
         wait_ms: Option<Option<u64>>,
-        lowest: u64,
+        low_water_mark_distance: u64,
         change_body: bool,
     },
     /// A client gives up.
     Cancel {
-        back: usize,
+        nth_last: usize,
         attempt: u32,
         unless_renewed: bool,
     },
     /// The call of an earlier acquire breaks off, and its node cancels.
-    Break {
-        back: usize,
+    AbortCall {
+        nth_last: usize,
     },
     CancelUnknown {
         client: u64,
-        ahead: u64,
+        counter_offset: u64,
         attempt: u32,
     },
     /// An earlier hold again, or a new one.
     Hold {
         /// What differs from the first request of a known hold.
-        change: u8,
-        back: Option<usize>,
-        new: Acquire,
-        send: u32,
-        token: Option<Token>,
+        variation: u8,
+        nth_last: Option<usize>,
+        new_acquire: AcquireSpec,
+        send_number: u32,
+        token: Option<TokenSelector>,
     },
     /// The end of an earlier hold, or of one to come.
     EndHold {
-        back: Option<usize>,
+        nth_last: Option<usize>,
     },
     Release {
-        tokens: Vec<Token>,
+        tokens: Vec<TokenSelector>,
         all_or_nothing: bool,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
     Renew {
-        leases: Vec<RenewLease>,
+        leases: Vec<RenewalSpec>,
         all_or_nothing: bool,
         /// Names how often the leases were renewed: less so many, for one that comes late.
-        seen: Option<u32>,
+        renewal_count_lag: Option<u32>,
     },
-    Close {
-        lease: Lease,
+    CloseLease {
+        lease: LeaseSelector,
     },
-    Open {
+    OpenSession {
         session: u64,
         namespace: usize,
         ttl_ms: u64,
         owner: u64,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
     SetValue {
-        token: Token,
+        token: TokenSelector,
         version: i64,
         value: u8,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
-    Force {
-        token: Token,
-        flaw: Option<Index>,
+    ForceRelease {
+        token: TokenSelector,
+        mutation: Option<Index>,
     },
-    Limits {
+    SetLimits {
         namespace: Option<usize>,
         limits: Limits,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
     /// Limits one by one: the number of each, and where its value lies in its range. None: back to the cluster's.
     ChangeLimits {
         namespace: Option<usize>,
         changes: Vec<(Index, Option<Index>)>,
-        flaw: Option<Index>,
+        mutation: Option<Index>,
     },
-    Level {
+    SetLevel {
         level: u32,
     },
     /// Raises the counters by so many, or less if that is negative.
     RaiseCounters {
-        by: i64,
+        delta: i64,
     },
     ChangeAccess(ChangeAccess),
-    Found,
+    Bootstrap,
     /// A quiet time ends earlier by so much, or later if that were possible.
-    ShortenQuiet {
-        by_ms: i64,
+    ShortenGracePeriod {
+        delta_ms: i64,
     },
     /// The end of a quiet time.
-    OpenCluster,
+    EndGracePeriod,
     Tick,
 }
 
 #[derive(Debug, Clone)]
-pub struct Acquire {
+pub struct AcquireSpec {
     pub client: u64,
     pub namespace: usize,
-    pub locks: Vec<(usize, Mode)>,
-    pub lease: LeaseRequest,
+    pub locks: Vec<(usize, ModeSpec)>,
+    pub lease: LeaseRequestSpec,
     pub wait_ms: Option<u64>,
-    pub lowest: u64,
+    pub low_water_mark_distance: u64,
     pub actor: Option<usize>,
-    pub delay_ms: u64,
+    pub lock_delay_ms: u64,
     pub value: u8,
-    pub flaw: Option<Index>,
+    pub mutation: Option<Index>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Mode {
+pub enum ModeSpec {
     Exclusive,
     Shared,
     Permits(u32, u32),
 }
 
 #[derive(Debug, Clone)]
-pub enum LeaseRequest {
-    Own {
+pub enum LeaseRequestSpec {
+    Dedicated {
         ttl_ms: u64,
     },
     /// An open one, if there is one; of `session` otherwise.
     Session {
-        open: Index,
+        open_session_index: Index,
         session: u64,
-        owner: bool,
+        sets_owner: bool,
     },
 }
 
 /// Which token is meant.
 #[derive(Debug, Clone)]
-pub enum Token {
+pub enum TokenSelector {
     /// One that is held; None are: the last one given out.
     Held(Index),
     /// So many before the next one.
-    Back(u64),
+    Recent(u64),
     /// One that is held, with the name of another lock.
-    OfAnother(Index),
+    WrongLock(Index),
 }
 
 /// Which lease is meant.
 #[derive(Debug, Clone)]
-pub enum Lease {
+pub enum LeaseSelector {
     Live(Index),
-    Back(u64),
+    Recent(u64),
     Session(u64),
 }
 
 #[derive(Debug, Clone)]
-pub struct RenewLease {
-    pub lease: Lease,
+pub struct RenewalSpec {
+    pub lease: LeaseSelector,
     pub ttl_ms: Option<u64>,
-    pub exact: Exact,
+    pub exact: ExactRenewal,
 }
 
 /// Whether a renewal sets an exact time.
 #[derive(Debug, Clone)]
-pub enum Exact {
-    No,
+pub enum ExactRenewal {
+    Disabled,
     /// With a token of the lease.
-    Own(Index),
-    Other(Token),
+    LeaseToken(Index),
+    AnyToken(TokenSelector),
 }

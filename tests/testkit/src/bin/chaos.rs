@@ -14,27 +14,27 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, Subcommand};
-use leasehold_testkit::chaos::callers::write_secret;
-use leasehold_testkit::chaos::client::Workload;
+use leasehold_testkit::chaos::batch::{BatchOptions, BatchOutcome, check_coverage, run_batch};
+use leasehold_testkit::chaos::client::WorkloadKind;
 use leasehold_testkit::chaos::client_process::{self, ClientArgs};
-use leasehold_testkit::chaos::etcd::Etcd;
-use leasehold_testkit::chaos::fault::{Fault, Need};
-use leasehold_testkit::chaos::many::{ManyOptions, ManyOutcome, require, run_many};
+use leasehold_testkit::chaos::etcd::EtcdTarget;
+use leasehold_testkit::chaos::fault::{Capability, ChaosFault};
+use leasehold_testkit::chaos::principals::write_secret;
 use leasehold_testkit::chaos::run::{RunOptions, run};
-use leasehold_testkit::chaos::target::{Leasehold, Target, TargetName};
-use leasehold_testkit::chaos::{Abilities, Coverage, Plan, judge_again, net, say};
+use leasehold_testkit::chaos::target::{LeaseholdTarget, Target, TargetName};
+use leasehold_testkit::chaos::{Capabilities, Coverage, FaultPlan, net, print_progress, recheck_run};
 use leasehold_testkit::clock::{Moment, random_seed};
 use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_testkit::disk;
 
-const SHORT: Duration = Duration::from_secs(12);
+const SHORT_RUN_DURATION: Duration = Duration::from_secs(12);
 
 /// Brings faults on a cluster of real processes, and checks everything that it leaves behind.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
-struct Args {
+struct ChaosArgs {
     #[command(subcommand)]
-    mode: Option<Mode>,
+    mode: Option<ChaosCommand>,
     /// What everything follows from (default: a random one)
     #[arg(long)]
     seed: Option<u64>,
@@ -67,7 +67,7 @@ struct Args {
     plan: Option<PathBuf>,
     /// Only these faults
     #[arg(long, value_delimiter = ',')]
-    only: Vec<Fault>,
+    only: Vec<ChaosFault>,
     /// Clocks far beyond the drift bound: succeeds only if C4 breaks, which shows that the check can fail
     #[arg(long)]
     beyond_drift: bool,
@@ -94,14 +94,14 @@ struct Args {
     target: TargetName,
     /// What clients do (etcd: compete). Those that compete are under the faults that can be brought on every target
     #[arg(long, value_enum)]
-    workload: Option<Workload>,
+    workload: Option<WorkloadKind>,
     /// Everything is kept after a clean run too
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Subcommand)]
-enum Mode {
+enum ChaosCommand {
     /// Says what the checker makes of the evidence that an earlier run kept
     Judge {
         /// The folder of that run
@@ -120,175 +120,183 @@ enum Mode {
 }
 
 fn main() -> ExitCode {
-    match start(Args::parse()) {
+    match dispatch(ChaosArgs::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            say(&format!("chaos: {error:#}"));
+            print_progress(&format!("chaos: {error:#}"));
             ExitCode::from(2)
         }
     }
 }
 
-fn start(args: Args) -> Result<bool> {
+fn dispatch(args: ChaosArgs) -> Result<bool> {
     match args.mode {
-        Some(Mode::Judge { folder }) => {
-            let report = judge_again(&folder)?;
+        Some(ChaosCommand::Judge { folder }) => {
+            let report = recheck_run(&folder)?;
             println!("{report}");
             Ok(report.is_clean())
         }
-        Some(Mode::LeaseholdClient(client)) => runtime()?.block_on(client_process::everything(client)).map(|()| true),
-        Some(Mode::CompeteClient { target, client }) => {
-            runtime()?.block_on(client_process::compete(target, client)).map(|()| true)
+        Some(ChaosCommand::LeaseholdClient(client)) => {
+            build_runtime()?.block_on(client_process::run_full_workload(client)).map(|()| true)
         }
-        None if args.runs.is_some() => many(&args),
-        None => one(&args),
+        Some(ChaosCommand::CompeteClient { target, client }) => {
+            build_runtime()?.block_on(client_process::run_compete_workload(target, client)).map(|()| true)
+        }
+        None if args.runs.is_some() => run_short_batch(&args),
+        None => run_single(&args),
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime> {
+fn build_runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
 
 /// The binary under test, built before anything else: in a namespace there is nobody to ask.
-fn binary(args: &Args) -> Result<PathBuf> {
+fn resolve_binary(args: &ChaosArgs) -> Result<PathBuf> {
     match &args.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
         None => Ok(leasehold_binary()?.to_owned()),
     }
 }
 
-fn folder(args: &Args, name: &str) -> PathBuf {
-    let own = std::env::current_exe().ok();
-    let target = own.as_deref().and_then(Path::parent).and_then(Path::parent).unwrap_or(Path::new("target"));
+fn output_dir(args: &ChaosArgs, name: &str) -> PathBuf {
+    let executable = std::env::current_exe().ok();
+    let target = executable.as_deref().and_then(Path::parent).and_then(Path::parent).unwrap_or(Path::new("target"));
     args.out.clone().unwrap_or_else(|| target.join("chaos").join(name))
 }
 
-fn one(args: &Args) -> Result<bool> {
+fn run_single(args: &ChaosArgs) -> Result<bool> {
     let seed = args.seed.unwrap_or_else(random_seed);
     if args.target == TargetName::Etcd {
-        return in_hub(args, seed, Path::new("etcd"));
+        return run_in_hub(args, seed, Path::new("etcd"));
     }
     if std::env::var_os("LEASEHOLD_BIN").is_none() || args.binary.is_some() {
-        let binary = binary(args)?;
+        let binary = resolve_binary(args)?;
         // Handed on to ourselves in the hub.
-        return in_hub(args, seed, &binary);
+        return run_in_hub(args, seed, &binary);
     }
-    in_hub(args, seed, leasehold_binary()?)
+    run_in_hub(args, seed, leasehold_binary()?)
 }
 
-fn in_hub(args: &Args, seed: u64, binary: &Path) -> Result<bool> {
-    let abilities = Abilities::probe();
-    if abilities.has(Need::Namespaces) {
+fn run_in_hub(args: &ChaosArgs, seed: u64, binary: &Path) -> Result<bool> {
+    let capabilities = Capabilities::probe();
+    if capabilities.has(Capability::NetworkNamespaces) {
         net::remove_leftovers()?;
-        net::enter(&[("LEASEHOLD_CHAOS_SEED", seed.to_string()), ("LEASEHOLD_BIN", binary.display().to_string())])?;
+        net::enter_hub(&[("LEASEHOLD_CHAOS_SEED", seed.to_string()), ("LEASEHOLD_BIN", binary.display().to_string())])?;
     } else {
-        say("SKIPPED: the network: no root, or no `nft`: everything runs on loopback");
+        print_progress("SKIPPED: the network: no root, or no `nft`: everything runs on loopback");
     }
     let seed = std::env::var("LEASEHOLD_CHAOS_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(seed);
-    if disk::available().is_ok() {
-        disk::remove_left_over()?;
+    if disk::check_available().is_ok() {
+        disk::remove_leftover_disks()?;
     }
-    let options = options(args, seed)?;
+    let options = build_run_options(args, seed)?;
     let target: Arc<dyn Target> = match args.target {
-        TargetName::Leasehold if options.workload == Workload::Tokens => {
-            Arc::new(Leasehold::new(binary).encrypted(&write_secret(&options.folder)?)?)
+        TargetName::Leasehold if options.workload == WorkloadKind::Tokens => {
+            Arc::new(LeaseholdTarget::new(binary).with_encryption(&write_secret(&options.dir)?)?)
         }
-        TargetName::Leasehold => Arc::new(Leasehold::new(binary)),
-        TargetName::Etcd => Arc::new(Etcd::new()?),
+        TargetName::Leasehold => Arc::new(LeaseholdTarget::new(binary)),
+        TargetName::Etcd => Arc::new(EtcdTarget::new()?),
     };
-    let can = target.brings();
-    let outcome = runtime()?.block_on(run(target, abilities.clone(), &options))?;
-    outcome.coverage.save(&options.folder.join("coverage.json"))?;
-    println!("{}", options.folder.join("report.json").display());
-    let mut all = outcome.coverage;
+    let target_capabilities = target.capabilities();
+    let outcome = build_runtime()?.block_on(run(target, capabilities.clone(), &options))?;
+    outcome.coverage.save(&options.dir.join("coverage.json"))?;
+    println!("{}", options.dir.join("report.json").display());
+    let mut total_coverage = outcome.coverage;
     if let Some(file) = &args.coverage {
-        all.merge(&Coverage::load(file)?);
-        all.save(file)?;
+        total_coverage.merge(&Coverage::load(file)?);
+        total_coverage.save(file)?;
     }
-    let covered = !args.require_coverage || require(&all, allowed(abilities, &can));
-    Ok(outcome.is_as_expected && covered)
+    let covered = !args.require_coverage
+        || check_coverage(&total_coverage, supported_fault_filter(capabilities, &target_capabilities));
+    Ok(outcome.matches_expectation && covered)
 }
 
 /// The faults that can be brought on this machine and this target.
-fn allowed(mut abilities: Abilities, brings: &[Need]) -> impl Fn(Fault) -> bool + use<> {
-    brings.iter().for_each(|need| abilities.add(*need));
-    if disk::available().is_ok() {
-        abilities.add(Need::PowerCuts);
+fn supported_fault_filter(
+    mut capabilities: Capabilities,
+    target_capabilities: &[Capability],
+) -> impl Fn(ChaosFault) -> bool + use<> {
+    target_capabilities.iter().for_each(|capability| capabilities.add(*capability));
+    if disk::check_available().is_ok() {
+        capabilities.add(Capability::PowerCuts);
     }
-    move |fault| abilities.allow(fault)
+    move |fault| capabilities.supports(fault)
 }
 
-fn options(args: &Args, seed: u64) -> Result<RunOptions> {
+fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
     let coverage = args.coverage.as_ref().or(args.aim_beside.as_ref());
-    let plan =
-        args.plan.as_ref().map(|file| -> Result<Plan> { Ok(serde_json::from_str(&std::fs::read_to_string(file)?)?) });
+    let plan = args
+        .plan
+        .as_ref()
+        .map(|file| -> Result<FaultPlan> { Ok(serde_json::from_str(&std::fs::read_to_string(file)?)?) });
     Ok(RunOptions {
         seed,
-        lasts: if args.short { SHORT } else { Duration::from_secs_f64(args.minutes * 60.0) },
-        folder: folder(args, &format!("seed-{seed}")),
+        duration: if args.short { SHORT_RUN_DURATION } else { Duration::from_secs_f64(args.minutes * 60.0) },
+        dir: output_dir(args, &format!("seed-{seed}")),
         coverage: coverage.map_or_else(|| Ok(Coverage::default()), |file| Coverage::load(file))?,
         plan: plan.transpose().context("the plan")?,
-        only: args.only.clone(),
+        fault_filter: args.only.clone(),
         beyond_drift: args.beyond_drift,
         expect_violation: args.expect_violation,
-        environment: args.node_env.iter().map(|word| environment_word(word)).collect::<Result<_>>()?,
+        environment: args.node_env.iter().map(|assignment| parse_env_var(assignment)).collect::<Result<_>>()?,
         clients: args.clients,
         workers: args.workers,
         locks: args.locks,
-        workload: workload(args)?,
-        keep: args.keep,
-        command: command(args, seed),
+        workload: select_workload(args)?,
+        keep_output: args.keep,
+        repro_command: repro_command(args, seed),
     })
 }
 
-fn environment_word(word: &str) -> Result<(String, String)> {
-    let (name, value) = word.split_once('=').with_context(|| format!("{word:?} is not NAME=VALUE"))?;
+fn parse_env_var(assignment: &str) -> Result<(String, String)> {
+    let (name, value) = assignment.split_once('=').with_context(|| format!("{assignment:?} is not NAME=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn workload(args: &Args) -> Result<Workload> {
+fn select_workload(args: &ChaosArgs) -> Result<WorkloadKind> {
     match (args.target, args.workload) {
         (TargetName::Leasehold, workload) => Ok(workload.unwrap_or_default()),
-        (TargetName::Etcd, None | Some(Workload::Compete)) => Ok(Workload::Compete),
-        (TargetName::Etcd, Some(Workload::Everything | Workload::Tokens)) => {
+        (TargetName::Etcd, None | Some(WorkloadKind::Compete)) => Ok(WorkloadKind::Compete),
+        (TargetName::Etcd, Some(WorkloadKind::Everything | WorkloadKind::Tokens)) => {
             bail!("etcd cannot do everything: --workload compete")
         }
     }
 }
 
 /// What repeats a run.
-fn command(args: &Args, seed: u64) -> String {
-    let mut words = format!("cargo run --release -p leasehold-testkit --bin chaos -- --seed {seed}");
-    let length = if args.short { " --short".to_owned() } else { format!(" --minutes {}", args.minutes) };
-    words.push_str(&length);
+fn repro_command(args: &ChaosArgs, seed: u64) -> String {
+    let mut command_line = format!("cargo run --release -p leasehold-testkit --bin chaos -- --seed {seed}");
+    let duration_flag = if args.short { " --short".to_owned() } else { format!(" --minutes {}", args.minutes) };
+    command_line.push_str(&duration_flag);
     if args.beyond_drift {
-        words.push_str(" --beyond-drift");
+        command_line.push_str(" --beyond-drift");
     }
-    for word in &args.node_env {
-        words.push_str(&format!(" --node-env '{word}'"));
+    for assignment in &args.node_env {
+        command_line.push_str(&format!(" --node-env '{assignment}'"));
     }
     if args.target == TargetName::Etcd {
-        words.push_str(" --target etcd");
+        command_line.push_str(" --target etcd");
     }
     match args.workload {
-        Some(Workload::Compete) => words.push_str(" --workload compete"),
-        Some(Workload::Tokens) => words.push_str(" --workload tokens"),
-        Some(Workload::Everything) | None => {}
+        Some(WorkloadKind::Compete) => command_line.push_str(" --workload compete"),
+        Some(WorkloadKind::Tokens) => command_line.push_str(" --workload tokens"),
+        Some(WorkloadKind::Everything) | None => {}
     }
-    let shape = [("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)];
-    for (name, value, _) in shape.into_iter().filter(|(_, value, default)| value != default) {
-        words.push_str(&format!(" --{name} {value}"));
+    let size_flags = [("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)];
+    for (name, value, _) in size_flags.into_iter().filter(|(_, value, default)| value != default) {
+        command_line.push_str(&format!(" --{name} {value}"));
     }
     if let Some(binary) = &args.binary {
-        words.push_str(&format!(" --binary {}", binary.display()));
+        command_line.push_str(&format!(" --binary {}", binary.display()));
     }
-    words
+    command_line
 }
 
-fn many(args: &Args) -> Result<bool> {
+fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
     ensure!(args.target == TargetName::Leasehold && args.workload.is_none(), "--runs: one run at a time is compared");
-    let binary = binary(args)?;
+    let binary = resolve_binary(args)?;
     // Room for those that follow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
     let mut arguments = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
@@ -299,17 +307,17 @@ fn many(args: &Args) -> Result<bool> {
         let only = args.only.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         arguments.extend(["--only".to_owned(), only]);
     }
-    let options = ManyOptions {
+    let options = BatchOptions {
         seed,
         runs: args.runs.unwrap_or(1),
-        more: if args.require_coverage { args.runs.unwrap_or(1) } else { 0 },
-        at_once: args.at_once,
-        folder: folder(args, "short"),
-        coverage: args.coverage.clone(),
+        extra_runs_max: if args.require_coverage { args.runs.unwrap_or(1) } else { 0 },
+        concurrency: args.at_once,
+        dir: output_dir(args, "short"),
+        coverage_file: args.coverage.clone(),
         arguments,
     };
     let interrupted = Arc::new(AtomicBool::new(false));
-    let runtime = runtime()?;
+    let runtime = build_runtime()?;
     let flag = interrupted.clone();
     runtime.spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
@@ -317,24 +325,24 @@ fn many(args: &Args) -> Result<bool> {
         }
     });
     let start = Moment::now();
-    let brings = Leasehold::new(&binary).brings();
-    let can = allowed(Abilities::probe(), &brings);
-    let outcome = run_many(&options, &can, || interrupted.load(Ordering::Relaxed))?;
-    let covered = require(&outcome.coverage, can) || !args.require_coverage;
-    println!("{}", summary(&outcome, start.elapsed()));
-    Ok(outcome.bad.is_empty() && covered && !interrupted.load(Ordering::Relaxed))
+    let target_capabilities = LeaseholdTarget::new(&binary).capabilities();
+    let is_supported = supported_fault_filter(Capabilities::probe(), &target_capabilities);
+    let outcome = run_batch(&options, &is_supported, || interrupted.load(Ordering::Relaxed))?;
+    let covered = check_coverage(&outcome.coverage, is_supported) || !args.require_coverage;
+    println!("{}", format_summary(&outcome, start.elapsed()));
+    Ok(outcome.failed_seeds.is_empty() && covered && !interrupted.load(Ordering::Relaxed))
 }
 
-fn summary(outcome: &ManyOutcome, took: Duration) -> String {
-    let all = outcome.good + outcome.bad.len() as u64;
+fn format_summary(outcome: &BatchOutcome, elapsed: Duration) -> String {
+    let total_runs = outcome.passed + outcome.failed_seeds.len() as u64;
     let cells = Coverage::cells().count();
     let hit = cells - outcome.coverage.missing(|_| true).len();
     format!(
-        "{} of {all} runs good in {:.0} s: {} faults, {} operations, {hit} of {cells} cells hit; bad seeds: {:?}",
-        outcome.good,
-        took.as_secs_f64(),
+        "{} of {total_runs} runs good in {:.0} s: {} faults, {} operations, {hit} of {cells} cells hit; bad seeds: {:?}",
+        outcome.passed,
+        elapsed.as_secs_f64(),
         outcome.faults,
         outcome.operations,
-        outcome.bad
+        outcome.failed_seeds
     )
 }

@@ -12,21 +12,21 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
-use leasehold_testkit::chaos::etcd::Etcd;
+use leasehold_testkit::chaos::etcd::EtcdTarget;
 use leasehold_testkit::chaos::locker::{EtcdLocker, LeaseholdLocker, Locker};
-use leasehold_testkit::chaos::target::{Leasehold, Timing};
+use leasehold_testkit::chaos::target::{ElectionTiming, LeaseholdTarget};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_testkit::failover::gaps::{self, Fault};
-use leasehold_testkit::failover::{Cluster, calm};
+use leasehold_testkit::failover::gaps::{self, LeaderFault};
+use leasehold_testkit::failover::{TargetCluster, spurious_elections};
 use serde_json::{Map, Value};
 
 /// As close to ours as etcd allows: its election time-out is at least five heartbeats.
-const ETCD_LIKE_OURS: Timing = Timing { heartbeat_ms: 50, election_ms: (250, 250) };
+const ETCD_COMPARABLE_TIMING: ElectionTiming = ElectionTiming { heartbeat_ms: 50, election_ms: (250, 250) };
 
 /// Measures what the end of a leader costs, in gaps of service; text to stderr, JSON to stdout.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "failover")]
-struct Plan {
+struct FailoverArgs {
     /// How often the leader is ended by kill -9.
     #[arg(long, value_name = "N", default_value_t = 30)]
     kills: u64,
@@ -46,8 +46,8 @@ struct Plan {
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     clients: usize,
     /// Heartbeat and bounds of the election time-out in ms, instead of the defaults.
-    #[arg(long, value_name = "HEARTBEAT,MIN,MAX", value_parser = timing)]
-    timing: Option<Timing>,
+    #[arg(long, value_name = "HEARTBEAT,MIN,MAX", value_parser = parse_timing)]
+    timing: Option<ElectionTiming>,
     /// The same with etcd: default timing, and with a heartbeat and an election time-out like ours.
     #[arg(long)]
     etcd: bool,
@@ -56,39 +56,40 @@ struct Plan {
     secret_file: Option<PathBuf>,
     /// Only one of them.
     #[arg(long)]
-    only: Option<Only>,
+    only: Option<FailoverTarget>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Only {
+enum FailoverTarget {
     Leasehold,
     Etcd,
 }
 
-fn timing(text: &str) -> Result<Timing> {
+fn parse_timing(text: &str) -> Result<ElectionTiming> {
     let times = text.split(',').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-    let [heartbeat_ms, least, longest] = times[..] else { bail!("three times are needed") };
-    Ok(Timing { heartbeat_ms, election_ms: (least, longest) })
+    let [heartbeat_ms, election_min, election_max] = times[..] else { bail!("three times are needed") };
+    Ok(ElectionTiming { heartbeat_ms, election_ms: (election_min, election_max) })
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let plan = Plan::parse();
+    let args = FailoverArgs::parse();
     let mut report = Map::new();
-    if plan.only != Some(Only::Etcd) {
-        let mut leasehold = Leasehold::new(leasehold_binary()?);
-        if let Some(file) = &plan.secret_file {
-            leasehold = leasehold.encrypted(file)?;
+    if args.only != Some(FailoverTarget::Etcd) {
+        let mut leasehold = LeaseholdTarget::new(leasehold_binary()?);
+        if let Some(file) = &args.secret_file {
+            leasehold = leasehold.with_encryption(file)?;
         }
-        run::<LeaseholdLocker>(Cluster::start(Arc::new(leasehold), plan.timing).await?, &plan, &mut report).await?;
+        run::<LeaseholdLocker>(TargetCluster::start(Arc::new(leasehold), args.timing).await?, &args, &mut report)
+            .await?;
     }
-    if plan.only == Some(Only::Etcd) || plan.etcd && plan.only.is_none() {
-        match Etcd::new() {
-            Err(missing) => eprintln!("SKIPPED: the comparison with etcd: {missing}"),
+    if args.only == Some(FailoverTarget::Etcd) || args.etcd && args.only.is_none() {
+        match EtcdTarget::new() {
+            Err(error) => eprintln!("SKIPPED: the comparison with etcd: {error}"),
             Ok(etcd) => {
                 let etcd = Arc::new(etcd);
-                for timing in [None, Some(ETCD_LIKE_OURS)] {
-                    run::<EtcdLocker>(Cluster::start(etcd.clone(), timing).await?, &plan, &mut report).await?;
+                for timing in [None, Some(ETCD_COMPARABLE_TIMING)] {
+                    run::<EtcdLocker>(TargetCluster::start(etcd.clone(), timing).await?, &args, &mut report).await?;
                 }
             }
         }
@@ -97,28 +98,33 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn run<L: Locker>(mut cluster: Cluster, plan: &Plan, report: &mut Map<String, Value>) -> Result<()> {
+async fn run<L: Locker>(
+    mut cluster: TargetCluster,
+    args: &FailoverArgs,
+    report: &mut Map<String, Value>,
+) -> Result<()> {
     let name = cluster.name();
     eprintln!("{name}");
-    let mut found = Map::new();
-    if plan.calm > 0 {
-        let burners = plan.burners.unwrap_or(std::thread::available_parallelism()?.get());
-        let calm = calm::watch::<L>(&cluster, Duration::from_secs(plan.calm), plan.clients, burners).await?;
-        eprint!("{}", calm.text());
-        found.insert("calm".into(), calm.json());
+    let mut results = Map::new();
+    if args.calm > 0 {
+        let burners = args.burners.unwrap_or(std::thread::available_parallelism()?.get());
+        let calm =
+            spurious_elections::measure::<L>(&cluster, Duration::from_secs(args.calm), args.clients, burners).await?;
+        eprint!("{}", calm.to_text());
+        results.insert("calm".into(), calm.to_json());
     }
     let faults = [
-        ("kill -9", Fault::Kill, plan.kills),
-        ("SIGSTOP", Fault::Freeze, plan.freezes),
-        ("restart", Fault::Restart, plan.restarts),
+        ("kill -9", LeaderFault::Kill, args.kills),
+        ("SIGSTOP", LeaderFault::Freeze, args.freezes),
+        ("restart", LeaderFault::Restart, args.restarts),
     ];
-    for (what, fault, ends) in faults {
-        if ends > 0 {
-            let gaps = gaps::measure::<L>(&mut cluster, fault, ends, plan.clients).await?;
-            eprint!("  {what} of the leader:\n{}", gaps.text());
-            found.insert(what.into(), gaps.json());
+    for (label, fault, rounds) in faults {
+        if rounds > 0 {
+            let gaps = gaps::measure::<L>(&mut cluster, fault, rounds, args.clients).await?;
+            eprint!("  {label} of the leader:\n{}", gaps.to_text());
+            results.insert(label.into(), gaps.to_json());
         }
     }
-    report.insert(name, Value::Object(found));
+    report.insert(name, Value::Object(results));
     Ok(())
 }

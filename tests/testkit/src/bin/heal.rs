@@ -10,18 +10,18 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
-use leasehold_testkit::chaos::etcd::Etcd;
+use leasehold_testkit::chaos::etcd::EtcdTarget;
 use leasehold_testkit::chaos::locker::{EtcdLocker, LeaseholdLocker, Locker};
-use leasehold_testkit::chaos::target::{Leasehold, Target};
+use leasehold_testkit::chaos::target::{LeaseholdTarget, Target};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_testkit::failover::Cluster;
+use leasehold_testkit::failover::TargetCluster;
 use leasehold_testkit::heal;
 use serde_json::{Map, Value};
 
 /// Measures how long a lost disk takes to heal; text to stderr, JSON to stdout.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "heal")]
-struct Plan {
+struct HealArgs {
     /// Locks that are held meanwhile.
     #[arg(long, value_name = "N", default_value_t = 300_000)]
     locks: usize,
@@ -30,37 +30,37 @@ struct Plan {
     clients: usize,
     /// Only one of them.
     #[arg(long)]
-    only: Option<Only>,
+    only: Option<HealTarget>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Only {
+enum HealTarget {
     Leasehold,
     Etcd,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let plan = Plan::parse();
+    let args = HealArgs::parse();
     let mut report = Map::new();
-    if plan.only != Some(Only::Etcd) {
-        run::<LeaseholdLocker>(Arc::new(Leasehold::new(leasehold_binary()?)), &plan, &mut report).await?;
+    if args.only != Some(HealTarget::Etcd) {
+        run::<LeaseholdLocker>(Arc::new(LeaseholdTarget::new(leasehold_binary()?)), &args, &mut report).await?;
     }
-    if plan.only != Some(Only::Leasehold) {
-        match Etcd::new() {
-            Err(missing) => eprintln!("SKIPPED: the comparison with etcd: {missing}"),
-            Ok(etcd) => run::<EtcdLocker>(Arc::new(etcd), &plan, &mut report).await?,
+    if args.only != Some(HealTarget::Leasehold) {
+        match EtcdTarget::new() {
+            Err(error) => eprintln!("SKIPPED: the comparison with etcd: {error}"),
+            Ok(etcd) => run::<EtcdLocker>(Arc::new(etcd), &args, &mut report).await?,
         }
     }
     println!("{}", Value::Object(report));
     Ok(())
 }
 
-async fn run<L: Locker>(target: Arc<dyn Target>, plan: &Plan, report: &mut Map<String, Value>) -> Result<()> {
-    let name = target.title();
-    let mut cluster = Cluster::start(target, None).await?;
-    let healed = heal::measure::<L>(&mut cluster, plan.locks, plan.clients).await?;
-    eprintln!("{name}: {}", healed.text());
-    report.insert(name, healed.json());
+async fn run<L: Locker>(target: Arc<dyn Target>, args: &HealArgs, report: &mut Map<String, Value>) -> Result<()> {
+    let name = target.display_name();
+    let mut cluster = TargetCluster::start(target, None).await?;
+    let result = heal::measure::<L>(&mut cluster, args.locks, args.clients).await?;
+    eprintln!("{name}: {}", result.to_text());
+    report.insert(name, result.to_json());
     Ok(())
 }

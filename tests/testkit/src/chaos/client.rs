@@ -13,18 +13,18 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::callers;
-use super::machine::Patience;
+use super::cpu_contention::AdaptiveDeadline;
 use super::phase::Phase;
+use super::principals;
 
 /// Workers of all incarnations of one client process have numbers below this, beside its own.
-const WORKERS_OF_CLIENT: u32 = 100_000;
+const WORKER_IDS_PER_CLIENT: u32 = 100_000;
 /// Workers of one incarnation.
 const WORKERS_MAX: u32 = 100;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A lock comes into a phase, in this client process.
-pub type PhaseWord = (u32, Phase);
+pub type PhaseEvent = (u32, Phase);
 
 /// What client processes are started with.
 #[derive(Debug, Clone)]
@@ -38,19 +38,19 @@ pub struct ClientSettings {
     /// What all random choices follow from.
     pub seed: u64,
     /// Where histories go.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The mode of this program that is such a client.
-    pub mode: Vec<String>,
+    pub subcommand_args: Vec<String>,
     /// See [`WorkloadOptions::copies`](crate::workload::WorkloadOptions::copies).
-    pub copies: bool,
+    pub send_duplicates: bool,
     /// Each has a token.
-    pub has_tokens: bool,
+    pub uses_access_tokens: bool,
 }
 
 /// What the clients of a run do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum Workload {
+pub enum WorkloadKind {
     /// Everything that clients of Leasehold can do.
     #[default]
     Everything,
@@ -60,10 +60,10 @@ pub enum Workload {
     Compete,
 }
 
-impl Workload {
+impl WorkloadKind {
     /// The mode of this program that is such a client of a target.
     #[must_use]
-    pub fn mode(self, target: &str) -> Vec<String> {
+    pub fn client_subcommand(self, target: &str) -> Vec<String> {
         match self {
             Self::Everything | Self::Tokens => vec![format!("{target}-client")],
             Self::Compete => vec!["compete-client".into(), target.into()],
@@ -75,29 +75,44 @@ impl Workload {
 #[derive(Debug)]
 pub struct ClientProcess {
     number: u32,
-    host: Vec<String>,
+    command_prefix: Vec<String>,
     settings: ClientSettings,
     child: Option<Child>,
     stdin: Option<ChildStdin>,
     incarnation: u32,
     /// Grants of the present incarnation; those before it.
-    granted: Arc<AtomicU64>,
-    granted_before: u64,
-    words: mpsc::Sender<PhaseWord>,
+    grant_count: Arc<AtomicU64>,
+    earlier_grant_count: u64,
+    phase_events: mpsc::Sender<PhaseEvent>,
 }
 
 impl ClientProcess {
     /// One that does not run yet.
     #[must_use]
-    pub fn new(number: u32, host: Vec<String>, settings: ClientSettings, words: mpsc::Sender<PhaseWord>) -> Self {
-        let granted = Arc::default();
-        Self { number, host, settings, child: None, stdin: None, incarnation: 0, granted, granted_before: 0, words }
+    pub fn new(
+        number: u32,
+        command_prefix: Vec<String>,
+        settings: ClientSettings,
+        phase_events: mpsc::Sender<PhaseEvent>,
+    ) -> Self {
+        let grant_count = Arc::default();
+        Self {
+            number,
+            command_prefix,
+            settings,
+            child: None,
+            stdin: None,
+            incarnation: 0,
+            grant_count,
+            earlier_grant_count: 0,
+            phase_events,
+        }
     }
 
     /// Which client process a worker belongs to.
     #[must_use]
-    pub fn of_worker(worker: u32) -> u32 {
-        worker / WORKERS_OF_CLIENT
+    pub fn number_for_worker(worker: u32) -> u32 {
+        worker / WORKER_IDS_PER_CLIENT
     }
 
     /// Its number, from 1.
@@ -114,45 +129,45 @@ impl ClientProcess {
 
     /// Grants so far, of all incarnations.
     #[must_use]
-    pub fn granted(&self) -> u64 {
-        self.granted_before + self.granted.load(Ordering::Relaxed)
+    pub fn grant_count(&self) -> u64 {
+        self.earlier_grant_count + self.grant_count.load(Ordering::Relaxed)
     }
 
     /// Starts it, with a new file for its history.
     pub fn start(&mut self) -> Result<()> {
-        let first = self.number * WORKERS_OF_CLIENT + self.incarnation * WORKERS_MAX;
+        let first_worker = self.number * WORKER_IDS_PER_CLIENT + self.incarnation * WORKERS_MAX;
         let settings = &self.settings;
-        let journal = settings.folder.join(format!("client-{}-{}.journal", self.number, self.incarnation));
+        let journal = settings.dir.join(format!("client-{}-{}.journal", self.number, self.incarnation));
         self.incarnation += 1;
-        self.granted_before = self.granted();
-        self.granted = Arc::default();
-        let mut words = self.host.clone();
+        self.earlier_grant_count = self.grant_count();
+        self.grant_count = Arc::default();
+        let mut words = self.command_prefix.clone();
         words.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         words.push(std::env::current_exe()?.display().to_string());
-        words.extend(settings.mode.iter().cloned());
+        words.extend(settings.subcommand_args.iter().cloned());
         for (name, value) in [
             ("--endpoints", settings.endpoints.clone()),
             ("--journal", journal.display().to_string()),
-            ("--first-worker", first.to_string()),
+            ("--first-worker", first_worker.to_string()),
             ("--workers", settings.workers.min(WORKERS_MAX).to_string()),
             ("--locks", settings.locks.to_string()),
-            ("--seed", (settings.seed ^ u64::from(first)).to_string()),
+            ("--seed", (settings.seed ^ u64::from(first_worker)).to_string()),
         ] {
             words.extend([name.to_owned(), value]);
         }
-        words.extend((!settings.copies).then(|| "--no-copies".to_owned()));
-        if settings.has_tokens {
-            words.extend(callers::words(&settings.folder, self.number));
+        words.extend((!settings.send_duplicates).then(|| "--no-copies".to_owned()));
+        if settings.uses_access_tokens {
+            words.extend(principals::client_auth_args(&settings.dir, self.number));
         }
-        let log = settings.folder.join(format!("client-{}.log", self.number));
-        let errors = File::options().create(true).append(true).open(log)?;
+        let log = settings.dir.join(format!("client-{}.log", self.number));
+        let stderr_log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
+        command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr_log);
         let mut child = command.spawn().with_context(|| format!("{} does not start", words[0]))?;
         self.stdin = child.stdin.take();
         if let Some(stdout) = child.stdout.take() {
-            let (number, granted, words) = (self.number, self.granted.clone(), self.words.clone());
-            let listen = move || listen(number, BufReader::new(stdout), &granted, &words);
+            let (number, granted, words) = (self.number, self.grant_count.clone(), self.phase_events.clone());
+            let listen = move || read_client_output(number, BufReader::new(stdout), &granted, &words);
             std::thread::Builder::new().name(format!("client-{number}")).spawn(listen)?;
         }
         self.child = Some(child);
@@ -160,12 +175,12 @@ impl ClientProcess {
     }
 
     /// Asks for a word at the next moment when one of its locks comes into that phase.
-    pub fn aim(&mut self, phase: Phase) {
-        self.tell(&format!("aim {phase}"));
+    pub fn watch_phase(&mut self, phase: Phase) {
+        self.send_line(&format!("aim {phase}"));
     }
 
     /// A process that was just killed cannot be told anything.
-    fn tell(&mut self, line: &str) {
+    fn send_line(&mut self, line: &str) {
         if let Some(stdin) = &mut self.stdin {
             let _ = writeln!(stdin, "{line}").and_then(|()| stdin.flush());
         }
@@ -191,25 +206,25 @@ impl ClientProcess {
     }
 
     /// How it ended, if it did: it never should by itself.
-    pub fn ended(&mut self) -> Result<Option<std::process::ExitStatus>> {
+    pub fn try_wait(&mut self) -> Result<Option<std::process::ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         Ok(child.try_wait()?)
     }
 
     /// Tells it to end in an orderly way.
-    pub fn stop(&mut self) {
-        self.tell("stop");
+    pub fn request_stop(&mut self) {
+        self.send_line("stop");
         self.stdin = None;
     }
 
     /// Waits for that. A process that takes too long is killed: then the rest of its calls is unknown.
-    pub async fn stopped(&mut self, patience: &Patience) -> Result<bool> {
-        while self.ended()?.is_none() && self.child.is_some() {
-            if patience.is_over() {
+    pub async fn wait_for_exit(&mut self, deadline: &AdaptiveDeadline) -> Result<bool> {
+        while self.try_wait()?.is_none() && self.child.is_some() {
+            if deadline.has_expired() {
                 self.kill()?;
                 return Ok(false);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.child = None;
         Ok(true)
@@ -224,12 +239,17 @@ impl Drop for ClientProcess {
 }
 
 /// Until the process ends.
-fn listen(number: u32, from: impl BufRead, granted: &AtomicU64, words: &mpsc::Sender<PhaseWord>) {
-    for line in from.lines().map_while(Result::ok) {
+fn read_client_output(
+    number: u32,
+    reader: impl BufRead,
+    grant_count: &AtomicU64,
+    phase_events: &mpsc::Sender<PhaseEvent>,
+) {
+    for line in reader.lines().map_while(Result::ok) {
         match line.split_once(' ') {
-            Some(("granted", count)) => granted.store(count.parse().unwrap_or(0), Ordering::Relaxed),
+            Some(("granted", count)) => grant_count.store(count.parse().unwrap_or(0), Ordering::Relaxed),
             // Nobody waits for more than a few.
-            Some(("phase", name)) => drop(Phase::of_name(name).map(|phase| words.try_send((number, phase)))),
+            Some(("phase", name)) => drop(Phase::from_name(name).map(|phase| phase_events.try_send((number, phase)))),
             _ => {}
         }
     }

@@ -15,19 +15,19 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::locker::{EtcdLocker, LeaseholdLocker, Locker};
+use super::observer::{JournalObserver, PhaseTracker, send_to_driver};
 use super::phase::Phase;
-use super::recording::{PhaseWatch, Recording, say};
-use super::resource::{self, Resources};
+use super::resource::{self, SharedResources};
 use super::target::TargetName;
-use super::{Competitor, Habits};
+use super::{Competitor, CompetitorProfile};
 use crate::history::Journal;
-use crate::workload::{WorkloadOptions, drive, drive_foreign, is_foreign, spread_over_nodes};
+use crate::workload::{WorkloadOptions, is_raw_grpc_client, run_raw_grpc_client, run_worker, spread_over_nodes};
 
 /// Between two words about the grants so far.
-const TELL_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an orderly end may take.
-const SETTLE_MAX: Duration = Duration::from_secs(3);
-const AFTER_ERROR: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What a client process is started with.
 #[derive(Debug, Clone, clap::Args)]
@@ -62,48 +62,48 @@ pub struct ClientArgs {
 }
 
 /// How clients compete that are to be compared: mostly for a moment, so that a gap shows.
-fn habits(locks: u32) -> Habits {
-    Habits {
-        names: locks,
+fn comparison_profile(locks: u32) -> CompetitorProfile {
+    CompetitorProfile {
+        lock_count: locks,
         // The least that etcd grants with its own times, in its whole seconds.
         ttl: Duration::from_secs(2),
-        wait: Duration::from_secs(4),
-        away_one_in: 0,
-        stays: Duration::from_millis(60),
-        stays_long: (Duration::from_secs(3), 10),
-        forgets_one_in: 20,
+        wait_timeout: Duration::from_secs(4),
+        skip_keep_alive_one_in: 0,
+        hold_time_max: Duration::from_millis(60),
+        long_hold: (Duration::from_secs(3), 10),
+        abandon_one_in: 20,
     }
 }
 
 /// Does everything that a client of Leasehold can do, until it is told to stop.
-pub async fn everything(args: ClientArgs) -> Result<()> {
-    let folder = args.journal.parent().unwrap_or(Path::new("."));
-    let resources = Resources::open(&resource::path(folder))?;
+pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
+    let dir = args.journal.parent().unwrap_or(Path::new("."));
+    let resources = SharedResources::open(&resource::log_path(dir))?;
     let options = WorkloadOptions {
         clients: args.workers,
         locks: args.locks,
-        copies: !args.no_copies,
-        outside: Some(Arc::new(resources)),
+        sends_duplicates: !args.no_copies,
+        external_resources: Some(Arc::new(resources)),
         ..WorkloadOptions::new(args.seed)
     };
-    let mut through = ClientOptions::new(args.endpoints.iter().cloned());
+    let mut base_options = ClientOptions::new(args.endpoints.iter().cloned());
     if let Some((authority, token)) = args.authority.as_ref().zip(args.token.as_ref()) {
-        through = through.with_authority_file(authority)?.with_token_file(token)?;
+        base_options = base_options.with_authority_file(authority)?.with_token_file(token)?;
     }
-    at_work(&args, |number, recording, journal, stop| {
-        let mut client_options = spread_over_nodes(through.clone(), number);
+    run_workers(&args, |number, observer, journal, stop| {
+        let mut client_options = spread_over_nodes(base_options.clone(), number);
         client_options.owner = format!("worker-{number}");
         client_options.session_ttl = options.session_ttl;
-        client_options.observer = Some(recording);
-        let (options, is_foreign) = (options.clone(), is_foreign(number - args.first_worker));
+        client_options.observer = Some(observer);
+        let (options, is_foreign) = (options.clone(), is_raw_grpc_client(number - args.first_worker));
         async move {
             if is_foreign {
-                return drive_foreign(number, &client_options, &options, Arc::new(journal), stop).await;
+                return run_raw_grpc_client(number, &client_options, &options, Arc::new(journal), stop).await;
             }
-            let connected = until_connected(&stop, || Client::connect(client_options.clone())).await;
+            let connected = connect_with_retry(&stop, || Client::connect(client_options.clone())).await;
             let Some(client) = connected else { return };
-            drive(number, client.clone(), &options, Arc::new(journal), stop).await;
-            client.settle(SETTLE_MAX).await;
+            run_worker(number, client.clone(), &options, Arc::new(journal), stop).await;
+            client.settle(DRAIN_TIMEOUT).await;
             client.close();
         }
     })
@@ -111,16 +111,16 @@ pub async fn everything(args: ClientArgs) -> Result<()> {
 }
 
 /// Competes for locks, the same way with every target, until it is told to stop.
-pub async fn compete(target: TargetName, args: ClientArgs) -> Result<()> {
-    at_work(&args, |number, recording, _, stop| {
-        let (endpoints, habits, seed) = (args.endpoints.clone(), habits(args.locks), args.seed);
+pub async fn run_compete_workload(target: TargetName, args: ClientArgs) -> Result<()> {
+    run_workers(&args, |number, observer, _, stop| {
+        let (endpoints, habits, seed) = (args.endpoints.clone(), comparison_profile(args.locks), args.seed);
         async move {
             match target {
                 TargetName::Leasehold => {
-                    compete_as::<LeaseholdLocker>(&endpoints, number, habits, seed, recording, stop).await;
+                    run_competitor::<LeaseholdLocker>(&endpoints, number, habits, seed, observer, stop).await;
                 }
                 TargetName::Etcd => {
-                    compete_as::<EtcdLocker>(&endpoints, number, habits, seed, recording, stop).await;
+                    run_competitor::<EtcdLocker>(&endpoints, number, habits, seed, observer, stop).await;
                 }
             }
         }
@@ -128,74 +128,74 @@ pub async fn compete(target: TargetName, args: ClientArgs) -> Result<()> {
     .await
 }
 
-async fn compete_as<L: Locker>(
+async fn run_competitor<L: Locker>(
     endpoints: &[String],
     number: u32,
-    habits: Habits,
+    profile: CompetitorProfile,
     seed: u64,
-    recording: Arc<Recording>,
+    observer: Arc<JournalObserver>,
     stop: CancellationToken,
 ) {
     let dialer = Dialer::tcp();
-    if let Some(locker) = until_connected(&stop, || L::connect(endpoints, &dialer, number as usize)).await {
-        Competitor::new(locker, number, habits, seed, recording).run(stop).await;
+    if let Some(locker) = connect_with_retry(&stop, || L::connect(endpoints, &dialer, number as usize)).await {
+        Competitor::new(locker, number, profile, seed, observer).run(stop).await;
     }
 }
 
 /// Lets all workers of a process work until it is told to stop.
-async fn at_work<F>(
+async fn run_workers<F>(
     args: &ClientArgs,
-    worker: impl Fn(u32, Arc<Recording>, Journal, CancellationToken) -> F,
+    worker: impl Fn(u32, Arc<JournalObserver>, Journal, CancellationToken) -> F,
 ) -> Result<()>
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let journal = Journal::create(&args.journal)?;
-    let (stop, watch) = (CancellationToken::new(), Arc::new(PhaseWatch::default()));
+    let (stop, tracker) = (CancellationToken::new(), Arc::new(PhaseTracker::default()));
     let mut workers = JoinSet::new();
     for number in args.first_worker..args.first_worker + args.workers {
-        let recording = Arc::new(Recording::new(number, journal.clone(), watch.clone()));
-        workers.spawn(worker(number, recording, journal.clone(), stop.clone()));
+        let observer = Arc::new(JournalObserver::new(number, journal.clone(), tracker.clone()));
+        workers.spawn(worker(number, observer, journal.clone(), stop.clone()));
     }
     tokio::select! {
-        () = obey(&watch) => {}
-        () = tell(&watch) => {}
+        () = handle_commands(&tracker) => {}
+        () = report_progress(&tracker) => {}
     }
     stop.cancel();
     while workers.join_next().await.is_some() {}
-    say("done");
+    send_to_driver("done");
     Ok(())
 }
 
 /// Until there is a node to talk to.
-async fn until_connected<T, E, F>(stop: &CancellationToken, connect: impl Fn() -> F) -> Option<T>
+async fn connect_with_retry<T, E, F>(stop: &CancellationToken, connect: impl Fn() -> F) -> Option<T>
 where
     F: Future<Output = Result<T, E>>,
 {
     while !stop.is_cancelled() {
         match connect().await {
             Ok(client) => return Some(client),
-            Err(_) => sleep(AFTER_ERROR).await,
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
     None
 }
 
-async fn obey(watch: &PhaseWatch) {
+async fn handle_commands(tracker: &PhaseTracker) {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         if line == "stop" {
             return;
         }
-        if let Some(phase) = line.strip_prefix("aim ").and_then(Phase::of_name) {
-            watch.aim(phase);
+        if let Some(phase) = line.strip_prefix("aim ").and_then(Phase::from_name) {
+            tracker.watch_phase(phase);
         }
     }
 }
 
-async fn tell(watch: &PhaseWatch) {
+async fn report_progress(tracker: &PhaseTracker) {
     loop {
-        say(&format!("granted {}", watch.grants()));
-        sleep(TELL_EVERY).await;
+        send_to_driver(&format!("granted {}", tracker.grant_count()));
+        sleep(PROGRESS_REPORT_INTERVAL).await;
     }
 }

@@ -13,27 +13,27 @@ use tokio::time::{sleep, timeout};
 use super::locker::Locker;
 use crate::clock::Moment;
 
-const AFTER_ERROR: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A lease is renewed so many times in its life.
-const RENEWALS_A_TTL: u32 = 6;
+const RENEWALS_PER_TTL: u32 = 6;
 
 /// How a client competes. Where it does something in one case of so many, 0 is never.
 #[derive(Debug, Clone)]
-pub struct Habits {
+pub struct CompetitorProfile {
     /// Locks that all compete for.
-    pub names: u32,
+    pub lock_count: u32,
     /// Time to live of all leases.
     pub ttl: Duration,
     /// The longest wait for a lock.
-    pub wait: Duration,
+    pub wait_timeout: Duration,
     /// It is itself away while it waits, and does not keep alive what it asks under, in one wait of so many.
-    pub away_one_in: u32,
+    pub skip_keep_alive_one_in: u32,
     /// The longest time that it usually stays.
-    pub stays: Duration,
+    pub hold_time_max: Duration,
     /// The longest time that it stays in one case of so many.
-    pub stays_long: (Duration, u32),
+    pub long_hold: (Duration, u32),
     /// It neither renews nor releases, in one case of so many.
-    pub forgets_one_in: u32,
+    pub abandon_one_in: u32,
 }
 
 /// One client at work.
@@ -41,15 +41,15 @@ pub struct Habits {
 pub struct Competitor<L> {
     locker: L,
     worker: u32,
-    habits: Habits,
+    profile: CompetitorProfile,
     observer: Arc<dyn Observer>,
     random: StdRng,
-    counter: u64,
+    request_counter: u64,
 }
 
 /// What it was granted, and the words under which that is recorded.
-struct Hold<H> {
-    hold: H,
+struct RecordedHold<H> {
+    handle: H,
     name: String,
     lease: String,
     token: u64,
@@ -58,9 +58,9 @@ struct Hold<H> {
 impl<L: Locker> Competitor<L> {
     /// Its choices follow from seed and number.
     #[must_use]
-    pub fn new(locker: L, worker: u32, habits: Habits, seed: u64, observer: Arc<dyn Observer>) -> Self {
+    pub fn new(locker: L, worker: u32, profile: CompetitorProfile, seed: u64, observer: Arc<dyn Observer>) -> Self {
         let random = StdRng::seed_from_u64(seed ^ (u64::from(worker) << 32));
-        Self { locker, worker, habits, observer, random, counter: 0 }
+        Self { locker, worker, profile: profile, observer, random, request_counter: 0 }
     }
 
     /// Until it is told to stop, wherever it is then: what it holds runs out.
@@ -74,10 +74,10 @@ impl<L: Locker> Competitor<L> {
     }
 
     async fn step(&mut self) {
-        let name = format!("contested-{}", self.random.random_range(0..self.habits.names.max(1)));
+        let name = format!("contested-{}", self.random.random_range(0..self.profile.lock_count.max(1)));
         match self.lock(name).await {
-            Some(hold) => self.hold(hold).await,
-            None => sleep(AFTER_ERROR).await,
+            Some(hold) => self.hold_and_release(hold).await,
+            None => sleep(RETRY_DELAY).await,
         }
     }
 
@@ -85,99 +85,101 @@ impl<L: Locker> Competitor<L> {
         cases > 0 && self.random.random_ratio(1, cases)
     }
 
-    async fn lock(&mut self, name: String) -> Option<Hold<L::Hold>> {
-        let Habits { ttl, wait, away_one_in, .. } = self.habits;
-        let attended = !self.one_in(away_one_in);
-        self.counter += 1;
+    async fn lock(&mut self, name: String) -> Option<RecordedHold<L::Hold>> {
+        let CompetitorProfile { ttl, wait_timeout, skip_keep_alive_one_in, .. } = self.profile;
+        let keep_alive = !self.one_in(skip_keep_alive_one_in);
+        self.request_counter += 1;
         let number = self.observer.sent(&Operation::Acquire(v1::AcquireRequest {
             locks: vec![v1::LockRequest { name: name.clone(), ..Default::default() }],
-            ttl_ms: millis(ttl),
-            wait_ms: Some(millis(wait)),
-            request_id: Some(v1::RequestId { client: u64::from(self.worker), counter: self.counter }),
+            ttl_ms: to_millis(ttl),
+            wait_ms: Some(to_millis(wait_timeout)),
+            request_id: Some(v1::RequestId { client: u64::from(self.worker), counter: self.request_counter }),
             attempt: 1,
             ..Default::default()
         }));
-        let locked = self.locker.lock(&name, ttl, wait, attended).await;
-        let lease = format!("{}-{}", self.worker, self.counter);
-        let (answer, hold) = match locked {
-            Ok(Some(hold)) => {
-                let token = L::token(&hold);
+        let locked = self.locker.lock(&name, ttl, wait_timeout, keep_alive).await;
+        let lease = format!("{}-{}", self.worker, self.request_counter);
+        let (response, handle) = match locked {
+            Ok(Some(handle)) => {
+                let token = L::token(&handle);
                 let grants = vec![v1::Grant { name: name.clone(), token, ..Default::default() }];
-                let granted = v1::Granted { lease: lease.clone(), grants, ttl_ms: millis(ttl), ..Default::default() };
-                (acquired(Acquired::Granted(granted)), Some(Hold { hold, name, lease, token }))
+                let granted =
+                    v1::Granted { lease: lease.clone(), grants, ttl_ms: to_millis(ttl), ..Default::default() };
+                (acquire_response(Acquired::Granted(granted)), Some(RecordedHold { handle, name, lease, token }))
             }
-            Ok(None) => (acquired(Acquired::WaitEnded(v1::WaitEnded::default())), None),
-            Err(error) => (unknown(&error), None),
+            Ok(None) => (acquire_response(Acquired::WaitEnded(v1::WaitEnded::default())), None),
+            Err(error) => (unknown_outcome_response(&error), None),
         };
-        self.observer.answered(number, &answer);
-        hold
+        self.observer.answered(number, &response);
+        handle
     }
 
-    async fn hold(&mut self, hold: Hold<L::Hold>) {
-        let (from, ttl) = (Moment::now(), self.habits.ttl);
+    async fn hold_and_release(&mut self, hold: RecordedHold<L::Hold>) {
+        let (granted_at, ttl) = (Moment::now(), self.profile.ttl);
         // What it was told may be old by now.
         let Some(mut until) = self.renew(&hold, ttl).await else { return };
-        let stays = if self.one_in(self.habits.stays_long.1) { self.habits.stays_long.0 } else { self.habits.stays };
-        let stays = stays.mul_f64(self.random.random());
-        let pause = ttl / RENEWALS_A_TTL;
-        while from.elapsed() + pause < stays {
-            sleep(pause).await;
+        let hold_time =
+            if self.one_in(self.profile.long_hold.1) { self.profile.long_hold.0 } else { self.profile.hold_time_max };
+        let hold_time = hold_time.mul_f64(self.random.random());
+        let renew_interval = ttl / RENEWALS_PER_TTL;
+        while granted_at.elapsed() + renew_interval < hold_time {
+            sleep(renew_interval).await;
             match self.renew(&hold, until.since(Moment::now())).await {
                 Some(later) => until = until.max(later),
                 None => break,
             }
         }
-        sleep(stays.saturating_sub(from.elapsed()).min(pause)).await;
-        if !self.one_in(self.habits.forgets_one_in) {
+        sleep(hold_time.saturating_sub(granted_at.elapsed()).min(renew_interval)).await;
+        if !self.one_in(self.profile.abandon_one_in) {
             self.unlock(hold).await;
         }
     }
 
     /// Until when it may count on the lock; None: it is lost, or there was no answer in time.
-    async fn renew(&mut self, hold: &Hold<L::Hold>, within: Duration) -> Option<Moment> {
-        let (sent, ttl_ms) = (Moment::now(), millis(self.habits.ttl));
+    async fn renew(&mut self, hold: &RecordedHold<L::Hold>, time_limit: Duration) -> Option<Moment> {
+        let (sent, ttl_ms) = (Moment::now(), to_millis(self.profile.ttl));
         let lease = hold.lease.clone();
         let number = self.observer.sent(&Operation::Renew(v1::RenewRequest {
             leases: vec![v1::RenewLease { lease: lease.clone(), ttl_ms, ..Default::default() }],
             ..Default::default()
         }));
-        match timeout(within, self.locker.renew(&hold.hold)).await {
+        match timeout(time_limit, self.locker.renew(&hold.handle)).await {
             Ok(Ok(alive)) => {
                 let renewed = v1::RenewedLease { lease, alive, ttl_ms, ..Default::default() };
                 self.observer.answered(number, &Answer::Renew(v1::RenewResponse { leases: vec![renewed] }));
                 alive.then(|| sent.plus_ms(ttl_ms))
             }
             Ok(Err(error)) => {
-                self.observer.answered(number, &unknown(&error));
+                self.observer.answered(number, &unknown_outcome_response(&error));
                 None
             }
             Err(_) => None,
         }
     }
 
-    async fn unlock(&mut self, hold: Hold<L::Hold>) {
-        let Hold { hold, name, token, .. } = hold;
+    async fn unlock(&mut self, handle: RecordedHold<L::Hold>) {
+        let RecordedHold { handle, name, token, .. } = handle;
         let number = self.observer.sent(&Operation::Release(v1::ReleaseRequest { name, token, ..Default::default() }));
         // One whose release gets lost runs out by itself.
-        let answer = match timeout(self.habits.ttl, self.locker.unlock(hold)).await {
+        let response = match timeout(self.profile.ttl, self.locker.unlock(handle)).await {
             Ok(Ok(())) => Answer::Release(v1::ReleaseResponse { released: true, ..Default::default() }),
-            Ok(Err(error)) => unknown(&error),
+            Ok(Err(error)) => unknown_outcome_response(&error),
             Err(_) => return,
         };
-        self.observer.answered(number, &answer);
+        self.observer.answered(number, &response);
     }
 }
 
-fn millis(time: Duration) -> u64 {
+fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn acquired(result: Acquired) -> Answer {
+fn acquire_response(result: Acquired) -> Answer {
     Answer::Acquire(v1::AcquireResponse { result: Some(result) })
 }
 
 /// It may have happened.
-fn unknown(error: &anyhow::Error) -> Answer {
+fn unknown_outcome_response(error: &anyhow::Error) -> Answer {
     let message = format!("{error:#}");
     Answer::Error(v1::Error { code: tonic::Code::Unknown.into(), message, ..Default::default() })
 }

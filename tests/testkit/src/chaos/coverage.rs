@@ -7,46 +7,47 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::fault::{Fault, Role};
+use super::fault::{ChaosFault, VictimRole};
 use super::phase::Phase;
 
 /// One cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Cell {
+pub struct CoverageCell {
     /// What was done.
-    pub fault: Fault,
+    pub fault: ChaosFault,
     /// To whom.
-    pub role: Role,
+    pub role: VictimRole,
     /// While a lock was in this phase.
     pub phase: Phase,
 }
 
 /// How often each cell was hit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Coverage(BTreeMap<Cell, u64>);
+pub struct Coverage(BTreeMap<CoverageCell, u64>);
 
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct CellHits {
     #[serde(flatten)]
-    cell: Cell,
+    cell: CoverageCell,
     hits: u64,
 }
 
 impl Coverage {
     /// All cells that make sense.
-    pub fn cells() -> impl Iterator<Item = Cell> {
-        let pairs = Fault::ALL.into_iter().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
-        pairs.flat_map(|(fault, role)| Phase::ALL.into_iter().map(move |phase| Cell { fault, role, phase }))
+    pub fn cells() -> impl Iterator<Item = CoverageCell> {
+        let pairs =
+            ChaosFault::ALL.into_iter().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
+        pairs.flat_map(|(fault, role)| Phase::ALL.into_iter().map(move |phase| CoverageCell { fault, role, phase }))
     }
 
     /// One more hit.
-    pub fn hit(&mut self, cell: Cell) {
+    pub fn record_hit(&mut self, cell: CoverageCell) {
         *self.0.entry(cell).or_default() += 1;
     }
 
     /// How often.
     #[must_use]
-    pub fn hits(&self, cell: Cell) -> u64 {
+    pub fn hits(&self, cell: CoverageCell) -> u64 {
         self.0.get(&cell).copied().unwrap_or(0)
     }
 
@@ -58,8 +59,8 @@ impl Coverage {
     }
 
     /// Cells that make sense and were never hit, of the faults that `counts`.
-    pub fn missing(&self, counts: impl Fn(Fault) -> bool) -> Vec<Cell> {
-        Self::cells().filter(|cell| counts(cell.fault) && self.hits(*cell) == 0).collect()
+    pub fn missing(&self, include: impl Fn(ChaosFault) -> bool) -> Vec<CoverageCell> {
+        Self::cells().filter(|cell| include(cell.fault) && self.hits(*cell) == 0).collect()
     }
 
     /// Reads a file that [`Coverage::save`] wrote; one that is not there is empty.
@@ -68,15 +69,15 @@ impl Coverage {
             return Ok(Self::default());
         }
         let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-        let lines: Vec<Line> = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
-        Ok(Self(lines.into_iter().map(|line| (line.cell, line.hits)).collect()))
+        let rows: Vec<CellHits> = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
+        Ok(Self(rows.into_iter().map(|row| (row.cell, row.hits)).collect()))
     }
 
     /// Writes it, whole or not at all.
     pub fn save(&self, path: &Path) -> Result<()> {
-        let lines: Vec<Line> = self.0.iter().map(|(cell, hits)| Line { cell: *cell, hits: *hits }).collect();
+        let rows: Vec<CellHits> = self.0.iter().map(|(cell, hits)| CellHits { cell: *cell, hits: *hits }).collect();
         let temporary = path.with_extension("partial");
-        fs::write(&temporary, serde_json::to_string_pretty(&lines)?)?;
+        fs::write(&temporary, serde_json::to_string_pretty(&rows)?)?;
         fs::rename(&temporary, path).with_context(|| path.display().to_string())
     }
 }
@@ -86,14 +87,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coverage_survives_a_file_and_names_what_is_missing() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("coverage.json");
+    fn coverage_round_trips_and_lists_missing_cells() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("coverage.json");
         let mut coverage = Coverage::load(&path).unwrap();
         let all = coverage.missing(|_| true).len();
         assert_eq!(all, Coverage::cells().count());
-        let cell = Cell { fault: Fault::Kill, role: Role::Leader, phase: Phase::Renewing };
-        coverage.hit(cell);
+        let cell = CoverageCell { fault: ChaosFault::Kill, role: VictimRole::Leader, phase: Phase::Renewing };
+        coverage.record_hit(cell);
         coverage.save(&path).unwrap();
         let mut read = Coverage::load(&path).unwrap();
         assert_eq!(read, coverage);
@@ -104,10 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn every_cell_makes_sense_or_has_a_reason() {
-        for fault in Fault::ALL {
+    fn every_fault_has_a_role_and_every_cell_is_applicable() {
+        for fault in ChaosFault::ALL {
             assert!(!fault.roles().is_empty(), "{fault} is brought on nobody");
         }
-        assert!(Coverage::cells().all(|cell| cell.fault.makes_no_sense(cell.role).is_none()));
+        assert!(Coverage::cells().all(|cell| cell.fault.inapplicable_reason(cell.role).is_none()));
     }
 }

@@ -6,50 +6,50 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::client::PhaseWord;
-use super::fault::{Occupies, Role};
-use super::injection::{Active, Victim, choose};
-use super::node::ending;
-use super::plan::{Plan, Step};
-use super::say;
+use super::client::PhaseEvent;
+use super::fault::{FaultScope, VictimRole};
+use super::injection::{OngoingFault, Victim, choose_victim};
+use super::node::describe_exit;
+use super::plan::{FaultPlan, FaultStep};
+use super::print_progress;
 use super::testbed::Testbed;
 use crate::clock::Moment;
 
-const TICK: Duration = Duration::from_millis(5);
+const TICK_INTERVAL: Duration = Duration::from_millis(5);
 /// A step waits so long for somebody to be hit, then it is left out …
-const VICTIM_MAX: Duration = Duration::from_millis(2_500);
+const VICTIM_WAIT_MAX: Duration = Duration::from_millis(2_500);
 /// … and so long for a lock to come into its phase. Then the fault is injected without that.
-const AIM_MAX: Duration = Duration::from_millis(1_200);
+const PHASE_WAIT_MAX: Duration = Duration::from_millis(1_200);
 /// Who is not run for so long between two ticks is on a machine that stands still, and so are all others.
-const STALL: Duration = Duration::from_millis(400);
+const STALL_THRESHOLD: Duration = Duration::from_millis(400);
 /// A node that ends by itself so often is not started again.
 const RESTARTS_MAX: usize = 2;
 /// Between two words to whoever watches a long run.
-const WORD_EVERY: Duration = Duration::from_secs(60);
+const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A fault that was brought and healed.
 #[derive(Debug, Clone)]
-pub(super) struct Done {
-    pub(super) step: Step,
+pub(super) struct CompletedFault {
+    pub(super) step: FaultStep,
     pub(super) victim: Victim,
-    pub(super) injected: (Moment, Moment),
-    pub(super) healed: Moment,
+    pub(super) injection_window: (Moment, Moment),
+    pub(super) healed_at: Moment,
     pub(super) notes: Vec<String>,
 }
 
 /// A step whose time has come.
-struct Pending {
-    step: Step,
-    since: Moment,
+struct PendingStep {
+    step: FaultStep,
+    due_at: Moment,
     /// When the clients were asked for a word.
-    aimed: Option<Moment>,
+    watching_since: Option<Moment>,
 }
 
 /// What came of a plan.
 #[derive(Debug, Default)]
-pub(super) struct Carried {
-    pub(super) done: Vec<Done>,
-    pub(super) left_out: Vec<String>,
+pub(super) struct PlanOutcome {
+    pub(super) faults: Vec<CompletedFault>,
+    pub(super) skipped_steps: Vec<String>,
     /// When the machine stood still.
     pub(super) stalls: Vec<(Moment, Moment)>,
     pub(super) violations: Vec<String>,
@@ -58,91 +58,101 @@ pub(super) struct Carried {
 pub(super) struct Driver<'a> {
     testbed: &'a mut Testbed,
     started: Moment,
-    actives: Vec<Active>,
-    pending: Option<Pending>,
-    carried: Carried,
+    active_faults: Vec<OngoingFault>,
+    pending: Option<PendingStep>,
+    outcome: PlanOutcome,
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(testbed: &'a mut Testbed) -> Self {
-        Self { testbed, started: Moment::now(), actives: Vec::new(), pending: None, carried: Carried::default() }
+        Self {
+            testbed,
+            started: Moment::now(),
+            active_faults: Vec::new(),
+            pending: None,
+            outcome: PlanOutcome::default(),
+        }
     }
 
     /// Until the plan is over and everything is healed.
-    pub(super) async fn carry_out(mut self, plan: &Plan) -> Result<Carried> {
+    pub(super) async fn execute(mut self, plan: &FaultPlan) -> Result<PlanOutcome> {
         let mut steps = plan.steps.iter();
         let mut next = steps.next();
-        let mut tick = interval(TICK);
+        let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut word, mut last) = (Moment::now(), Moment::now());
+        let (mut last_report, mut last_tick) = (Moment::now(), Moment::now());
         loop {
-            self.note_stall(last);
-            last = Moment::now();
-            let heard = tokio::select! {
-                heard = self.testbed.phase_words.recv() => heard,
+            self.detect_stall(last_tick);
+            last_tick = Moment::now();
+            let phase_event = tokio::select! {
+                phase_event = self.testbed.phase_events.recv() => phase_event,
                 _ = tick.tick() => None,
             };
             let elapsed_ms = u64::try_from(self.started.elapsed().as_millis())?;
             if self.pending.is_none()
                 && let Some(step) = next.filter(|step| step.at_ms <= elapsed_ms)
             {
-                self.pending = Some(Pending { step: step.clone(), since: Moment::now(), aimed: None });
+                self.pending = Some(PendingStep { step: step.clone(), due_at: Moment::now(), watching_since: None });
                 next = steps.next();
             }
-            self.inject_if_due(heard).await?;
-            self.look_after().await?;
-            if elapsed_ms >= plan.lasts_ms && next.is_none() && self.pending.is_none() && self.actives.is_empty() {
-                return Ok(self.carried);
+            self.inject_if_due(phase_event).await?;
+            self.tick_active_faults().await?;
+            if elapsed_ms >= plan.duration_ms
+                && next.is_none()
+                && self.pending.is_none()
+                && self.active_faults.is_empty()
+            {
+                return Ok(self.outcome);
             }
-            if word.elapsed() > WORD_EVERY {
-                word = Moment::now();
-                self.say_how_far(plan);
+            if last_report.elapsed() > PROGRESS_REPORT_INTERVAL {
+                last_report = Moment::now();
+                self.report_progress(plan);
             }
         }
     }
 
     /// Of a long time between two ticks. What we do to others in one is meant to be short.
-    fn note_stall(&mut self, last: Moment) {
+    fn detect_stall(&mut self, last_tick: Moment) {
         let now = Moment::now();
-        if now.since(last) > STALL {
-            self.carried.stalls.push((last, now));
+        if now.since(last_tick) > STALL_THRESHOLD {
+            self.outcome.stalls.push((last_tick, now));
         }
     }
 
-    fn say_how_far(&self, plan: &Plan) {
-        let grants: u64 = self.testbed.clients.iter().map(super::client::ClientProcess::granted).sum();
-        let (elapsed, lasts) = (self.started.elapsed().as_secs(), plan.lasts_ms / 1_000);
-        say(&format!("{elapsed} of {lasts} s: {} faults, {grants} grants", self.carried.done.len()));
+    fn report_progress(&self, plan: &FaultPlan) {
+        let grants: u64 = self.testbed.clients.iter().map(super::client::ClientProcess::grant_count).sum();
+        let (elapsed, total) = (self.started.elapsed().as_secs(), plan.duration_ms / 1_000);
+        print_progress(&format!("{elapsed} of {total} s: {} faults, {grants} grants", self.outcome.faults.len()));
     }
 
-    async fn inject_if_due(&mut self, heard: Option<PhaseWord>) -> Result<()> {
+    async fn inject_if_due(&mut self, phase_event: Option<PhaseEvent>) -> Result<()> {
         let Some(mut pending) = self.pending.take() else { return Ok(()) };
-        let Some(victim) = choose(self.testbed, &pending.step, &self.actives) else {
-            if pending.since.elapsed() > VICTIM_MAX {
+        let Some(victim) = choose_victim(self.testbed, &pending.step, &self.active_faults) else {
+            if pending.due_at.elapsed() > VICTIM_WAIT_MAX {
                 let (fault, role) = (pending.step.fault, pending.step.role);
-                self.carried.left_out.push(format!("{fault} of {role}: nobody to hit at that moment"));
+                self.outcome.skipped_steps.push(format!("{fault} of {role}: nobody to hit at that moment"));
             } else {
                 self.pending = Some(pending);
             }
             return Ok(());
         };
-        let Some(aimed) = pending.aimed else {
-            self.aim(&pending.step, victim);
-            pending.aimed = Some(Moment::now());
+        let Some(watching_since) = pending.watching_since else {
+            self.watch_phase(&pending.step, victim);
+            pending.watching_since = Some(Moment::now());
             self.pending = Some(pending);
             return Ok(());
         };
-        let hit = heard.is_some_and(|(client, phase)| {
-            phase == pending.step.phase && (pending.step.role != Role::Client || victim == Victim::Client(client))
+        let phase_reached = phase_event.is_some_and(|(client, phase)| {
+            phase == pending.step.phase && (pending.step.role != VictimRole::Client || victim == Victim::Client(client))
         });
-        if !hit && aimed.elapsed() <= AIM_MAX {
+        if !phase_reached && watching_since.elapsed() <= PHASE_WAIT_MAX {
             self.pending = Some(pending);
             return Ok(());
         }
         let step = &pending.step;
-        let active = Active::inject(self.testbed, step, victim).await;
+        let active = OngoingFault::inject(self.testbed, step, victim).await;
         let active = active.with_context(|| format!("{} of {victim} cannot be brought", step.fault))?;
-        say(&format!(
+        print_progress(&format!(
             "{:>8.3} s  {} of {} ({victim}), aimed at {}{}",
             self.started.elapsed().as_secs_f64(),
             step.fault,
@@ -150,61 +160,69 @@ impl<'a> Driver<'a> {
             step.phase,
             active.notes.iter().map(|note| format!(", {note}")).collect::<String>()
         ));
-        self.actives.push(active);
+        self.active_faults.push(active);
         Ok(())
     }
 
-    fn aim(&mut self, step: &Step, victim: Victim) {
+    fn watch_phase(&mut self, step: &FaultStep, victim: Victim) {
         // Words from an aim before are not about this one.
-        while self.testbed.phase_words.try_recv().is_ok() {}
+        while self.testbed.phase_events.try_recv().is_ok() {}
         match victim {
-            Victim::Client(number) => self.testbed.client(number).aim(step.phase),
-            _ => self.testbed.clients.iter_mut().for_each(|client| client.aim(step.phase)),
+            Victim::Client(number) => self.testbed.client(number).watch_phase(step.phase),
+            _ => self.testbed.clients.iter_mut().for_each(|client| client.watch_phase(step.phase)),
         }
     }
 
-    async fn look_after(&mut self) -> Result<()> {
-        let mut at = 0;
-        while at < self.actives.len() {
-            self.actives[at].tick(self.testbed).await?;
-            if !self.actives[at].is_over() {
-                at += 1;
+    async fn tick_active_faults(&mut self) -> Result<()> {
+        let mut index = 0;
+        while index < self.active_faults.len() {
+            self.active_faults[index].tick(self.testbed).await?;
+            if !self.active_faults[index].is_ready_to_heal() {
+                index += 1;
                 continue;
             }
-            let mut active = self.actives.remove(at);
+            let mut active = self.active_faults.remove(index);
             let healed = active.heal(self.testbed).await;
             healed.with_context(|| format!("{} of {} cannot be healed", active.step.fault, active.victim))?;
-            self.carried.violations.append(&mut active.violations);
-            let Active { step, victim, injected, notes, .. } = active;
-            self.carried.done.push(Done { step, victim, injected, healed: Moment::now(), notes });
+            self.outcome.violations.append(&mut active.violations);
+            let OngoingFault { step, victim, injection_window, notes, .. } = active;
+            self.outcome.faults.push(CompletedFault {
+                step,
+                victim,
+                injection_window,
+                healed_at: Moment::now(),
+                notes,
+            });
         }
-        self.nobody_ended_by_itself()
+        self.check_unexpected_exits()
     }
 
     /// A process that nobody does anything to has no reason to end.
-    fn nobody_ended_by_itself(&mut self) -> Result<()> {
+    fn check_unexpected_exits(&mut self) -> Result<()> {
         for id in 1..=self.testbed.nodes.len() as u64 {
-            let touched = self.actives.iter().any(|active| {
-                let mine = active.victim == Victim::Node(id) || active.victim == Victim::AllNodes;
-                mine && matches!(active.step.fault.occupies(), Occupies::Process | Occupies::Everything)
+            let is_under_fault = self.active_faults.iter().any(|active| {
+                let is_victim = active.victim == Victim::Node(id) || active.victim == Victim::AllNodes;
+                is_victim && matches!(active.step.fault.scope(), FaultScope::Process | FaultScope::Cluster)
             });
-            if touched {
+            if is_under_fault {
                 continue;
             }
-            if let Some(status) = self.testbed.node(id).ended()? {
-                let words = tail(&self.testbed.node(id).words()?);
-                self.carried.violations.push(format!("node {id} ended by itself: {}:\n{words}", ending(status)));
-                if self.carried.violations.len() <= RESTARTS_MAX {
+            if let Some(status) = self.testbed.node(id).try_wait()? {
+                let output = last_lines(&self.testbed.node(id).log_tail()?);
+                self.outcome
+                    .violations
+                    .push(format!("node {id} ended by itself: {}:\n{output}", describe_exit(status)));
+                if self.outcome.violations.len() <= RESTARTS_MAX {
                     self.testbed.start_node(id)?;
                 }
             }
         }
         for client in &mut self.testbed.clients {
             if client.pid().is_some()
-                && let Some(status) = client.ended()?
+                && let Some(status) = client.try_wait()?
             {
                 let number = client.number();
-                self.carried.violations.push(format!("client {number} ended by itself: {}", ending(status)));
+                self.outcome.violations.push(format!("client {number} ended by itself: {}", describe_exit(status)));
                 client.kill()?;
                 client.start()?;
             }
@@ -214,8 +232,8 @@ impl<'a> Driver<'a> {
 }
 
 /// The last lines.
-pub(super) fn tail(words: &str) -> String {
+pub(super) fn last_lines(output: &str) -> String {
     const LINES: usize = 15;
-    let lines: Vec<&str> = words.lines().collect();
+    let lines: Vec<&str> = output.lines().collect();
     lines[lines.len().saturating_sub(LINES)..].join("\n")
 }

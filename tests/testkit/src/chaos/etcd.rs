@@ -7,31 +7,33 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail};
-use leasehold_bench::etcd::{EtcdClient, arguments};
+use leasehold_bench::etcd::{EtcdClient, server_args};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::fault::Need;
-use super::target::{Answer, Logs, NodePlace, NodeStatus, StartAs, Target, Timing, agreement};
-use crate::checker::NodeEnd;
+use super::fault::Capability;
+use super::target::{
+    BoxFuture, ElectionTiming, LogRetention, NodeSpec, NodeStatus, StartOptions, Target, agreed_leader_and_term,
+};
+use crate::checker::FinalNodeState;
 use crate::dump::NodeLog;
 
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that lags behind the others by more entries could not lead them soon.
 const LAG_MAX: u64 = 300;
 /// How long etcd may refuse to remove a member that is down: it notices that only after a while.
-const REMOVED_MAX: Duration = Duration::from_secs(30);
-const REMOVE_AGAIN: Duration = Duration::from_millis(50);
+const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const MEMBER_CHANGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// etcd, as this machine has it.
 #[derive(Debug)]
-pub struct Etcd {
+pub struct EtcdTarget {
     version: String,
     /// Its members by the ids that they give themselves.
     members: Mutex<BTreeMap<u64, u64>>,
 }
 
-impl Etcd {
+impl EtcdTarget {
     /// The one that is installed.
     pub fn new() -> Result<Self> {
         let output = Command::new("etcd").arg("--version").stderr(Stdio::null()).output();
@@ -41,21 +43,21 @@ impl Etcd {
         Ok(Self { version, members: Mutex::default() })
     }
 
-    async fn ask(&self, node: &NodePlace) -> Option<NodeStatus> {
-        let mut client = EtcdClient::lazy(&node.client_address()).ok()?;
-        let status = timeout(ANSWER_MAX, client.status()).await.ok()?.ok()?;
+    async fn fetch_status(&self, node: &NodeSpec) -> Option<NodeStatus> {
+        let mut client = EtcdClient::connect_lazy(&node.client_address()).ok()?;
+        let status = timeout(RESPONSE_TIMEOUT, client.status()).await.ok()?.ok()?;
         let header = status.header?;
         let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         members.insert(header.member_id, node.id);
         // Without a leader this is 0, which is the id of no member.
         let leader = members.get(&status.leader).copied();
-        Some(NodeStatus { term: header.raft_term, leader, applied: status.applied })
+        Some(NodeStatus { term: header.raft_term, leader, applied: status.applied_index })
     }
 
     /// The documented steps for a member that lost its data: `member remove`, then `member add`.
-    async fn replace(&self, node: &NodePlace, others: &[NodePlace]) -> Result<()> {
+    async fn replace_member(&self, node: &NodeSpec, others: &[NodeSpec]) -> Result<()> {
         let mut client =
-            EtcdClient::lazy(&others.first().context("others run")?.client_address()).map_err(Error::msg)?;
+            EtcdClient::connect_lazy(&others.first().context("others run")?.client_address()).map_err(Error::msg)?;
         let member = {
             let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
             let member = members.iter().find(|(_, id)| **id == node.id).map(|(member, _)| *member);
@@ -64,103 +66,103 @@ impl Etcd {
             member
         };
         let removed = async {
-            while let Err(refusal) = client.member_remove(member).await {
+            while let Err(error) = client.member_remove(member).await {
                 // An earlier try whose answer was lost has done it.
-                if refusal.contains("member not found") {
+                if error.contains("member not found") {
                     break;
                 }
-                sleep(REMOVE_AGAIN).await;
+                sleep(MEMBER_CHANGE_RETRY_DELAY).await;
             }
         };
-        timeout(REMOVED_MAX, removed).await.context("etcd does not remove the member")?;
+        timeout(MEMBER_CHANGE_TIMEOUT, removed).await.context("etcd does not remove the member")?;
         let peer = format!("{}:{}", node.address, node.peer_port);
         let added = async {
             loop {
                 match client.member_add(&peer).await {
                     // For 5 s after a connection to a peer was made, etcd changes no membership.
-                    Err(refusal) if refusal.contains("unhealthy cluster") => sleep(REMOVE_AGAIN).await,
-                    ended => break ended.map_err(Error::msg),
+                    Err(error) if error.contains("unhealthy cluster") => sleep(MEMBER_CHANGE_RETRY_DELAY).await,
+                    result => break result.map_err(Error::msg),
                 }
             }
         };
-        timeout(REMOVED_MAX, added).await?.context("etcd does not add the member")
+        timeout(MEMBER_CHANGE_TIMEOUT, added).await?.context("etcd does not add the member")
     }
 
-    async fn end(&self, node: &NodePlace) -> NodeEnd {
-        let Some(status) = self.ask(node).await else { return NodeEnd::default() };
-        let hash = async { EtcdClient::lazy(&node.client_address())?.hash().await };
-        let hash = timeout(ANSWER_MAX, hash).await.ok().and_then(Result::ok);
-        NodeEnd { leader: status.leader, applied: status.applied, hash: hash.map(|hash| format!("{hash:08x}")) }
+    async fn final_state(&self, node: &NodeSpec) -> FinalNodeState {
+        let Some(status) = self.fetch_status(node).await else { return FinalNodeState::default() };
+        let hash = async { EtcdClient::connect_lazy(&node.client_address())?.hash_kv().await };
+        let hash = timeout(RESPONSE_TIMEOUT, hash).await.ok().and_then(Result::ok);
+        FinalNodeState { leader: status.leader, applied: status.applied, hash: hash.map(|hash| format!("{hash:08x}")) }
     }
 }
 
-impl Target for Etcd {
+impl Target for EtcdTarget {
     fn name(&self) -> &'static str {
         "etcd"
     }
 
-    fn title(&self) -> String {
+    fn display_name(&self) -> String {
         format!("etcd {}", self.version)
     }
 
-    fn brings(&self) -> Vec<Need> {
+    fn capabilities(&self) -> Vec<Capability> {
         Vec::new()
     }
 
-    fn node_command(&self, place: &NodePlace, how: &StartAs) -> Result<Vec<String>> {
-        let (client, peer) = (place.client_address(), format!("{}:{}", place.address, place.peer_port));
+    fn node_command(&self, spec: &NodeSpec, options: &StartOptions) -> Result<Vec<String>> {
+        let (client, peer) = (spec.client_address(), format!("{}:{}", spec.address, spec.peer_port));
         let url = |peer: &str| peer.split_once('=').map(|(id, address)| format!("n{id}=http://{address}"));
-        let cluster = place.peers.split(',').filter_map(url).collect::<Vec<_>>().join(",");
-        let mut words = vec!["etcd".to_owned()];
+        let cluster = spec.peers.split(',').filter_map(url).collect::<Vec<_>>().join(",");
+        let mut argv = vec!["etcd".to_owned()];
         // etcd makes this folder itself, readable for its user alone.
-        let data_dir = place.data_dir.join("etcd");
-        words.extend(arguments(&format!("n{}", place.id), &data_dir, &client, &peer, &cluster));
-        if how.joins {
+        let data_dir = spec.data_dir.join("etcd");
+        argv.extend(server_args(&format!("n{}", spec.id), &data_dir, &client, &peer, &cluster));
+        if options.join_existing {
             // The last one counts.
-            words.push("--initial-cluster-state=existing".into());
+            argv.push("--initial-cluster-state=existing".into());
         }
-        if how.logs == Logs::Short {
-            words.push("--snapshot-count=200".into());
+        if options.log_retention == LogRetention::Short {
+            argv.push("--snapshot-count=200".into());
         }
-        if let Some(Timing { heartbeat_ms, election_ms }) = how.timing {
-            words.push(format!("--heartbeat-interval={heartbeat_ms}"));
-            words.push(format!("--election-timeout={}", election_ms.0));
+        if let Some(ElectionTiming { heartbeat_ms, election_ms }) = options.timing {
+            argv.push(format!("--heartbeat-interval={heartbeat_ms}"));
+            argv.push(format!("--election-timeout={}", election_ms.0));
         }
-        Ok(words)
+        Ok(argv)
     }
 
-    fn status<'a>(&'a self, node: &'a NodePlace) -> Answer<'a, Option<NodeStatus>> {
-        Box::pin(self.ask(node))
+    fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>> {
+        Box::pin(self.fetch_status(node))
     }
 
-    fn readmit<'a>(&'a self, node: &'a NodePlace, others: &'a [NodePlace]) -> Answer<'a, Result<()>> {
-        Box::pin(self.replace(node, others))
+    fn prepare_rejoin<'a>(&'a self, node: &'a NodeSpec, others: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.replace_member(node, others))
     }
 
-    fn tolerates_a_loss<'a>(&'a self, nodes: &'a [NodePlace]) -> Answer<'a, bool> {
-        Box::pin(async move { agreement(self, nodes, LAG_MAX).await.is_some() })
+    fn tolerates_node_failure<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, bool> {
+        Box::pin(async move { agreed_leader_and_term(self, nodes, LAG_MAX).await.is_some() })
     }
 
-    fn raise_level<'a>(&'a self, _: &'a [NodePlace]) -> Answer<'a, Result<()>> {
+    fn raise_level<'a>(&'a self, _: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async { bail!("etcd has no format levels") })
     }
 
-    fn ended_in_order(&self, status: ExitStatus) -> bool {
+    fn is_clean_exit(&self, status: ExitStatus) -> bool {
         // It cleans up, then dies of the signal that told it to.
         status.success() || status.signal() == Some(Signal::TERM.as_raw())
     }
 
-    fn ends<'a>(&'a self, nodes: &'a [NodePlace]) -> Answer<'a, BTreeMap<u64, NodeEnd>> {
+    fn final_states<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, BTreeMap<u64, FinalNodeState>> {
         Box::pin(async move {
-            let mut ends = BTreeMap::new();
+            let mut states = BTreeMap::new();
             for node in nodes {
-                ends.insert(node.id, self.end(node).await);
+                states.insert(node.id, self.final_state(node).await);
             }
-            ends
+            states
         })
     }
 
-    fn logs(&self, _: &[NodePlace]) -> Result<Vec<NodeLog>> {
+    fn read_logs(&self, _: &[NodeSpec]) -> Result<Vec<NodeLog>> {
         Ok(Vec::new())
     }
 }

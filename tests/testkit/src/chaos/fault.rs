@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "`Fault::words` says what each one does")]
-pub enum Fault {
+pub enum ChaosFault {
     Kill,
     KillInRecovery,
     PauseShort,
@@ -47,7 +47,7 @@ pub enum Fault {
 /// The role that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Role {
+pub enum VictimRole {
     /// The node that leads at that moment.
     Leader,
     /// A node that follows at that moment.
@@ -60,17 +60,17 @@ pub enum Role {
 
 /// What a machine must have for a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Need {
+pub enum Capability {
     /// Network namespaces and packet filters.
-    Namespaces,
+    NetworkNamespaces,
     /// Packets sent twice by the packet filter.
-    Duplication,
+    PacketDuplication,
     /// Address translation in the packet filter, for a name server of the run.
-    Translation,
+    Nat,
     /// A rate limit on an interface.
     RateLimit,
     /// Several queues of an interface, each with a rate.
-    RateClasses,
+    TrafficClasses,
     /// The library that fakes the wall clock.
     FakeTime,
     /// Monotonic clocks of processes apart.
@@ -82,16 +82,16 @@ pub enum Need {
     /// A binary with failpoints.
     Failpoints,
     /// A binary whose clock can be set for tests. Not etcd: Go reads clocks without the library that fakes them.
-    ClockKnob,
+    TestClock,
     /// A format level that an operator raises.
     FormatLevels,
     /// Nodes that know each other by names, and name servers that can be replaced.
-    Names,
+    Dns,
     /// A node that notices an emptied data directory, and rejoins.
-    KnownFolder,
+    RejoinAfterWipe,
 }
 
-impl Fault {
+impl ChaosFault {
     /// All of them.
     pub const ALL: [Self; 28] = [
         Self::Kill,
@@ -126,7 +126,7 @@ impl Fault {
 
     /// What it does, for people.
     #[must_use]
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Kill => "kill -9, started again later",
             Self::KillInRecovery => "kill -9, and again while it recovers",
@@ -159,24 +159,24 @@ impl Fault {
         }
     }
 
-    /// The roles that it can hit. [`Fault::makes_no_sense`] says why it cannot hit the others.
+    /// The roles that it can hit. [`Fault::inapplicable_reason`] says why it cannot hit the others.
     #[must_use]
-    pub fn roles(self) -> Vec<Role> {
-        [Role::Leader, Role::Follower, Role::Client, Role::All]
+    pub fn roles(self) -> Vec<VictimRole> {
+        [VictimRole::Leader, VictimRole::Follower, VictimRole::Client, VictimRole::All]
             .into_iter()
-            .filter(|role| self.makes_no_sense(*role).is_none())
+            .filter(|role| self.inapplicable_reason(*role).is_none())
             .collect()
     }
 
     /// Why the fault cannot hit this role. None if it can.
     #[must_use]
-    pub fn makes_no_sense(self, role: Role) -> Option<&'static str> {
+    pub fn inapplicable_reason(self, role: VictimRole) -> Option<&'static str> {
         match (self, role) {
-            (Self::Kill | Self::PowerCut | Self::DiskPause, Role::All) => None,
-            (Self::RollingRestart | Self::LevelRaise, Role::All) => None,
+            (Self::Kill | Self::PowerCut | Self::DiskPause, VictimRole::All) => None,
+            (Self::RollingRestart | Self::LevelRaise, VictimRole::All) => None,
             (Self::RollingRestart | Self::LevelRaise, _) => Some("it concerns every node in turn"),
-            (_, Role::All) => Some("what is brought on one node at a time overlaps in the second half of a run"),
-            (Self::OneNodeOnly, Role::Client) => None,
+            (_, VictimRole::All) => Some("what is brought on one node at a time overlaps in the second half of a run"),
+            (Self::OneNodeOnly, VictimRole::Client) => None,
             (Self::OneNodeOnly, _) => Some("it is about a client's way to the nodes"),
             (
                 Self::Kill
@@ -190,24 +190,26 @@ impl Fault {
                 | Self::SlowLink
                 | Self::SlowNames
                 | Self::StarvedCpu,
-                Role::Client,
+                VictimRole::Client,
             ) => None,
-            (Self::KillInRecovery, Role::Client) => Some("a client has nothing to recover"),
-            (Self::CutFromPeers | Self::OneWayIn | Self::OneWayOut | Self::Bridge, Role::Client) => {
+            (Self::KillInRecovery, VictimRole::Client) => Some("a client has nothing to recover"),
+            (Self::CutFromPeers | Self::OneWayIn | Self::OneWayOut | Self::Bridge, VictimRole::Client) => {
                 Some("a client has no peers; see one-node-only and isolated")
             }
-            (Self::WallClock | Self::WallStrobe | Self::MonotonicOffset | Self::ClockRate, Role::Client) => {
+            (Self::WallClock | Self::WallStrobe | Self::MonotonicOffset | Self::ClockRate, VictimRole::Client) => {
                 Some("the histories are kept on the clients' clock, so that one is not touched")
             }
-            (Self::Wiped | Self::PowerCut | Self::DiskPause, Role::Client) => Some("a client keeps nothing on disk"),
-            (Self::FewDescriptors | Self::ConnectionFlood, Role::Client) => Some("nobody connects to a client"),
-            (_, Role::Leader | Role::Follower) => None,
+            (Self::Wiped | Self::PowerCut | Self::DiskPause, VictimRole::Client) => {
+                Some("a client keeps nothing on disk")
+            }
+            (Self::FewDescriptors | Self::ConnectionFlood, VictimRole::Client) => Some("nobody connects to a client"),
+            (_, VictimRole::Leader | VictimRole::Follower) => None,
         }
     }
 
     /// What the machine must have for it.
     #[must_use]
-    pub fn needs(self) -> &'static [Need] {
+    pub fn required_capabilities(self) -> &'static [Capability] {
         match self {
             Self::Kill
             | Self::KillInRecovery
@@ -216,8 +218,8 @@ impl Fault {
             | Self::StarvedCpu
             | Self::ConnectionFlood
             | Self::RollingRestart => &[],
-            Self::Wiped => &[Need::KnownFolder],
-            Self::LevelRaise => &[Need::FormatLevels],
+            Self::Wiped => &[Capability::RejoinAfterWipe],
+            Self::LevelRaise => &[Capability::FormatLevels],
             Self::CutFromPeers
             | Self::Isolated
             | Self::OneWayIn
@@ -225,118 +227,118 @@ impl Fault {
             | Self::Bridge
             | Self::OneNodeOnly
             | Self::Loss
-            | Self::Resets => &[Need::Namespaces],
-            Self::Duplicates => &[Need::Namespaces, Need::Duplication],
-            Self::Reorder => &[Need::Namespaces, Need::RateClasses],
-            Self::SlowLink => &[Need::Namespaces, Need::RateLimit],
-            Self::SlowNames => &[Need::Namespaces, Need::Translation, Need::Names],
-            Self::WallClock | Self::WallStrobe => &[Need::FakeTime, Need::ClockKnob],
-            Self::MonotonicOffset => &[Need::TimeNamespaces],
-            Self::ClockRate => &[Need::ClockKnob],
-            Self::FewDescriptors => &[Need::ProcessLimits],
-            Self::PowerCut => &[Need::PowerCuts],
-            Self::DiskPause => &[Need::Failpoints],
+            | Self::Resets => &[Capability::NetworkNamespaces],
+            Self::Duplicates => &[Capability::NetworkNamespaces, Capability::PacketDuplication],
+            Self::Reorder => &[Capability::NetworkNamespaces, Capability::TrafficClasses],
+            Self::SlowLink => &[Capability::NetworkNamespaces, Capability::RateLimit],
+            Self::SlowNames => &[Capability::NetworkNamespaces, Capability::Nat, Capability::Dns],
+            Self::WallClock | Self::WallStrobe => &[Capability::FakeTime, Capability::TestClock],
+            Self::MonotonicOffset => &[Capability::TimeNamespaces],
+            Self::ClockRate => &[Capability::TestClock],
+            Self::FewDescriptors => &[Capability::ProcessLimits],
+            Self::PowerCut => &[Capability::PowerCuts],
+            Self::DiskPause => &[Capability::Failpoints],
         }
     }
 
     /// What a second fault must not touch while it lasts.
     #[must_use]
-    pub fn occupies(self) -> Occupies {
+    pub fn scope(self) -> FaultScope {
         match self {
-            _ if self.needs().contains(&Need::Namespaces) => Occupies::Links,
-            Self::WallClock | Self::WallStrobe | Self::ClockRate => Occupies::Clocks,
-            Self::RollingRestart | Self::LevelRaise => Occupies::Everything,
-            Self::ConnectionFlood => Occupies::Ports,
-            _ => Occupies::Process,
+            _ if self.required_capabilities().contains(&Capability::NetworkNamespaces) => FaultScope::Network,
+            Self::WallClock | Self::WallStrobe | Self::ClockRate => FaultScope::Clocks,
+            Self::RollingRestart | Self::LevelRaise => FaultScope::Cluster,
+            Self::ConnectionFlood => FaultScope::Ports,
+            _ => FaultScope::Process,
         }
     }
 
     /// Whether it is over at the moment of its injection: only what was under way then counts as hit.
     #[must_use]
-    pub fn is_instant(self) -> bool {
+    pub fn is_instantaneous(self) -> bool {
         matches!(self, Self::Kill | Self::KillInRecovery | Self::PowerCut)
     }
 }
 
 /// What of a cluster a fault takes for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Occupies {
+pub enum FaultScope {
     /// The process of its victim.
     Process,
     /// The ways between all.
-    Links,
+    Network,
     /// The clocks of all nodes.
     Clocks,
     /// The ports of its victim.
     Ports,
     /// All of it: nothing overlaps.
-    Everything,
+    Cluster,
 }
 
-impl Need {
+impl Capability {
     /// All of them.
     pub const ALL: [Self; 14] = [
-        Self::Namespaces,
-        Self::Duplication,
-        Self::Translation,
+        Self::NetworkNamespaces,
+        Self::PacketDuplication,
+        Self::Nat,
         Self::RateLimit,
-        Self::RateClasses,
+        Self::TrafficClasses,
         Self::FakeTime,
         Self::TimeNamespaces,
         Self::ProcessLimits,
         Self::PowerCuts,
         Self::Failpoints,
-        Self::ClockKnob,
+        Self::TestClock,
         Self::FormatLevels,
-        Self::Names,
-        Self::KnownFolder,
+        Self::Dns,
+        Self::RejoinAfterWipe,
     ];
 
     /// Whether it is the target that has it, and not the machine: what one target alone has cannot be compared.
     #[must_use]
-    pub fn is_of_the_target(self) -> bool {
-        matches!(self, Self::Failpoints | Self::ClockKnob | Self::FormatLevels | Self::Names | Self::KnownFolder)
+    pub fn is_target_specific(self) -> bool {
+        matches!(self, Self::Failpoints | Self::TestClock | Self::FormatLevels | Self::Dns | Self::RejoinAfterWipe)
     }
 
     /// What is missing where it is not there.
     #[must_use]
-    pub fn words(self) -> &'static str {
+    pub fn requirement(self) -> &'static str {
         match self {
-            Self::Namespaces => "root, `ip`, `nsenter` and `nft`, for network namespaces",
-            Self::Duplication => "the packet filter's `dup` statement",
-            Self::Translation => "the packet filter's `dnat` statement",
+            Self::NetworkNamespaces => "root, `ip`, `nsenter` and `nft`, for network namespaces",
+            Self::PacketDuplication => "the packet filter's `dup` statement",
+            Self::Nat => "the packet filter's `dnat` statement",
             Self::RateLimit => "`tc` with tbf",
-            Self::RateClasses => "`tc` with htb",
+            Self::TrafficClasses => "`tc` with htb",
             Self::FakeTime => "libfaketime (Debian package faketime)",
             Self::TimeNamespaces => "root and `unshare --time`",
             Self::ProcessLimits => "`prlimit`",
             Self::PowerCuts => "loop-mounted ext4 that can be shut down without a flush",
             Self::Failpoints => "a binary built with failpoints",
-            Self::ClockKnob => "a target whose clock can be set",
+            Self::TestClock => "a target whose clock can be set",
             Self::FormatLevels => "a target with format levels",
-            Self::Names => "a target whose nodes have names, and a name server with an IPv4 address",
-            Self::KnownFolder => "a target whose emptied nodes rejoin",
+            Self::Dns => "a target whose nodes have names, and a name server with an IPv4 address",
+            Self::RejoinAfterWipe => "a target whose emptied nodes rejoin",
         }
     }
 }
 
-fn name_of(value: impl Serialize) -> String {
+fn serde_name(value: impl Serialize) -> String {
     serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for ChaosFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&name_of(self))
+        f.pad(&serde_name(self))
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for VictimRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&name_of(self))
+        f.pad(&serde_name(self))
     }
 }
 
-impl FromStr for Fault {
+impl FromStr for ChaosFault {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

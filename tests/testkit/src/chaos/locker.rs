@@ -10,15 +10,15 @@ use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Renewed, Wa
 use leasehold_platform::net::Dialer;
 use tokio::time::timeout;
 
-use crate::cluster::PATIENCE;
+use crate::cluster::CLUSTER_TIMEOUT;
 
 /// One attempt of a short call: our own client allows as much before it sends again to another node.
-const CALL_MAX: Duration = Duration::from_secs(1);
-const AFTER_ERROR: Duration = Duration::from_millis(20);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long locks are held that nobody renews.
-const KEPT_FOR: Duration = Duration::from_secs(3600);
+const PRELOAD_TTL: Duration = Duration::from_secs(3600);
 /// etcd's words for a lease that has ended.
-const LEASE_GONE: &str = "lease not found";
+const LEASE_NOT_FOUND: &str = "lease not found";
 
 /// One client that takes locks, each under a lease of its own.
 pub trait Locker: Sized + Send + 'static {
@@ -35,11 +35,11 @@ pub trait Locker: Sized + Send + 'static {
         name: &str,
         ttl: Duration,
         wait: Duration,
-        attended: bool,
+        keep_lease_alive: bool,
     ) -> impl Future<Output = Result<Option<Self::Hold>>> + Send;
 
     /// Takes these locks, at most 64, under one lease that outlives any measurement, and keeps them.
-    fn keep(&mut self, names: Vec<String>) -> impl Future<Output = Result<()>> + Send;
+    fn preload(&mut self, names: Vec<String>) -> impl Future<Output = Result<()>> + Send;
 
     /// Renews the lease of a hold; false when it is over.
     fn renew(&mut self, hold: &Self::Hold) -> impl Future<Output = Result<bool>> + Send;
@@ -76,10 +76,10 @@ impl Locker for LeaseholdLocker {
         }
     }
 
-    async fn keep(&mut self, names: Vec<String>) -> Result<()> {
-        match self.client.raw(names).ttl(KEPT_FOR).run(Wait::Try).await? {
+    async fn preload(&mut self, names: Vec<String>) -> Result<()> {
+        match self.client.raw(names).ttl(PRELOAD_TTL).run(Wait::Try).await? {
             Acquisition::Acquired(_) => Ok(()),
-            refused => bail!("free locks are not granted: {refused:?}"),
+            denied => bail!("free locks are not granted: {denied:?}"),
         }
     }
 
@@ -101,7 +101,7 @@ impl Locker for LeaseholdLocker {
 #[derive(Debug)]
 pub struct EtcdLocker {
     clients: Vec<EtcdClient>,
-    at: usize,
+    current: usize,
 }
 
 /// A lock under a lease of its own.
@@ -114,23 +114,23 @@ pub struct EtcdHold {
 
 impl EtcdLocker {
     /// Does a short call, which is safe to repeat, until a node has answered it.
-    async fn insist<T, F>(&mut self, within: Duration, call: impl Fn(EtcdClient) -> F) -> Result<T>
+    async fn call_with_retry<T, F>(&mut self, time_limit: Duration, call: impl Fn(EtcdClient) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, String>>,
     {
-        let repeated = async {
+        let attempts = async {
             loop {
-                match timeout(CALL_MAX, call(self.clients[self.at].clone())).await {
-                    Ok(Ok(answer)) => return Ok(answer),
-                    Ok(Err(error)) if error.contains(LEASE_GONE) => return Err(Error::msg(error)),
-                    Ok(Err(_)) => tokio::time::sleep(AFTER_ERROR).await,
+                match timeout(ATTEMPT_TIMEOUT, call(self.clients[self.current].clone())).await {
+                    Ok(Ok(response)) => return Ok(response),
+                    Ok(Err(error)) if error.contains(LEASE_NOT_FOUND) => return Err(Error::msg(error)),
+                    Ok(Err(_)) => tokio::time::sleep(RETRY_DELAY).await,
                     Err(_) => {}
                 }
-                self.at = (self.at + 1) % self.clients.len();
+                self.current = (self.current + 1) % self.clients.len();
             }
         };
-        match timeout(within, repeated).await {
-            Ok(answer) => answer,
+        match timeout(time_limit, attempts).await {
+            Ok(response) => response,
             Err(_) => bail!("no node answered in time"),
         }
     }
@@ -140,26 +140,32 @@ impl Locker for EtcdLocker {
     type Hold = EtcdHold;
 
     async fn connect(endpoints: &[String], _: &Dialer, number: usize) -> Result<Self> {
-        let clients = endpoints.iter().map(|address| EtcdClient::lazy(address));
+        let clients = endpoints.iter().map(|address| EtcdClient::connect_lazy(address));
         let clients = clients.collect::<Result<Vec<_>, _>>().map_err(Error::msg)?;
-        let at = number % clients.len().max(1);
-        Ok(Self { clients, at })
+        let current = number % clients.len().max(1);
+        Ok(Self { clients, current })
     }
 
-    async fn lock(&mut self, name: &str, ttl: Duration, wait: Duration, attended: bool) -> Result<Option<EtcdHold>> {
+    async fn lock(
+        &mut self,
+        name: &str,
+        ttl: Duration,
+        wait: Duration,
+        keep_lease_alive: bool,
+    ) -> Result<Option<EtcdHold>> {
         // etcd counts whole seconds.
         let ttl_s = i64::try_from(ttl.as_secs())?;
-        let lease = self.insist(wait, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
-        let mut etcd = self.clients[self.at].clone();
+        let lease = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
+        let mut etcd = self.clients[self.current].clone();
         let mut locking = pin!(timeout(wait, etcd.lock(name, lease)));
         let locked = loop {
             tokio::select! {
                 locked = &mut locking => break locked,
-                () = tokio::time::sleep(ttl / 3), if attended => {
+                () = tokio::time::sleep(ttl / 3), if keep_lease_alive => {
                     // A session of etcd's own library does the same. Whether the lease is alive shows when the lock is
                     // granted.
                     let keep_alive = |mut etcd: EtcdClient| async move { etcd.lease_keep_alive(lease).await };
-                    let _alive = self.insist(ttl / 3, keep_alive).await;
+                    let _alive = self.call_with_retry(ttl / 3, keep_alive).await;
                 }
             }
         };
@@ -167,38 +173,41 @@ impl Locker for EtcdLocker {
             let revision = locked.header.map_or(0, |header| header.revision.unsigned_abs());
             return Ok(Some(EtcdHold { lease, key: locked.key, revision }));
         }
-        self.at = (self.at + 1) % self.clients.len();
+        self.current = (self.current + 1) % self.clients.len();
         // The end of the lease also ends the wait.
-        let _gone = self.insist(wait, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
+        let _revoked = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
         Ok(None)
     }
 
-    async fn keep(&mut self, names: Vec<String>) -> Result<()> {
-        let ttl_s = i64::try_from(KEPT_FOR.as_secs())?;
-        let lease = self.insist(PATIENCE, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
+    async fn preload(&mut self, names: Vec<String>) -> Result<()> {
+        let ttl_s = i64::try_from(PRELOAD_TTL.as_secs())?;
+        let lease =
+            self.call_with_retry(CLUSTER_TIMEOUT, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
         let put = |mut etcd: EtcdClient| {
             let names = &names;
             async move { etcd.put_all(names, lease).await }
         };
-        self.insist(PATIENCE, put).await
+        self.call_with_retry(CLUSTER_TIMEOUT, put).await
     }
 
     async fn renew(&mut self, hold: &EtcdHold) -> Result<bool> {
         let lease = hold.lease;
-        let renewed = self.insist(PATIENCE, |mut etcd| async move { etcd.lease_keep_alive(lease).await }).await;
-        if renewed.as_ref().is_err_and(is_gone) { Ok(false) } else { renewed }
+        let renewed =
+            self.call_with_retry(CLUSTER_TIMEOUT, |mut etcd| async move { etcd.lease_keep_alive(lease).await }).await;
+        if renewed.as_ref().is_err_and(is_lease_not_found) { Ok(false) } else { renewed }
     }
 
     async fn unlock(&mut self, hold: EtcdHold) -> Result<()> {
         let EtcdHold { lease, key, .. } = hold;
-        self.insist(PATIENCE, |mut etcd| {
+        self.call_with_retry(CLUSTER_TIMEOUT, |mut etcd| {
             let key = key.clone();
             async move { etcd.unlock(key).await }
         })
         .await?;
         // A session of etcd's own library revokes its lease at its end, too.
-        let revoked = self.insist(PATIENCE, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
-        if revoked.as_ref().is_err_and(is_gone) { Ok(()) } else { revoked }
+        let revoked =
+            self.call_with_retry(CLUSTER_TIMEOUT, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
+        if revoked.as_ref().is_err_and(is_lease_not_found) { Ok(()) } else { revoked }
     }
 
     fn token(hold: &EtcdHold) -> u64 {
@@ -206,6 +215,6 @@ impl Locker for EtcdLocker {
     }
 }
 
-fn is_gone(error: &Error) -> bool {
-    error.to_string().contains(LEASE_GONE)
+fn is_lease_not_found(error: &Error) -> bool {
+    error.to_string().contains(LEASE_NOT_FOUND)
 }

@@ -8,46 +8,46 @@
 //! - [`target`] is the lock service under test, [`etcd`] is one for comparison, and [`client_process`] is a client.
 //! - [`machine`] measures how much of the machine other processes take. [`many`] makes several runs side by side.
 //!
-//! Faults that this machine does not allow are left out, and named ([`Abilities`]).
+//! Faults that this machine does not allow are left out, and named ([`Capabilities`]).
 
-pub mod abilities;
-pub mod belief;
-pub mod callers;
+pub mod batch;
+pub mod capabilities;
 pub mod client;
 pub mod client_process;
 mod competitor;
 pub mod coverage;
+pub mod cpu_contention;
 mod driver;
 pub mod etcd;
 pub mod fault;
 pub mod injection;
-mod judge;
 pub mod leadership;
 pub mod locker;
-pub mod machine;
-pub mod many;
+pub mod mutual_exclusion;
 pub mod net;
 pub mod node;
+mod observer;
 mod panics;
 pub mod phase;
 pub mod plan;
-mod put_back;
-mod recording;
+pub mod principals;
 pub mod report;
 pub mod resource;
+mod rollback;
 pub mod run;
 mod shell;
 pub mod target;
 pub mod testbed;
+mod verify;
 
-pub use abilities::Abilities;
-pub use competitor::{Competitor, Habits};
+pub use capabilities::Capabilities;
+pub use competitor::{Competitor, CompetitorProfile};
 pub use coverage::Coverage;
-pub use judge::judge_again;
-pub use plan::Plan;
+pub use plan::FaultPlan;
+pub use verify::recheck_run;
 
 /// Prints a line to stderr for the person who watches the run.
 #[expect(clippy::print_stderr, reason = "what a run does belongs to its output")]
-pub fn say(line: &str) {
+pub fn print_progress(line: &str) {
     eprintln!("{line}");
 }

@@ -42,7 +42,7 @@ impl Phase {
 
     /// The phase of that name.
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|phase| phase.name() == name)
     }
 }
@@ -54,17 +54,17 @@ impl fmt::Display for Phase {
 }
 
 /// What was never answered counts as under way for so long.
-const UNANSWERED_MS: u64 = 5_000;
+const ASSUMED_IN_FLIGHT_MS: u64 = 5_000;
 /// A lease is about to run out for so long …
 const BEFORE_EXPIRY_MS: u64 = 100;
 /// … and the cluster busy with its end for so long.
 const AFTER_EXPIRY_MS: u64 = 250;
 /// No phase of one call is taken for longer than this.
-const SPAN_MS_MAX: u64 = 10_000;
+const INTERVAL_MS_MAX: u64 = 10_000;
 
 /// A worker was in a phase from one moment until another.
 #[derive(Debug, Clone, Copy)]
-struct Span {
+struct PhaseInterval {
     from: Moment,
     until: Moment,
     worker: u32,
@@ -72,84 +72,87 @@ struct Span {
 
 /// When the clients of a run were in which phase.
 #[derive(Debug, Default)]
-pub struct Phases(BTreeMap<Phase, Vec<Span>>);
+pub struct PhaseTimeline(BTreeMap<Phase, Vec<PhaseInterval>>);
 
-impl Phases {
+impl PhaseTimeline {
     /// From what they recorded.
     #[must_use]
-    pub fn of(records: &[Record]) -> Self {
-        let mut phases = Self::default();
-        let ends = Ends::of(records);
+    pub fn from_records(records: &[Record]) -> Self {
+        let mut timeline = Self::default();
+        let end_times = GrantEndTimes::from_records(records);
         for record in records {
-            let (from, until) = (record.sent(), record.complete.unwrap_or(record.sent().plus_ms(UNANSWERED_MS)));
+            let (from, until) =
+                (record.sent_at(), record.completed_at.unwrap_or(record.sent_at().plus_ms(ASSUMED_IN_FLIGHT_MS)));
             match &record.call {
                 Call::Acquire(acquire) => {
                     if acquire.wait_ms.is_some() {
-                        phases.add(Phase::Waiting, record.worker, from, until);
+                        timeline.add(Phase::Waiting, record.worker, from, until);
                     }
-                    if let Some((_, token, lease)) = record.granted() {
-                        let given_up = ends.given_up.get(&token).copied();
-                        let runs_out = ends.leases.get(lease).copied();
-                        let over = given_up.into_iter().chain(runs_out).min();
-                        phases.add(Phase::Granted, record.worker, until, over.unwrap_or(until));
-                        if let Some(end) = runs_out.filter(|end| given_up.is_none_or(|given_up| given_up > *end)) {
+                    if let Some((_, token, lease)) = record.as_grant() {
+                        let released_at = end_times.released_at.get(&token).copied();
+                        let expires_at = end_times.lease_expiries.get(lease).copied();
+                        let ended_at = released_at.into_iter().chain(expires_at).min();
+                        timeline.add(Phase::Granted, record.worker, until, ended_at.unwrap_or(until));
+                        if let Some(end) =
+                            expires_at.filter(|end| released_at.is_none_or(|released_at| released_at > *end))
+                        {
                             let before = Moment(end.0.saturating_sub(BEFORE_EXPIRY_MS * 1_000_000));
-                            phases.add(Phase::Expiring, record.worker, before, end.plus_ms(AFTER_EXPIRY_MS));
+                            timeline.add(Phase::Expiring, record.worker, before, end.plus_ms(AFTER_EXPIRY_MS));
                         }
                     }
                 }
-                Call::Renew(_) => phases.add(Phase::Renewing, record.worker, from, until),
+                Call::Renew(_) => timeline.add(Phase::Renewing, record.worker, from, until),
                 Call::Release(_) | Call::CloseLease(_) | Call::Cancel(_) => {
-                    phases.add(Phase::Releasing, record.worker, from, until);
+                    timeline.add(Phase::Releasing, record.worker, from, until);
                 }
                 Call::OpenSession(_)
                 | Call::ForceRelease(_)
                 | Call::SetValue { .. }
                 | Call::Get
                 | Call::Wait { .. }
-                | Call::Believe { .. } => {}
+                | Call::AssumeHeld { .. } => {}
             }
         }
-        for spans in phases.0.values_mut() {
-            spans.sort_by_key(|span| span.from);
+        for intervals in timeline.0.values_mut() {
+            intervals.sort_by_key(|interval| interval.from);
         }
-        phases
+        timeline
     }
 
     fn add(&mut self, phase: Phase, worker: u32, from: Moment, until: Moment) {
-        let until = until.min(from.plus_ms(SPAN_MS_MAX));
-        self.0.entry(phase).or_default().push(Span { from, until, worker });
+        let until = until.min(from.plus_ms(INTERVAL_MS_MAX));
+        self.0.entry(phase).or_default().push(PhaseInterval { from, until, worker });
     }
 
     /// Whether one of the workers that `counts` was in that phase between two moments.
     #[must_use]
-    pub fn hit(&self, phase: Phase, from: Moment, until: Moment, counts: impl Fn(u32) -> bool) -> bool {
-        let Some(spans) = self.0.get(&phase) else { return false };
-        let earliest = Moment(from.0.saturating_sub(SPAN_MS_MAX * 1_000_000));
-        let first = spans.partition_point(|span| span.from < earliest);
-        spans[first..]
+    pub fn was_in_phase(&self, phase: Phase, from: Moment, until: Moment, is_included: impl Fn(u32) -> bool) -> bool {
+        let Some(intervals) = self.0.get(&phase) else { return false };
+        let earliest = Moment(from.0.saturating_sub(INTERVAL_MS_MAX * 1_000_000));
+        let first = intervals.partition_point(|interval| interval.from < earliest);
+        intervals[first..]
             .iter()
-            .take_while(|span| span.from <= until)
-            .any(|span| span.until >= from && counts(span.worker))
+            .take_while(|interval| interval.from <= until)
+            .any(|interval| interval.until >= from && is_included(interval.worker))
     }
 }
 
 /// How leases and grants end, by what the clients did.
-struct Ends<'a> {
+struct GrantEndTimes<'a> {
     /// The first call that gives a token up.
-    given_up: BTreeMap<u64, Moment>,
+    released_at: BTreeMap<u64, Moment>,
     /// When a lease runs out that is not renewed again.
-    leases: BTreeMap<&'a str, Moment>,
+    lease_expiries: BTreeMap<&'a str, Moment>,
 }
 
-impl<'a> Ends<'a> {
-    fn of(records: &'a [Record]) -> Self {
-        let mut ends = Self { given_up: BTreeMap::new(), leases: BTreeMap::new() };
+impl<'a> GrantEndTimes<'a> {
+    fn from_records(records: &'a [Record]) -> Self {
+        let mut end_times = Self { released_at: BTreeMap::new(), lease_expiries: BTreeMap::new() };
         for record in records {
-            let lasts = match (&record.call, &record.response) {
+            let lease_and_ttl = match (&record.call, &record.response) {
                 (Call::Release(release) | Call::ForceRelease(release), _) => {
-                    let first = ends.given_up.entry(release.token).or_insert(record.sent());
-                    *first = record.sent().min(*first);
+                    let first = end_times.released_at.entry(release.token).or_insert(record.sent_at());
+                    *first = record.sent_at().min(*first);
                     None
                 }
                 (Call::Acquire(acquire), Response::Granted { lease, .. }) if acquire.ttl_ms > 0 => {
@@ -161,20 +164,20 @@ impl<'a> Ends<'a> {
                 }
                 _ => None,
             };
-            if let Some((lease, ttl_ms)) = lasts {
-                let end = record.sent().plus_ms(ttl_ms);
-                let last = ends.leases.entry(lease).or_insert(end);
+            if let Some((lease, ttl_ms)) = lease_and_ttl {
+                let end = record.sent_at().plus_ms(ttl_ms);
+                let last = end_times.lease_expiries.entry(lease).or_insert(end);
                 *last = end.max(*last);
             }
         }
         for record in records {
             if let Call::CloseLease(lease) = &record.call
-                && let Some(last) = ends.leases.get_mut(&**lease)
+                && let Some(last) = end_times.lease_expiries.get_mut(&**lease)
             {
-                *last = record.sent().min(*last);
+                *last = record.sent_at().min(*last);
             }
         }
-        ends
+        end_times
     }
 }
 
@@ -185,8 +188,16 @@ mod tests {
     use leasehold_state_machine::Mode;
 
     fn record(worker: u32, from: u64, until: u64, call: Call, response: Response) -> Record {
-        let (invoke, complete) = (Moment(0).plus_ms(from), Some(Moment(0).plus_ms(until)));
-        Record { worker, lock: "default/a".into(), invoke, first_send: Some(invoke), complete, call, response }
+        let (invoked_at, completed_at) = (Moment(0).plus_ms(from), Some(Moment(0).plus_ms(until)));
+        Record {
+            worker,
+            lock: "default/a".into(),
+            invoked_at,
+            first_sent_at: Some(invoked_at),
+            completed_at,
+            call,
+            response,
+        }
     }
 
     fn granted(worker: u32, token: u64, from: u64, until: u64) -> Record {
@@ -199,33 +210,43 @@ mod tests {
             session: None,
             replaces: None,
             lock_delay_ms: 0,
-            locks: 1,
+            lock_count: 1,
         };
-        let response = Response::Granted { token, lease: token.to_string().into(), left_ms: 1_000, confirm: false };
+        let response =
+            Response::Granted { token, lease: token.to_string().into(), left_ms: 1_000, needs_confirmation: false };
         record(worker, from, until, Call::Acquire(acquire), response)
     }
 
-    fn at(phases: &Phases, ms: u64) -> Vec<&'static str> {
+    fn phases_at(timeline: &PhaseTimeline, ms: u64) -> Vec<&'static str> {
         let moment = Moment(0).plus_ms(ms);
-        Phase::ALL.into_iter().filter(|phase| phases.hit(*phase, moment, moment, |_| true)).map(Phase::name).collect()
+        Phase::ALL
+            .into_iter()
+            .filter(|phase| timeline.was_in_phase(*phase, moment, moment, |_| true))
+            .map(Phase::name)
+            .collect()
     }
 
     #[test]
-    fn a_lock_goes_through_its_phases() {
+    fn released_lock_passes_through_waiting_granted_releasing() {
         let release = record(1, 500, 510, Call::Release(Release { token: 1 }), Response::Released(true));
-        let phases = Phases::of(&[granted(1, 1, 100, 200), release]);
-        assert_eq!(at(&phases, 50), Vec::<&str>::new());
-        assert_eq!(at(&phases, 150), ["waiting"]);
-        assert_eq!(at(&phases, 300), ["granted"]);
-        assert_eq!(at(&phases, 505), ["releasing"]);
-        assert_eq!(at(&phases, 1_100), Vec::<&str>::new(), "it was released, so nothing runs out");
+        let timeline = PhaseTimeline::from_records(&[granted(1, 1, 100, 200), release]);
+        assert_eq!(phases_at(&timeline, 50), Vec::<&str>::new());
+        assert_eq!(phases_at(&timeline, 150), ["waiting"]);
+        assert_eq!(phases_at(&timeline, 300), ["granted"]);
+        assert_eq!(phases_at(&timeline, 505), ["releasing"]);
+        assert_eq!(phases_at(&timeline, 1_100), Vec::<&str>::new(), "it was released, so nothing runs out");
     }
 
     #[test]
-    fn what_nobody_gives_up_runs_out() {
-        let phases = Phases::of(&[granted(1, 1, 100, 200)]);
-        assert_eq!(at(&phases, 1_050), ["granted", "expiring"]);
-        assert_eq!(at(&phases, 1_200), ["expiring"]);
-        assert!(!phases.hit(Phase::Expiring, Moment(0).plus_ms(1_200), Moment(0).plus_ms(1_200), |worker| worker == 2));
+    fn unreleased_lock_enters_expiring_phase() {
+        let timeline = PhaseTimeline::from_records(&[granted(1, 1, 100, 200)]);
+        assert_eq!(phases_at(&timeline, 1_050), ["granted", "expiring"]);
+        assert_eq!(phases_at(&timeline, 1_200), ["expiring"]);
+        assert!(!timeline.was_in_phase(
+            Phase::Expiring,
+            Moment(0).plus_ms(1_200),
+            Moment(0).plus_ms(1_200),
+            |worker| worker == 2
+        ));
     }
 }

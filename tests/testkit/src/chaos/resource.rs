@@ -12,74 +12,74 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crate::checker::Resource;
-use crate::workload::{Outside, Version};
+use crate::workload::{ExternalResources, ResourceVersions};
 
-const NAME: &str = "resources";
+const FILE_NAME: &str = "resources";
 
 /// Where the accesses of a run are written down.
 #[must_use]
-pub fn path(folder: &Path) -> PathBuf {
-    folder.join(NAME)
+pub fn log_path(dir: &Path) -> PathBuf {
+    dir.join(FILE_NAME)
 }
 
 /// The resources, as one process reaches them.
 #[derive(Debug)]
-pub struct Resources(Mutex<Access>);
+pub struct SharedResources(Mutex<ResourceLog>);
 
 #[derive(Debug)]
-struct Access {
-    append: File,
-    read: File,
-    replay: Replay,
+struct ResourceLog {
+    writer: File,
+    reader: File,
+    replay: ResourceReplay,
 }
 
-impl Resources {
+impl SharedResources {
     /// Opens the file, or makes it.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let append = File::options().create(true).append(true).open(path)?;
-        let read = File::open(path)?;
-        Ok(Self(Mutex::new(Access { append, read, replay: Replay::default() })))
+        let writer = File::options().create(true).append(true).open(path)?;
+        let reader = File::open(path)?;
+        Ok(Self(Mutex::new(ResourceLog { writer, reader, replay: ResourceReplay::default() })))
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Access) -> io::Result<T>) -> T {
+    fn with_log<T>(&self, f: impl FnOnce(&mut ResourceLog) -> io::Result<T>) -> T {
         // As with the history: one with a hole is worth nothing.
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)).expect("the resources can be reached")
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)).expect("the resources can be reached")
     }
 }
 
-impl Outside for Resources {
-    fn read(&self, worker: u32, lock: &str, token: u64) -> Version {
-        self.with(|access| {
-            access.put(&format!("R {lock} {token} {worker}\n"))?;
+impl ExternalResources for SharedResources {
+    fn read(&self, worker: u32, lock: &str, token: u64) -> ResourceVersions {
+        self.with_log(|log| {
+            log.append_line(&format!("R {lock} {token} {worker}\n"))?;
             // Ours is the last one of this worker.
-            access.catch_up()?;
-            Ok(access.replay.reads.get(&worker).copied().unwrap_or_default())
+            log.catch_up()?;
+            Ok(log.replay.last_reads.get(&worker).copied().unwrap_or_default())
         })
     }
 
-    fn write(&self, lock: &str, token: u64, read: Version) {
-        let guarded = read.guarded.map_or("-".to_owned(), |version| version.to_string());
-        self.with(|access| access.put(&format!("W {lock} {token} {guarded} {}\n", read.unguarded)));
+    fn write(&self, lock: &str, token: u64, read: ResourceVersions) {
+        let guarded = read.fenced.map_or("-".to_owned(), |version| version.to_string());
+        self.with_log(|log| log.append_line(&format!("W {lock} {token} {guarded} {}\n", read.unfenced)));
     }
 }
 
-impl Access {
+impl ResourceLog {
     /// In one write, so that nobody's comes in between.
-    fn put(&mut self, line: &str) -> io::Result<()> {
-        self.append.write_all(line.as_bytes())
+    fn append_line(&mut self, line: &str) -> io::Result<()> {
+        self.writer.write_all(line.as_bytes())
     }
 
     fn catch_up(&mut self) -> io::Result<()> {
         let mut text = String::new();
-        self.read.read_to_string(&mut text)?;
-        self.replay.add(&text);
+        self.reader.read_to_string(&mut text)?;
+        self.replay.feed(&text);
         Ok(())
     }
 }
 
 /// What became of a lock's resources.
 #[derive(Debug, Clone)]
-pub struct Pair {
+pub struct ResourcePair {
     /// With the guard.
     pub guarded: Resource,
     /// Without it.
@@ -88,40 +88,40 @@ pub struct Pair {
 
 /// All accesses so far, done one after another.
 #[derive(Debug, Default)]
-struct Replay {
-    rest: String,
-    pairs: BTreeMap<String, Pair>,
+struct ResourceReplay {
+    partial_line: String,
+    pairs: BTreeMap<String, ResourcePair>,
     /// What each worker read last.
-    reads: BTreeMap<u32, Version>,
+    last_reads: BTreeMap<u32, ResourceVersions>,
 }
 
-impl Replay {
-    fn add(&mut self, text: &str) {
-        self.rest.push_str(text);
-        let whole = self.rest.rfind('\n').map_or(0, |end| end + 1);
-        let lines: String = self.rest.drain(..whole).collect();
+impl ResourceReplay {
+    fn feed(&mut self, text: &str) {
+        self.partial_line.push_str(text);
+        let complete_len = self.partial_line.rfind('\n').map_or(0, |end| end + 1);
+        let lines: String = self.partial_line.drain(..complete_len).collect();
         for line in lines.lines() {
             // Whatever is no line of ours was never asked.
-            let _ = self.line(line);
+            let _ = self.apply_line(line);
         }
     }
 
-    fn line(&mut self, line: &str) -> Option<()> {
-        let words: Vec<&str> = line.split(' ').collect();
-        let (lock, token) = (*words.get(1)?, words.get(2)?.parse().ok()?);
-        let fresh = || Pair { guarded: Resource::guarded(), unguarded: Resource::unguarded() };
-        let pair = self.pairs.entry(lock.to_owned()).or_insert_with(fresh);
-        match words.as_slice() {
+    fn apply_line(&mut self, line: &str) -> Option<()> {
+        let fields: Vec<&str> = line.split(' ').collect();
+        let (lock, token) = (*fields.get(1)?, fields.get(2)?.parse().ok()?);
+        let new_pair = || ResourcePair { guarded: Resource::fenced(), unguarded: Resource::unfenced() };
+        let pair = self.pairs.entry(lock.to_owned()).or_insert_with(new_pair);
+        match fields.as_slice() {
             ["R", _, _, worker] => {
                 let guarded = pair.guarded.read(token);
-                let unguarded = pair.unguarded.read(token).unwrap_or_default();
-                self.reads.insert(worker.parse().ok()?, Version { guarded, unguarded });
+                let unfenced = pair.unguarded.read(token).unwrap_or_default();
+                self.last_reads.insert(worker.parse().ok()?, ResourceVersions { fenced: guarded, unfenced });
             }
-            ["W", _, _, guarded, unguarded] => {
+            ["W", _, _, guarded, unfenced] => {
                 if let Ok(read) = guarded.parse() {
                     pair.guarded.write(token, read);
                 }
-                pair.unguarded.write(token, unguarded.parse().ok()?);
+                pair.unguarded.write(token, unfenced.parse().ok()?);
             }
             _ => {}
         }
@@ -130,10 +130,10 @@ impl Replay {
 }
 
 /// What became of all of them. None: nobody came to any.
-pub fn replayed(path: &Path) -> io::Result<BTreeMap<String, Pair>> {
-    let mut replay = Replay::default();
+pub fn replay_log(path: &Path) -> io::Result<BTreeMap<String, ResourcePair>> {
+    let mut replay = ResourceReplay::default();
     if path.exists() {
-        replay.add(&std::fs::read_to_string(path)?);
+        replay.feed(&std::fs::read_to_string(path)?);
     }
     Ok(replay.pairs)
 }
@@ -143,30 +143,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_see_what_others_did_before() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = path(folder.path());
-        let (one, other) = (Resources::open(&path).unwrap(), Resources::open(&path).unwrap());
+    fn resource_updates_are_visible_across_handles() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = log_path(dir.path());
+        let (one, other) = (SharedResources::open(&path).unwrap(), SharedResources::open(&path).unwrap());
         let first = one.read(1, "a", 7);
         one.write("a", 7, first);
         let second = other.read(2, "a", 8);
-        assert_eq!(second, Version { guarded: Some(1), unguarded: 1 });
-        assert_eq!(other.read(3, "b", 9), Version { guarded: Some(0), unguarded: 0 }, "another lock");
+        assert_eq!(second, ResourceVersions { fenced: Some(1), unfenced: 1 });
+        assert_eq!(other.read(3, "b", 9), ResourceVersions { fenced: Some(0), unfenced: 0 }, "another lock");
         other.write("a", 8, second);
         // The first one was away, and wakes up.
         one.write("a", 7, first);
-        assert_eq!(one.read(1, "a", 7), Version { guarded: None, unguarded: 3 });
-        let pairs = replayed(&path).unwrap();
-        assert_eq!((pairs["a"].guarded.lost(), pairs["a"].guarded.taken()), (0, 2));
-        assert_eq!((pairs["a"].unguarded.lost(), pairs["a"].unguarded.taken()), (1, 3));
+        assert_eq!(one.read(1, "a", 7), ResourceVersions { fenced: None, unfenced: 3 });
+        let pairs = replay_log(&path).unwrap();
+        assert_eq!((pairs["a"].guarded.lost_updates(), pairs["a"].guarded.accepted_writes()), (0, 2));
+        assert_eq!((pairs["a"].unguarded.lost_updates(), pairs["a"].unguarded.accepted_writes()), (1, 3));
     }
 
     #[test]
-    fn what_is_not_whole_yet_waits() {
-        let mut replay = Replay::default();
-        replay.add("R a 1 5\nW a 1 0");
-        assert_eq!(replay.pairs["a"].guarded.taken(), 0);
-        replay.add(" 0\n");
-        assert_eq!(replay.pairs["a"].guarded.taken(), 1);
+    fn partial_line_is_applied_once_complete() {
+        let mut replay = ResourceReplay::default();
+        replay.feed("R a 1 5\nW a 1 0");
+        assert_eq!(replay.pairs["a"].guarded.accepted_writes(), 0);
+        replay.feed(" 0\n");
+        assert_eq!(replay.pairs["a"].guarded.accepted_writes(), 1);
     }
 }

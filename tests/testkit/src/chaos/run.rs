@@ -8,20 +8,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::abilities::Abilities;
-use super::client::Workload;
+use super::capabilities::Capabilities;
+use super::client::WorkloadKind;
 use super::coverage::Coverage;
-use super::driver::{Carried, Driver};
-use super::fault::{Fault, Need};
-use super::judge::{self, Verdict};
-use super::machine::Lag;
-use super::phase::Phases;
-use super::plan::Plan;
-use super::put_back::put_back;
+use super::cpu_contention::ContentionStats;
+use super::driver::{Driver, PlanOutcome};
+use super::fault::{Capability, ChaosFault};
+use super::phase::PhaseTimeline;
+use super::plan::FaultPlan;
+use super::print_progress;
 use super::report::RunReport;
-use super::say;
+use super::rollback::run_rollback_scenario;
 use super::target::Target;
 use super::testbed::{Testbed, TestbedSettings};
+use super::verify::{self, ChaosVerdict};
 use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::disk;
@@ -31,8 +31,8 @@ const NODES: u64 = 3;
 /// Far beyond the drift bound: leases end a fifth too early.
 const BEYOND_DRIFT_PPM: i64 = 250_000;
 /// Disks of runs of minutes, and what a minute more takes.
-const DISK_BYTES: u64 = 192 << 20;
-const DISK_BYTES_A_MINUTE: u64 = 64 << 20;
+const DISK_BYTES_BASE: u64 = 192 << 20;
+const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
 
 /// What a run is to be.
 #[derive(Debug, Clone)]
@@ -40,15 +40,15 @@ pub struct RunOptions {
     /// Everything follows from it.
     pub seed: u64,
     /// How long faults are brought.
-    pub lasts: Duration,
+    pub duration: Duration,
     /// Where everything is written; made, and emptied at the end of a clean run.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Cells hit by others are not aimed at.
     pub coverage: Coverage,
     /// Carried out instead of a drawn one.
-    pub plan: Option<Plan>,
+    pub plan: Option<FaultPlan>,
     /// Only these faults.
-    pub only: Vec<Fault>,
+    pub fault_filter: Vec<ChaosFault>,
     /// All clocks run far too fast, and nothing else is done: C4 must break.
     pub beyond_drift: bool,
     /// Something must break, whatever it is.
@@ -62,178 +62,191 @@ pub struct RunOptions {
     /// Locks that all compete for.
     pub locks: u32,
     /// What clients do.
-    pub workload: Workload,
+    pub workload: WorkloadKind,
     /// The folder is kept after a clean run too.
-    pub keep: bool,
+    pub keep_output: bool,
     /// The command that repeats it.
-    pub command: String,
+    pub repro_command: String,
 }
 
 /// What came of it.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct ChaosOutcome {
     /// In numbers.
     pub report: RunReport,
     /// Cells that it hit.
     pub coverage: Coverage,
     /// Whether everything held; or did not, where that was to be shown.
-    pub is_as_expected: bool,
+    pub matches_expectation: bool,
 }
 
 /// Makes the run. The process must be in the hub where there are namespaces. A run that is interrupted removes what it
 /// made.
-pub async fn run(target: Arc<dyn Target>, abilities: Abilities, options: &RunOptions) -> Result<Outcome> {
+pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         biased;
         _ = interrupt.recv() => bail!("interrupted"),
         _ = terminate.recv() => bail!("told to end"),
-        outcome = Box::pin(run_whole(target, abilities, options)) => outcome,
+        outcome = Box::pin(run_to_completion(target, capabilities, options)) => outcome,
     }
 }
 
-async fn run_whole(target: Arc<dyn Target>, mut abilities: Abilities, options: &RunOptions) -> Result<Outcome> {
-    fs::create_dir_all(&options.folder).with_context(|| options.folder.display().to_string())?;
-    let plan = prepare(&target, &mut abilities, options)?;
-    let minutes = options.lasts.as_secs() / 60;
+async fn run_to_completion(
+    target: Arc<dyn Target>,
+    mut capabilities: Capabilities,
+    options: &RunOptions,
+) -> Result<ChaosOutcome> {
+    fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
+    let plan = prepare_plan(&target, &mut capabilities, options)?;
+    let minutes = options.duration.as_secs() / 60;
     let settings = TestbedSettings {
         nodes: NODES,
         clients: options.clients,
         workers: options.workers,
         locks: options.locks,
         seed: options.seed,
-        folder: options.folder.clone(),
-        disk_bytes: DISK_BYTES + DISK_BYTES_A_MINUTE * minutes,
-        first_level: plan.first_level,
+        dir: options.dir.clone(),
+        disk_bytes: DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * minutes,
+        start_at_first_level: plan.start_at_first_level,
         small_logs: plan.small_logs,
         environment: options.environment.clone(),
         workload: options.workload,
     };
-    let begun = Moment::now();
-    let mut testbed = Testbed::start(target, abilities, &settings).await?;
+    let setup_started = Moment::now();
+    let mut testbed = Testbed::start(target, capabilities, &settings).await?;
     if options.beyond_drift {
         for id in 1..=NODES {
             testbed.set_clock(id, BEYOND_DRIFT_PPM, 0)?;
         }
     }
     let started = Moment::now();
-    let callers = testbed.callers.take();
+    let principals = testbed.principals.take();
     let revoking = async {
-        match &callers {
-            Some(callers) => callers.revoke_one(options.lasts / 2).await,
+        match &principals {
+            Some(principals) => principals.revoke_and_regrant(options.duration / 2).await,
             None => Ok(()),
         }
     };
-    let mut carried = tokio::try_join!(Driver::new(&mut testbed).carry_out(&plan), revoking)?.0;
-    carried.done.sort_by_key(|done| done.injected.0);
-    let lasted = started.elapsed();
-    let mut verdict = judge::judge(&mut testbed, &carried, options).await?;
-    verdict.violations.append(&mut carried.violations);
-    if options.workload == Workload::Everything && testbed.target.brings().contains(&Need::FormatLevels) {
-        let moves_clocks = |fault| matches!(fault, Fault::WallClock | Fault::WallStrobe);
-        let clocks_were_right = !carried.done.iter().any(|done| moves_clocks(done.step.fault));
-        verdict.violations.append(&mut put_back(&mut testbed, clocks_were_right).await?);
+    let mut plan_outcome = tokio::try_join!(Driver::new(&mut testbed).execute(&plan), revoking)?.0;
+    plan_outcome.faults.sort_by_key(|completed_fault| completed_fault.injection_window.0);
+    let elapsed = started.elapsed();
+    let mut verdict = verify::verify_run(&mut testbed, &plan_outcome, options).await?;
+    verdict.violations.append(&mut plan_outcome.violations);
+    if options.workload == WorkloadKind::Everything && testbed.target.capabilities().contains(&Capability::FormatLevels)
+    {
+        let moves_clocks = |fault| matches!(fault, ChaosFault::WallClock | ChaosFault::WallStrobe);
+        let wall_clocks_were_correct =
+            !plan_outcome.faults.iter().any(|completed_fault| moves_clocks(completed_fault.step.fault));
+        verdict.violations.append(&mut run_rollback_scenario(&mut testbed, wall_clocks_were_correct).await?);
     }
-    let leaders = testbed.leadership.leaders();
-    let (abilities, title, lag) = (testbed.abilities.clone(), testbed.target.title(), testbed.machine.lag());
+    let leaders = testbed.leader_monitor.changes();
+    let (capabilities, target_name, cpu_contention) =
+        (testbed.capabilities.clone(), testbed.target.display_name(), testbed.contention_monitor.stats());
     drop(testbed);
-    let phases = Phases::of(&verdict.evidence.history.records);
-    let coverage = judge::coverage(&carried.done, &phases);
-    let facts = RunFacts {
-        title,
-        lag,
+    let phases = PhaseTimeline::from_records(&verdict.evidence.history.records);
+    let coverage = verify::compute_coverage(&plan_outcome.faults, &phases);
+    let input = ReportInput {
+        target_name,
+        cpu_contention,
         options,
         plan: &plan,
         started,
-        lasted,
-        carried: &carried,
+        elapsed,
+        plan_outcome: &plan_outcome,
         verdict: &verdict,
         phases: &phases,
     };
-    let mut report = RunReport::new(&facts, &abilities, &leaders, &coverage);
-    report.seconds_in_all = begun.elapsed().as_secs_f64();
+    let mut report = RunReport::new(&input, &capabilities, &leaders, &coverage);
+    report.total_seconds = setup_started.elapsed().as_secs_f64();
     let is_clean = verdict.report.is_clean() && verdict.violations.is_empty();
-    let broke_c4 = verdict.report.violations().iter().any(|violation| violation.invariant == Invariant::C4);
-    let is_as_expected = match (options.beyond_drift, options.expect_violation) {
-        (true, _) => broke_c4,
+    let violated_c4 = verdict.report.violations().iter().any(|violation| violation.invariant == Invariant::C4);
+    let matches_expectation = match (options.beyond_drift, options.expect_violation) {
+        (true, _) => violated_c4,
         (false, true) => !is_clean,
         (false, false) => is_clean,
     };
-    finish(options, &plan, &report, &verdict, is_as_expected)?;
-    Ok(Outcome { report, coverage, is_as_expected })
+    write_reports(options, &plan, &report, &verdict, matches_expectation)?;
+    Ok(ChaosOutcome { report, coverage, matches_expectation })
 }
 
 /// All that a report is made of.
-pub(super) struct RunFacts<'a> {
-    pub(super) title: String,
-    pub(super) lag: Lag,
+pub(super) struct ReportInput<'a> {
+    pub(super) target_name: String,
+    pub(super) cpu_contention: ContentionStats,
     pub(super) options: &'a RunOptions,
-    pub(super) plan: &'a Plan,
+    pub(super) plan: &'a FaultPlan,
     pub(super) started: Moment,
-    pub(super) lasted: Duration,
-    pub(super) carried: &'a Carried,
-    pub(super) verdict: &'a Verdict,
-    pub(super) phases: &'a Phases,
+    pub(super) elapsed: Duration,
+    pub(super) plan_outcome: &'a PlanOutcome,
+    pub(super) verdict: &'a ChaosVerdict,
+    pub(super) phases: &'a PhaseTimeline,
 }
 
 /// Finds out what can be done, says what cannot, and draws the plan.
-fn prepare(target: &Arc<dyn Target>, abilities: &mut Abilities, options: &RunOptions) -> Result<Plan> {
-    target.brings().into_iter().for_each(|need| abilities.add(need));
-    if disk::available().is_ok() {
-        abilities.add(Need::PowerCuts);
+fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
+    target.capabilities().into_iter().for_each(|capability| capabilities.add(capability));
+    if disk::check_available().is_ok() {
+        capabilities.add(Capability::PowerCuts);
     }
-    if options.workload == Workload::Compete {
+    if options.workload == WorkloadKind::Compete {
         // The same faults for all that are to be compared.
-        Need::ALL.into_iter().filter(|need| need.is_of_the_target()).for_each(|need| abilities.remove(need));
+        Capability::ALL
+            .into_iter()
+            .filter(|capability| capability.is_target_specific())
+            .for_each(|capability| capabilities.remove(capability));
     }
-    if options.workload == Workload::Tokens {
+    if options.workload == WorkloadKind::Tokens {
         // No older level knows tokens.
-        abilities.remove(Need::FormatLevels);
+        capabilities.remove(Capability::FormatLevels);
     }
-    abilities.announce()?;
+    capabilities.report_unsupported()?;
     let plan = match &options.plan {
         Some(plan) => plan.clone(),
-        None if options.beyond_drift => Plan::nothing(options.lasts),
+        None if options.beyond_drift => FaultPlan::empty(options.duration),
         None => {
-            let can = |fault| abilities.allow(fault) && (options.only.is_empty() || options.only.contains(&fault));
-            Plan::draw(options.seed, options.lasts, &options.coverage, can)
+            let is_allowed = |fault| {
+                capabilities.supports(fault)
+                    && (options.fault_filter.is_empty() || options.fault_filter.contains(&fault))
+            };
+            FaultPlan::generate(options.seed, options.duration, &options.coverage, is_allowed)
         }
     };
-    fs::write(options.folder.join("plan.json"), serde_json::to_string_pretty(&plan)?)?;
+    fs::write(options.dir.join("plan.json"), serde_json::to_string_pretty(&plan)?)?;
     Ok(plan)
 }
 
 /// Writes the reports; keeps the evidence of what went wrong, throws away that of what did not.
-fn finish(
+fn write_reports(
     options: &RunOptions,
-    plan: &Plan,
+    plan: &FaultPlan,
     report: &RunReport,
-    verdict: &Verdict,
-    is_as_expected: bool,
+    verdict: &ChaosVerdict,
+    matches_expectation: bool,
 ) -> Result<()> {
-    let folder = &options.folder;
-    fs::write(folder.join("report.json"), serde_json::to_string_pretty(report)?)?;
-    fs::write(folder.join("verdict.txt"), format!("{}\n{}\n", verdict.report, verdict.violations.join("\n")))?;
-    say(&report.summary());
-    if !is_as_expected {
-        say(&format!("{}\n{}", verdict.report, verdict.violations.join("\n")));
-        say(&format!("the evidence is kept in {}", folder.display()));
-        say(&format!("{} faults; repeat with: {}", plan.steps.len(), options.command));
-        say(&format!("or the same plan with: {} --plan {}/plan.json", options.command, folder.display()));
-    } else if !options.keep {
-        forget(folder)?;
+    let dir = &options.dir;
+    fs::write(dir.join("report.json"), serde_json::to_string_pretty(report)?)?;
+    fs::write(dir.join("verdict.txt"), format!("{}\n{}\n", verdict.report, verdict.violations.join("\n")))?;
+    print_progress(&report.summary());
+    if !matches_expectation {
+        print_progress(&format!("{}\n{}", verdict.report, verdict.violations.join("\n")));
+        print_progress(&format!("the evidence is kept in {}", dir.display()));
+        print_progress(&format!("{} faults; repeat with: {}", plan.steps.len(), options.repro_command));
+        print_progress(&format!("or the same plan with: {} --plan {}/plan.json", options.repro_command, dir.display()));
+    } else if !options.keep_output {
+        remove_artifacts(dir)?;
     }
     Ok(())
 }
 
 /// All but the reports.
-fn forget(folder: &Path) -> Result<()> {
-    const KEPT: [&str; 4] = ["report.json", "plan.json", "verdict.txt", "output.txt"];
-    for entry in fs::read_dir(folder)? {
+fn remove_artifacts(dir: &Path) -> Result<()> {
+    const REPORT_FILES: [&str; 4] = ["report.json", "plan.json", "verdict.txt", "output.txt"];
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             fs::remove_dir_all(path)?;
-        } else if !path.file_name().is_some_and(|name| KEPT.iter().any(|kept| name == *kept)) {
+        } else if !path.file_name().is_some_and(|name| REPORT_FILES.iter().any(|kept| name == *kept)) {
             fs::remove_file(path)?;
         }
     }

@@ -10,25 +10,25 @@ use anyhow::Result;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
-use super::abilities::Abilities;
-use super::callers::Callers;
-use super::client::{ClientProcess, ClientSettings, PhaseWord, Workload};
-use super::fault::{Fault, Need};
-use super::leadership::Leadership;
-use super::machine::{Machine, Patience};
-use super::net::{Host, Network, name_of};
-use super::node::{NodeProcess, Wrapping};
-use super::target::{Logs, NodePlace, StartAs, Target, agreement};
+use super::capabilities::Capabilities;
+use super::client::{ClientProcess, ClientSettings, PhaseEvent, WorkloadKind};
+use super::cpu_contention::{AdaptiveDeadline, ContentionMonitor};
+use super::fault::{Capability, ChaosFault};
+use super::leadership::LeaderMonitor;
+use super::net::{ChaosNetwork, Host, node_hostname};
+use super::node::{LaunchWrapper, NodeProcess};
+use super::principals::ClientPrincipals;
+use super::target::{LogRetention, NodeSpec, StartOptions, Target, agreed_leader_and_term};
 use crate::cluster::free_port;
 use crate::disk::Disk;
 
 /// Phase words that nobody has looked at yet.
-const WORDS_MAX: usize = 64;
+const PHASE_EVENTS_MAX: usize = 64;
 /// How long a new one may take to be formed, and to grant: that is not what a run is about.
-const START_MAX: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Monotonic clocks of nodes are up to a month apart.
-const OFFSET_S_MAX: u64 = 30 * 86_400;
+const MONOTONIC_OFFSET_S_MAX: u64 = 30 * 86_400;
 
 /// What a run is made with.
 #[derive(Debug, Clone)]
@@ -44,17 +44,17 @@ pub struct TestbedSettings {
     /// What random choices follow from.
     pub seed: u64,
     /// Where everything is written.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Size of a node's disk.
     pub disk_bytes: u64,
     /// The cluster begins at the first format level.
-    pub first_level: bool,
+    pub start_at_first_level: bool,
     /// Nodes keep little of their logs: [`Logs::Short`].
     pub small_logs: bool,
     /// More words of the nodes' environment.
     pub environment: Vec<(String, String)>,
     /// What clients do.
-    pub workload: Workload,
+    pub workload: WorkloadKind,
 }
 
 /// A running cluster with its clients.
@@ -68,95 +68,111 @@ pub struct Testbed {
     /// Their disks, where disks can be made.
     pub disks: Vec<Disk>,
     /// Who leads.
-    pub leadership: Leadership,
+    pub leader_monitor: LeaderMonitor,
     /// Who has a token, if the cluster needs one.
-    pub(super) callers: Option<Callers>,
+    pub(super) principals: Option<ClientPrincipals>,
     /// Nodes that were emptied, and are not known to have joined again.
-    pub joining: BTreeSet<u64>,
+    pub rejoining_nodes: BTreeSet<u64>,
     /// The network.
-    pub network: Network,
+    pub network: ChaosNetwork,
     /// What is under test.
     pub target: Arc<dyn Target>,
     /// What can be done.
-    pub abilities: Abilities,
+    pub capabilities: Capabilities,
     /// How much of the machine others take.
-    pub machine: Machine,
+    pub contention_monitor: ContentionMonitor,
     /// Locks that come into a phase that was aimed at.
-    pub phase_words: mpsc::Receiver<PhaseWord>,
+    pub phase_events: mpsc::Receiver<PhaseEvent>,
 }
 
 impl Testbed {
     /// Starts the nodes, waits for a leader, starts the clients, and waits for their first grants.
-    pub async fn start(target: Arc<dyn Target>, abilities: Abilities, settings: &TestbedSettings) -> Result<Self> {
+    pub async fn start(
+        target: Arc<dyn Target>,
+        capabilities: Capabilities,
+        settings: &TestbedSettings,
+    ) -> Result<Self> {
         let hosts: Vec<Host> =
             (1..=settings.nodes).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
-        let mut network =
-            if abilities.has(Need::Namespaces) { Network::namespaces(&hosts)? } else { Network::loopback() };
-        let has_names = abilities.allow(Fault::SlowNames);
-        if has_names {
-            network.serve_names()?;
+        let mut network = if capabilities.has(Capability::NetworkNamespaces) {
+            ChaosNetwork::with_namespaces(&hosts)?
+        } else {
+            ChaosNetwork::loopback()
+        };
+        let has_dns = capabilities.supports(ChaosFault::SlowNames);
+        if has_dns {
+            network.start_dns_servers()?;
         }
         let mut disks = Vec::new();
-        if abilities.has(Need::PowerCuts) {
+        if capabilities.has(Capability::PowerCuts) {
             for id in 1..=settings.nodes {
-                disks.push(Disk::create(&settings.folder, &format!("n{id}"), settings.disk_bytes)?);
+                disks.push(Disk::create(&settings.dir, &format!("n{id}"), settings.disk_bytes)?);
             }
         }
-        let places = places(settings, &network, has_names, &disks)?;
+        let places = node_specs(settings, &network, has_dns, &disks)?;
         let mut nodes = Vec::new();
-        for place in &places {
-            nodes.push(node(place, settings, &network, &abilities)?);
+        for spec in &places {
+            nodes.push(build_node(spec, settings, &network, &capabilities)?);
         }
-        let (words, phase_words) = mpsc::channel(WORDS_MAX);
+        let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
         let client_settings = ClientSettings {
             endpoints: places
                 .iter()
-                .map(|place| format!("{}:{}", place.name, place.client_port))
+                .map(|spec| format!("{}:{}", spec.hostname, spec.client_port))
                 .collect::<Vec<_>>()
                 .join(","),
             workers: settings.workers,
             locks: settings.locks,
             seed: settings.seed,
-            folder: settings.folder.clone(),
-            mode: settings.workload.mode(target.name()),
-            copies: !settings.first_level,
-            has_tokens: settings.workload == Workload::Tokens,
+            dir: settings.dir.clone(),
+            subcommand_args: settings.workload.client_subcommand(target.name()),
+            send_duplicates: !settings.start_at_first_level,
+            uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
         let client = |number| {
-            ClientProcess::new(number, network.wrapper(Host::Client(number)), client_settings.clone(), words.clone())
+            ClientProcess::new(
+                number,
+                network.command_prefix(Host::Client(number)),
+                client_settings.clone(),
+                phase_sender.clone(),
+            )
         };
         let clients = (1..=settings.clients).map(client).collect();
-        let leadership = Leadership::watch(&target, &places);
-        let machine = Machine::watch()?;
+        let leader_monitor = LeaderMonitor::start(&target, &places);
+        let contention_monitor = ContentionMonitor::start()?;
         let mut testbed = Self {
             clients,
             nodes,
             disks,
-            leadership,
-            callers: None,
-            joining: BTreeSet::new(),
+            leader_monitor,
+            principals: None,
+            rejoining_nodes: BTreeSet::new(),
             network,
             target,
-            abilities,
-            machine,
-            phase_words,
+            capabilities,
+            contention_monitor,
+            phase_events,
         };
         for id in 1..=settings.nodes {
             testbed.start_node(id)?;
         }
-        let patience = testbed.machine.patience(START_MAX);
-        let formed = testbed.settled(&patience).await;
-        anyhow::ensure!(formed, "the cluster does not form within {:?}", patience.allowed());
-        if settings.workload == Workload::Tokens {
-            let (folder, clients) = (&settings.folder, settings.clients);
-            testbed.callers = Some(Callers::admit(&*testbed.target, &places, folder, clients).await?);
+        let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
+        let formed = testbed.wait_for_convergence(&deadline).await;
+        anyhow::ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
+        if settings.workload == WorkloadKind::Tokens {
+            let (dir, clients) = (&settings.dir, settings.clients);
+            testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &places, dir, clients).await?);
         }
         for client in &mut testbed.clients {
             client.start()?;
         }
-        let patience = testbed.machine.patience(START_MAX);
-        let least = testbed.fresh_grants(1, &patience).await;
-        anyhow::ensure!(least > 0, "a client process has no first grant within {:?}", patience.allowed());
+        let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
+        let fewest_grants = testbed.wait_for_fresh_grants(1, &deadline).await;
+        anyhow::ensure!(
+            fewest_grants > 0,
+            "a client process has no first grant within {:?}",
+            deadline.effective_timeout()
+        );
         Ok(testbed)
     }
 
@@ -165,8 +181,8 @@ impl Testbed {
     /// # Panics
     /// When there is no such node.
     pub fn node(&mut self, id: u64) -> &mut NodeProcess {
-        let at = usize::try_from(id).unwrap_or(usize::MAX).wrapping_sub(1);
-        self.nodes.get_mut(at).unwrap_or_else(|| panic!("there is no node {id}"))
+        let index = usize::try_from(id).unwrap_or(usize::MAX).wrapping_sub(1);
+        self.nodes.get_mut(index).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
     /// One client process.
@@ -185,135 +201,144 @@ impl Testbed {
 
     /// Where all nodes live.
     #[must_use]
-    pub fn places(&self) -> Vec<NodePlace> {
-        self.nodes.iter().map(|node| node.place.clone()).collect()
+    pub fn node_specs(&self) -> Vec<NodeSpec> {
+        self.nodes.iter().map(|node| node.spec.clone()).collect()
     }
 
     /// Says how the clock of a node goes from now on.
     pub fn set_clock(&mut self, id: u64, rate_ppm: i64, wall_offset_s: i64) -> Result<()> {
         let node = self.node(id);
-        if let Some(file) = &node.how.clock_file {
-            replace(file, &format!("{rate_ppm} {wall_offset_s}\n"))?;
+        if let Some(file) = &node.options.clock_file {
+            write_atomically(file, &format!("{rate_ppm} {wall_offset_s}\n"))?;
         }
-        if let Some((_, file)) = &node.wrapping.fake_time {
-            replace(file, &format!("{wall_offset_s:+}\n"))?;
+        if let Some((_, file)) = &node.wrapper.faketime {
+            write_atomically(file, &format!("{wall_offset_s:+}\n"))?;
         }
         Ok(())
     }
 
     /// Another monotonic clock for the next start of a node.
-    pub fn draw_monotonic_offset(&mut self, id: u64, draw: u64) {
-        let there = self.abilities.has(Need::TimeNamespaces);
-        self.node(id).wrapping.monotonic_offset_s = there.then(|| offset(draw));
+    pub fn randomize_monotonic_offset(&mut self, id: u64, seed: u64) {
+        let is_supported = self.capabilities.has(Capability::TimeNamespaces);
+        self.node(id).wrapper.monotonic_offset_s = is_supported.then(|| monotonic_offset_s(seed));
     }
 
     /// Waits until all nodes name one leader and have applied the same. False: they did not.
-    pub async fn settled(&mut self, patience: &Patience) -> bool {
-        let places = self.places();
-        while agreement(&*self.target, &places, 0).await.is_none() {
-            if patience.is_over() {
+    pub async fn wait_for_convergence(&mut self, deadline: &AdaptiveDeadline) -> bool {
+        let specs = self.node_specs();
+        while agreed_leader_and_term(&*self.target, &specs, 0).await.is_none() {
+            if deadline.has_expired() {
                 return false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }
 
     /// Waits until every client process has had so many more grants. Returns how many the one has had that has had the
     /// fewest.
-    pub async fn fresh_grants(&mut self, enough: u64, patience: &Patience) -> u64 {
-        let before: Vec<u64> = self.clients.iter().map(ClientProcess::granted).collect();
+    pub async fn wait_for_fresh_grants(&mut self, grants_min: u64, deadline: &AdaptiveDeadline) -> u64 {
+        let before: Vec<u64> = self.clients.iter().map(ClientProcess::grant_count).collect();
         loop {
-            let more = self.clients.iter().zip(&before).map(|(client, before)| client.granted() - before);
-            let least = more.min().unwrap_or(0);
-            if least >= enough || patience.is_over() {
-                return least;
+            let new_grants = self.clients.iter().zip(&before).map(|(client, before)| client.grant_count() - before);
+            let fewest_grants = new_grants.min().unwrap_or(0);
+            if fewest_grants >= grants_min || deadline.has_expired() {
+                return fewest_grants;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Ends all nodes in an orderly way. Those that do not end in time are named, and killed.
-    pub async fn terminate(&mut self, patience: &Patience) -> Result<Vec<u64>> {
+    pub async fn terminate_nodes(&mut self, deadline: &AdaptiveDeadline) -> Result<Vec<u64>> {
         for node in &mut self.nodes {
             node.signal(Signal::TERM)?;
         }
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         for node in &mut self.nodes {
-            while node.runs() && node.ended()?.is_none() {
-                if patience.is_over() {
-                    late.push(node.place.id);
+            while node.is_running() && node.try_wait()?.is_none() {
+                if deadline.has_expired() {
+                    timed_out.push(node.spec.id);
                     node.kill()?;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(late)
+        Ok(timed_out)
     }
 }
 
-fn offset(draw: u64) -> i64 {
-    i64::try_from(draw % OFFSET_S_MAX).unwrap_or(0)
+fn monotonic_offset_s(seed: u64) -> i64 {
+    i64::try_from(seed % MONOTONIC_OFFSET_S_MAX).unwrap_or(0)
 }
 
 /// Whoever reads it meanwhile reads the old or the new one.
-fn replace(file: &Path, text: &str) -> Result<()> {
+fn write_atomically(file: &Path, text: &str) -> Result<()> {
     let partial = file.with_extension("partial");
     fs::write(&partial, text)?;
     Ok(fs::rename(partial, file)?)
 }
 
-fn places(settings: &TestbedSettings, network: &Network, has_names: bool, disks: &[Disk]) -> Result<Vec<NodePlace>> {
-    let mut places = Vec::new();
+fn node_specs(
+    settings: &TestbedSettings,
+    network: &ChaosNetwork,
+    has_dns: bool,
+    disks: &[Disk],
+) -> Result<Vec<NodeSpec>> {
+    let mut specs = Vec::new();
     for id in 1..=settings.nodes {
-        let apart = network.namespace(Host::Node(id)).is_some();
-        let address = if apart { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
-        let port = |usual| if apart { Ok(usual) } else { free_port() };
+        let has_namespace = network.namespace(Host::Node(id)).is_some();
+        let address = if has_namespace { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
+        let port = |default_port| if has_namespace { Ok(default_port) } else { free_port() };
         let disk = disks.get(usize::try_from(id - 1)?);
-        let data_dir = disk.map_or_else(|| settings.folder.join(format!("node-{id}")), |disk| disk.path().join("data"));
+        let data_dir = disk.map_or_else(|| settings.dir.join(format!("node-{id}")), |disk| disk.path().join("data"));
         fs::create_dir_all(&data_dir)?;
-        places.push(NodePlace {
+        specs.push(NodeSpec {
             id,
-            name: if has_names { name_of(id) } else { address.clone() },
+            hostname: if has_dns { node_hostname(id) } else { address.clone() },
             address,
             client_port: port(7_400)?,
             peer_port: port(7_401)?,
             http_port: port(7_402)?,
             data_dir,
             peers: String::new(),
-            folder: settings.folder.clone(),
+            run_dir: settings.dir.clone(),
         });
     }
-    NodePlace::introduce(&mut places);
-    Ok(places)
+    NodeSpec::assign_peers(&mut specs);
+    Ok(specs)
 }
 
-fn node(
-    place: &NodePlace,
+fn build_node(
+    spec: &NodeSpec,
     settings: &TestbedSettings,
-    network: &Network,
-    abilities: &Abilities,
+    network: &ChaosNetwork,
+    capabilities: &Capabilities,
 ) -> Result<NodeProcess> {
-    let file = |what: &str| settings.folder.join(format!("node-{}.{what}", place.id));
-    let logs = if settings.small_logs { Logs::Short } else { Logs::Whole };
-    let mut how = StartAs { level_max: settings.first_level.then_some(1), logs, ..StartAs::default() };
-    if abilities.has(Need::ClockKnob) {
+    let file = |extension: &str| settings.dir.join(format!("node-{}.{extension}", spec.id));
+    let log_retention = if settings.small_logs { LogRetention::Short } else { LogRetention::Full };
+    let mut options = StartOptions {
+        level_max: settings.start_at_first_level.then_some(1),
+        log_retention,
+        ..StartOptions::default()
+    };
+    if capabilities.has(Capability::TestClock) {
         let clock = file("clock");
         fs::write(&clock, "0 0\n")?;
-        how.clock_file = Some(clock);
+        options.clock_file = Some(clock);
     }
-    let mut wrapping = Wrapping {
-        host: network.wrapper(Host::Node(place.id)),
+    let mut wrapper = LaunchWrapper {
+        netns_prefix: network.command_prefix(Host::Node(spec.id)),
         environment: settings.environment.clone(),
-        ..Wrapping::default()
+        ..LaunchWrapper::default()
     };
-    if let Some(library) = abilities.fake_time.as_ref().filter(|_| abilities.has(Need::ClockKnob)) {
+    if let Some(library) = capabilities.faketime_library.as_ref().filter(|_| capabilities.has(Capability::TestClock)) {
         let wall = file("wall");
         fs::write(&wall, "+0\n")?;
-        wrapping.fake_time = Some((library.clone(), wall));
+        wrapper.faketime = Some((library.clone(), wall));
     }
-    if abilities.has(Need::TimeNamespaces) {
-        wrapping.monotonic_offset_s = Some(offset(settings.seed.rotate_left(u32::try_from(place.id)? * 13)));
+    if capabilities.has(Capability::TimeNamespaces) {
+        wrapper.monotonic_offset_s = Some(monotonic_offset_s(settings.seed.rotate_left(u32::try_from(spec.id)? * 13)));
     }
-    Ok(NodeProcess::new(place.clone(), how, wrapping))
+    Ok(NodeProcess::new(spec.clone(), options, wrapper))
 }

@@ -4,115 +4,132 @@ use std::collections::BTreeMap;
 
 use super::facts::Facts;
 use super::report::{Invariant::C1, Report};
-use crate::dump::Entry;
+use crate::dump::DumpEntry;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
-    let mut first: BTreeMap<u64, (u64, &Entry)> = BTreeMap::new();
+    let mut first: BTreeMap<u64, (u64, &DumpEntry)> = BTreeMap::new();
     for log in facts.nodes {
         let mut last = None;
         for entry in log.committed() {
-            report.hold(C1, last.is_none_or(|last| entry.index == last + 1), || {
+            report.check(C1, last.is_none_or(|last| entry.index == last + 1), || {
                 format!("node {}: index {} follows index {:?}", log.node, entry.index, last)
             });
             last = Some(entry.index);
             let (node, other) = *first.entry(entry.index).or_insert((log.node, entry));
-            let difference = differs(other, entry);
-            report.hold(C1, difference.is_none(), || {
+            let difference = describe_difference(other, entry);
+            report.check(C1, difference.is_none(), || {
                 let difference = difference.unwrap_or_default();
                 format!("index {}: nodes {node} and {} differ in {difference}", entry.index, log.node)
             });
         }
     }
-    for replay in facts.replay.iter().chain(&facts.disagreement) {
+    for replay in facts.replay.iter().chain(&facts.mismatched_replay) {
         for mismatch in &replay.mismatches {
-            report.hold(C1, false, || mismatch.clone());
+            report.check(C1, false, || mismatch.clone());
         }
-        for _ in 0..replay.agreed {
-            report.hold(C1, true, String::new);
+        for _ in 0..replay.matched_outcomes {
+            report.check(C1, true, String::new);
         }
     }
 }
 
 /// What two nodes say differently about one index.
-fn differs(a: &Entry, b: &Entry) -> Option<String> {
-    let unlike =
-        |what: &str, a: &dyn std::fmt::Debug, b: &dyn std::fmt::Debug| Some(format!("{what}: {a:?} and {b:?}"));
+fn describe_difference(a: &DumpEntry, b: &DumpEntry) -> Option<String> {
+    let describe =
+        |field: &str, a: &dyn std::fmt::Debug, b: &dyn std::fmt::Debug| Some(format!("{field}: {a:?} and {b:?}"));
     if (a.term, a.leader) != (b.term, b.leader) {
-        return unlike("leader id", &(a.term, a.leader), &(b.term, b.leader));
+        return describe("leader id", &(a.term, a.leader), &(b.term, b.leader));
     }
     if (a.kind, a.at, a.stamped) != (b.kind, b.at, b.stamped) {
-        return unlike("stamp", &(a.kind, a.at, a.stamped), &(b.kind, b.at, b.stamped));
+        return describe("stamp", &(a.kind, a.at, a.stamped), &(b.kind, b.at, b.stamped));
     }
     if a.commands != b.commands {
-        return unlike("commands", &a.commands, &b.commands);
+        return describe("commands", &a.commands, &b.commands);
     }
     if a.outcomes != b.outcomes {
-        return unlike("outcomes", &a.outcomes, &b.outcomes);
+        return describe("outcomes", &a.outcomes, &b.outcomes);
     }
     if a.now != b.now {
-        return unlike("log time", &a.now, &b.now);
+        return describe("log time", &a.now, &b.now);
     }
     if a.hash != b.hash {
-        return unlike("state hash", &a.hash, &b.hash);
+        return describe("state hash", &a.hash, &b.hash);
     }
     None
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{Fixture, blank, grants, normal, queued};
+    use super::super::fixture::{Fixture, blank_entry, granted_outcome, normal_entry, queued_outcome};
     use super::C1;
 
-    fn log(fixture: Fixture) -> Fixture {
+    fn with_sample_log(fixture: Fixture) -> Fixture {
         fixture
-            .founded()
-            .acquire(10, "a", 1, None, grants("a", 1))
-            .acquire(20, "a", 2, Some(5_000), queued(0, 5_020))
+            .bootstrapped()
+            .acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .acquire(20, "a", 2, Some(5_000), queued_outcome(0, 5_020))
             .release(30, "a", 1, true)
             .release(40, "a", 2, true)
     }
 
     #[test]
-    fn nodes_and_model_that_agree_pass() {
-        log(log(Fixture::default()).node(1)).node(2).assert_holds(C1);
+    fn matching_nodes_and_model_pass() {
+        with_sample_log(with_sample_log(Fixture::default()).finish_node_log(1)).finish_node_log(2).assert_holds(C1);
     }
 
     #[test]
-    fn another_outcome_on_one_node_is_caught() {
-        let fixture = log(Fixture::default()).node(1).founded().acquire(10, "a", 1, None, grants("a", 9)).node(2);
-        fixture.assert_broken(C1, &["C1", "index 2", "nodes 1 and 2", "outcomes", "FencingToken(9)"]);
+    fn divergent_outcome_is_detected() {
+        let fixture = with_sample_log(Fixture::default())
+            .finish_node_log(1)
+            .bootstrapped()
+            .acquire(10, "a", 1, None, granted_outcome("a", 9))
+            .finish_node_log(2);
+        fixture.assert_violated(C1, &["C1", "index 2", "nodes 1 and 2", "outcomes", "FencingToken(9)"]);
     }
 
     #[test]
-    fn another_kind_of_entry_on_one_node_is_caught() {
-        let fixture = log(Fixture::default()).node(1).founded().raw(blank(2, 10));
-        fixture.node(2).assert_broken(C1, &["index 2", "stamp"]);
+    fn divergent_entry_kind_is_detected() {
+        let fixture =
+            with_sample_log(Fixture::default()).finish_node_log(1).bootstrapped().raw_entry(blank_entry(2, 10));
+        fixture.finish_node_log(2).assert_violated(C1, &["index 2", "stamp"]);
     }
 
     #[test]
-    fn another_state_hash_on_one_node_is_caught() {
-        let mut other = normal(2, 10);
-        let fixture = Fixture::default().founded().raw(other.clone()).node(1);
+    fn divergent_state_hash_is_detected() {
+        let mut other = normal_entry(2, 10);
+        let fixture = Fixture::default().bootstrapped().raw_entry(other.clone()).finish_node_log(1);
         other.hash = "ff".into();
-        fixture.founded().raw(other).node(2).assert_broken(C1, &["index 2", "state hash", "ff"]);
+        fixture
+            .bootstrapped()
+            .raw_entry(other)
+            .finish_node_log(2)
+            .assert_violated(C1, &["index 2", "state hash", "ff"]);
     }
 
     #[test]
-    fn two_holders_of_one_lock_are_caught_by_the_model() {
-        let fixture = Fixture::default().founded().acquire(10, "a", 1, None, grants("a", 1));
-        let fixture = fixture.acquire(20, "a", 2, None, grants("a", 2)).node(1);
-        fixture.assert_broken(C1, &["index 3", "came to Granted", "by the model it comes to Held"]);
+    fn model_detects_two_holders_of_one_lock() {
+        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = fixture.acquire(20, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1);
+        fixture.assert_violated(C1, &["index 3", "came to Granted", "by the model it comes to Held"]);
     }
 
     #[test]
-    fn log_time_that_no_stamp_moved_is_caught_by_the_model() {
-        let mut wrong = normal(2, 10);
+    fn model_detects_log_time_ahead_of_entry_timestamp() {
+        let mut wrong = normal_entry(2, 10);
         wrong.now = 11;
-        Fixture::default().founded().raw(wrong).node(1).assert_broken(C1, &["index 2", "log time is 11", "model 10"]);
+        Fixture::default()
+            .bootstrapped()
+            .raw_entry(wrong)
+            .finish_node_log(1)
+            .assert_violated(C1, &["index 2", "log time is 11", "model 10"]);
     }
 
     #[test]
-    fn a_hole_in_a_log_is_caught() {
-        Fixture::default().raw(blank(4, 0)).raw(blank(6, 0)).node(3).assert_broken(C1, &["node 3", "index 6", "4"]);
+    fn gap_in_log_is_detected() {
+        Fixture::default()
+            .raw_entry(blank_entry(4, 0))
+            .raw_entry(blank_entry(6, 0))
+            .finish_node_log(3)
+            .assert_violated(C1, &["node 3", "index 6", "4"]);
     }
 }

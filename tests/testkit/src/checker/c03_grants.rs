@@ -3,29 +3,32 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, Seen};
+use super::facts::{Facts, TokenHistory};
 use super::report::{Invariant::C3, Report};
 use crate::history::Record;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut locks: BTreeMap<&str, Vec<(u64, &Record)>> = BTreeMap::new();
-    for (token, acquire) in facts.seen.iter().filter_map(|(token, seen)| Some((*token, Seen::acquire(seen)?))) {
+    for (token, acquire) in
+        facts.tokens.iter().filter_map(|(token, token_history)| Some((*token, TokenHistory::acquire(token_history)?)))
+    {
         locks.entry(&acquire.lock).or_default().push((token, acquire));
     }
     for (lock, grants) in locks {
         // From the greatest token down: the earliest completion among the greater ones.
         let mut earliest: Option<(u64, &Record)> = None;
         for (token, acquire) in grants.into_iter().rev() {
-            let breach = earliest.filter(|(_, later)| later.complete.is_some_and(|done| done < acquire.invoke));
-            report.hold(C3, breach.is_none(), || {
-                let (greater, later) = breach.unwrap_or((token, acquire));
+            let violation =
+                earliest.filter(|(_, later)| later.completed_at.is_some_and(|done| done < acquire.invoked_at));
+            report.check(C3, violation.is_none(), || {
+                let (greater, later) = violation.unwrap_or((token, acquire));
                 format!(
                     "{lock}: token {greater} was answered at {}, the smaller token {token} was asked for only at {}",
-                    later.complete.unwrap_or_default(),
-                    acquire.invoke
+                    later.completed_at.unwrap_or_default(),
+                    acquire.invoked_at
                 )
             });
-            if earliest.is_none_or(|(_, later)| acquire.complete < later.complete) {
+            if earliest.is_none_or(|(_, later)| acquire.completed_at < later.completed_at) {
                 earliest = Some((token, acquire));
             }
         }
@@ -43,8 +46,8 @@ mod tests {
     }
 
     #[test]
-    fn a_greater_token_answered_first_is_caught() {
+    fn greater_token_returned_before_smaller_is_requested_is_detected() {
         let fixture = Fixture::default().granted("a", 1, 30, 40).granted("a", 2, 0, 90).granted("a", 3, 10, 20);
-        fixture.assert_broken(C3, &["C3", "default/a", "token 3", "0.020000 s", "token 1", "0.030000 s"]);
+        fixture.assert_violated(C3, &["C3", "default/a", "token 3", "0.020000 s", "token 1", "0.030000 s"]);
     }
 }

@@ -4,51 +4,51 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_reference::go_together;
+use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
-use super::facts::{Facts, Seen};
+use super::facts::{Facts, TokenHistory};
 use super::report::{Invariant::C4, Report};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record};
 
 /// A promise: nobody who cannot hold beside it before this moment.
 #[derive(Clone, Copy)]
-struct Promise<'a> {
+struct LeaseGuarantee<'a> {
     token: u64,
     until: Moment,
     mode: Mode,
-    by: &'a Record,
+    source: &'a Record,
 }
 
 /// A grant that a client heard of.
 #[derive(Clone, Copy)]
-struct Heard<'a> {
+struct ObservedGrant<'a> {
     token: u64,
     acquire: &'a Acquire,
     /// It was granted by then.
-    granted: Moment,
+    granted_by: Moment,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
-    check_beliefs(facts, report);
-    let mut promises: BTreeMap<&str, Promises<'_>> = BTreeMap::new();
-    for (token, seen) in &facts.seen {
-        let Some((record, heard)) = heard(*token, seen) else { continue };
-        let promised = promises.entry(&record.lock).or_default();
-        if !is_downgrade(heard.acquire) {
-            promised.check(&record.lock, heard, report);
+    check_held_assumptions(facts, report);
+    let mut guarantees: BTreeMap<&str, LockGuarantees<'_>> = BTreeMap::new();
+    for (token, token_history) in &facts.tokens {
+        let Some((record, grant)) = observed_grant(*token, token_history) else { continue };
+        let lock_guarantees = guarantees.entry(&record.lock).or_default();
+        if !is_downgrade(grant.acquire) {
+            lock_guarantees.check(&record.lock, grant, report);
         }
-        if let Some(promise) = promise_of(facts, record, heard, seen) {
-            promised.add(promise);
+        if let Some(guarantee) = guarantee_of(facts, record, grant, token_history) {
+            lock_guarantees.add(guarantee);
         }
     }
 }
 
-fn heard<'a>(token: u64, seen: &Seen<'a>) -> Option<(&'a Record, Heard<'a>)> {
-    let record = seen.acquire()?;
-    let (acquire, ..) = record.granted()?;
-    Some((record, Heard { token, acquire, granted: record.complete.unwrap_or_default() }))
+fn observed_grant<'a>(token: u64, token_history: &TokenHistory<'a>) -> Option<(&'a Record, ObservedGrant<'a>)> {
+    let record = token_history.acquire()?;
+    let (acquire, ..) = record.as_grant()?;
+    Some((record, ObservedGrant { token, acquire, granted_by: record.completed_at.unwrap_or_default() }))
 }
 
 /// Its holder held the lock alone before: others cannot mind.
@@ -58,42 +58,42 @@ fn is_downgrade(acquire: &Acquire) -> bool {
 
 /// The promises of one lock.
 #[derive(Default)]
-struct Promises<'a> {
+struct LockGuarantees<'a> {
     /// The strongest one of each mode.
-    strongest: BTreeMap<Mode, Promise<'a>>,
+    longest: BTreeMap<Mode, LeaseGuarantee<'a>>,
     /// All of permits, by their end.
-    permits: BTreeMap<(Moment, u64), Promise<'a>>,
+    permit_guarantees: BTreeMap<(Moment, u64), LeaseGuarantee<'a>>,
 }
 
-impl<'a> Promises<'a> {
-    fn add(&mut self, promise: Promise<'a>) {
-        let strongest = self.strongest.entry(promise.mode).or_insert(promise);
-        if strongest.until < promise.until {
-            *strongest = promise;
+impl<'a> LockGuarantees<'a> {
+    fn add(&mut self, guarantee: LeaseGuarantee<'a>) {
+        let longest = self.longest.entry(guarantee.mode).or_insert(guarantee);
+        if longest.until < guarantee.until {
+            *longest = guarantee;
         }
-        if matches!(promise.mode, Mode::Permits { .. }) {
-            self.permits.insert((promise.until, promise.token), promise);
+        if matches!(guarantee.mode, Mode::Permits { .. }) {
+            self.permit_guarantees.insert((guarantee.until, guarantee.token), guarantee);
         }
     }
 
-    fn check(&self, lock: &str, next: Heard<'_>, report: &mut Report) {
-        let others = self.strongest.values().filter(|promise| {
+    fn check(&self, lock: &str, next: ObservedGrant<'_>, report: &mut Report) {
+        let others = self.longest.values().filter(|guarantee| {
             // Of one's own grant that is converted the promise is kept by the new one.
-            !go_together(promise.mode, next.acquire.mode) && next.acquire.replaces != Some(promise.token)
+            !are_compatible(guarantee.mode, next.acquire.mode) && next.acquire.replaces != Some(guarantee.token)
         });
-        if let Some(promise) = others.max_by_key(|promise| promise.until) {
-            report.hold(C4, next.granted >= promise.until, || early(lock, next, promise));
+        if let Some(guarantee) = others.max_by_key(|guarantee| guarantee.until) {
+            report.check(C4, next.granted_by >= guarantee.until, || describe_early_grant(lock, next, guarantee));
         }
         let Mode::Permits { permits, limit } = next.acquire.mode else { return };
         // Whoever is promised a time after this grant was answered, holds while it is made.
-        let held = self.permits.range((next.granted, u64::MAX)..).map(|(_, promise)| promise);
-        let taken = held.clone().map(|promise| permits_of(promise.mode)).sum::<u64>() + u64::from(permits);
-        report.hold(C4, taken <= limit.into(), || {
-            let tokens: Vec<String> = held.map(|promise| promise.token.to_string()).collect();
+        let held = self.permit_guarantees.range((next.granted_by, u64::MAX)..).map(|(_, guarantee)| guarantee);
+        let taken = held.clone().map(|guarantee| permits_of(guarantee.mode)).sum::<u64>() + u64::from(permits);
+        report.check(C4, taken <= limit.into(), || {
+            let tokens: Vec<String> = held.map(|guarantee| guarantee.token.to_string()).collect();
             format!(
                 "{lock}: {taken} of {limit} permits are held when token {} is granted by {}: those of tokens {}",
                 next.token,
-                next.granted,
+                next.granted_by,
                 tokens.join(", ")
             )
         });
@@ -107,225 +107,256 @@ fn permits_of(mode: Mode) -> u64 {
     }
 }
 
-fn early(lock: &str, next: Heard<'_>, promise: &Promise<'_>) -> String {
+fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGuarantee<'_>) -> String {
     format!(
         "{lock}: token {} was granted by {}, but token {} was promised until {} ({} sent at {})",
         next.token,
-        next.granted,
-        promise.token,
-        promise.until,
-        match promise.by.call {
+        next.granted_by,
+        guarantee.token,
+        guarantee.until,
+        match guarantee.source.call {
             Call::Renew(_) => "renewal",
             Call::OpenSession(_) => "opening of the session",
             _ => "acquire",
         },
-        promise.by.sent(),
+        guarantee.source.sent_at(),
     )
 }
 
 /// The last moment for which a token was promised; None where it was given up by then, or nothing is known.
-fn promise_of<'a>(facts: &Facts<'a>, record: &'a Record, heard: Heard<'a>, seen: &Seen<'a>) -> Option<Promise<'a>> {
-    let (.., lease) = record.granted()?;
-    let (until, by) = facts.leases.get(lease)?.promised?;
-    let ended_by_command = facts.ended_by_command(heard.token);
-    if ended_by_command && facts.gave_up(seen).any(|record| record.invoke <= until) {
+fn guarantee_of<'a>(
+    facts: &Facts<'a>,
+    record: &'a Record,
+    grant: ObservedGrant<'a>,
+    token_history: &TokenHistory<'a>,
+) -> Option<LeaseGuarantee<'a>> {
+    let (.., lease) = record.as_grant()?;
+    let (until, source) = facts.leases.get(lease)?.guaranteed_until?;
+    let ended_by_command = facts.may_have_ended_by_command(grant.token);
+    if ended_by_command && facts.ending_calls(token_history).any(|record| record.invoked_at <= until) {
         return None;
     }
     // Nobody gave it up, so its lease had to run out, and the delay to pass.
-    let delay_ms = if facts.replay.is_some() && !ended_by_command { delay_ms(facts, heard.acquire) } else { 0 };
-    Some(Promise { token: heard.token, until: until.plus_ms(delay_ms), mode: heard.acquire.mode, by })
+    let delay_ms =
+        if facts.replay.is_some() && !ended_by_command { effective_lock_delay_ms(facts, grant.acquire) } else { 0 };
+    Some(LeaseGuarantee { token: grant.token, until: until.plus_ms(delay_ms), mode: grant.acquire.mode, source })
 }
 
 /// The lock-delay of a grant: a convert keeps that of the grant it replaced, where that is known.
-fn delay_ms(facts: &Facts<'_>, acquire: &Acquire) -> u64 {
+fn effective_lock_delay_ms(facts: &Facts<'_>, acquire: &Acquire) -> u64 {
     let Some(replaced) = acquire.replaces else { return acquire.lock_delay_ms };
-    let before = facts.seen.get(&replaced).and_then(|seen| seen.acquire()?.granted());
+    let before = facts.tokens.get(&replaced).and_then(|token_history| token_history.acquire()?.as_grant());
     before.map_or(0, |(before, ..)| if before.replaces.is_some() { 0 } else { before.lock_delay_ms })
 }
 
 /// No client may be sure to hold a lock when a later grant that cannot be beside it has been answered already, unless
 /// somebody ended its grant by force: the holder hears of that later.
-fn check_beliefs(facts: &Facts<'_>, report: &mut Report) {
+fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
     // From the greatest token down, by lock and mode: the earliest completions of later grants.
-    let mut earliest: BTreeMap<&str, BTreeMap<Mode, Vec<Heard<'_>>>> = BTreeMap::new();
-    for (token, seen) in facts.seen.iter().rev() {
-        let own = heard(*token, seen);
-        let mode = own.map_or(Mode::Exclusive, |(_, heard)| heard.acquire.mode);
-        let forced = forced(facts, *token, seen);
-        for belief in seen.beliefs.iter().filter(|belief| forced.is_none_or(|forced| belief.invoke < forced)) {
-            let modes =
-                earliest.get(&*belief.lock).into_iter().flatten().filter(|(other, _)| !go_together(**other, mode));
+    let mut earliest: BTreeMap<&str, BTreeMap<Mode, Vec<ObservedGrant<'_>>>> = BTreeMap::new();
+    for (token, token_history) in facts.tokens.iter().rev() {
+        let own = observed_grant(*token, token_history);
+        let mode = own.map_or(Mode::Exclusive, |(_, grant)| grant.acquire.mode);
+        let forced_at = force_release_time(facts, *token, token_history);
+        for assumption in token_history
+            .held_assumptions
+            .iter()
+            .filter(|assumption| forced_at.is_none_or(|forced_at| assumption.invoked_at < forced_at))
+        {
+            let modes = earliest
+                .get(&*assumption.lock)
+                .into_iter()
+                .flatten()
+                .filter(|(other, _)| !are_compatible(**other, mode));
             let later = modes.flat_map(|(_, later)| later).filter(|later| later.acquire.replaces != Some(*token));
-            let later = later.filter(|later| later.granted < belief.invoke).min_by_key(|later| later.granted);
-            report.hold(C4, later.is_none(), || {
-                let (other, granted) = later.map_or((0, Moment::default()), |later| (later.token, later.granted));
+            let later =
+                later.filter(|later| later.granted_by < assumption.invoked_at).min_by_key(|later| later.granted_by);
+            report.check(C4, later.is_none(), || {
+                let (other, granted) = later.map_or((0, Moment::default()), |later| (later.token, later.granted_by));
                 format!(
                     "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
-                    belief.lock, belief.worker, belief.invoke
+                    assumption.lock, assumption.worker, assumption.invoked_at
                 )
             });
         }
-        let Some((record, heard)) = own.filter(|(record, _)| record.complete.is_some()) else { continue };
+        let Some((record, grant)) = own.filter(|(record, _)| record.completed_at.is_some()) else { continue };
         // Two are enough: one of them may be the convert of the very grant that somebody believes in.
-        let later = earliest.entry(&record.lock).or_default().entry(heard.acquire.mode).or_default();
-        later.push(heard);
-        later.sort_by_key(|later| later.granted);
+        let later = earliest.entry(&record.lock).or_default().entry(grant.acquire.mode).or_default();
+        later.push(grant);
+        later.sort_by_key(|later| later.granted_by);
         later.truncate(2);
     }
 }
 
 /// When somebody set out to end a grant by force. A holder that was never told what became of its convert may hold
 /// under a token that nobody was told of, and lose that one.
-fn forced(facts: &Facts<'_>, token: u64, seen: &Seen<'_>) -> Option<Moment> {
-    let by_force = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
-    let own = seen.given_up.iter().filter(by_force);
-    let converts = seen.given_up.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
+fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
+    let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
+    let own = token_history.release_calls.iter().filter(is_force_release);
+    let converts = token_history.release_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
     let successors = converts.flat_map(|convert| {
-        let untold = facts.seen.range(token + 1..).filter(|(_, later)| later.acquires.is_empty());
-        let ended = untold.flat_map(|(_, later)| &later.given_up).filter(by_force);
-        ended.filter(|record| record.lock == convert.lock && record.invoke > convert.invoke)
+        let unobserved = facts.tokens.range(token + 1..).filter(|(_, later)| later.acquires.is_empty());
+        let ended = unobserved.flat_map(|(_, later)| &later.release_calls).filter(is_force_release);
+        ended.filter(|record| record.lock == convert.lock && record.invoked_at > convert.invoked_at)
     });
-    own.chain(successors).map(|record| record.invoke).min()
+    own.chain(successors).map(|record| record.invoked_at).min()
 }
 
 #[cfg(test)]
 mod tests {
     use leasehold_state_machine::{LeaseId, Mode};
 
-    use super::super::fixture::{Fixture, acquire_as, call, grants, grants_as, session};
+    use super::super::fixture::{
+        Fixture, acquire_op_with, default_acquire, granted_outcome, granted_outcome_with, session_id,
+    };
     use super::C4;
     use crate::history::{Acquire, Call, Response};
 
-    fn shared(acquire: &mut Acquire) {
+    fn set_shared(acquire: &mut Acquire) {
         acquire.mode = Mode::Shared;
     }
 
-    fn under_session(acquire: &mut Acquire) {
-        acquire.session = Some(session().to_string().into());
+    fn set_session(acquire: &mut Acquire) {
+        acquire.session = Some(session_id().to_string().into());
         acquire.ttl_ms = 0;
     }
 
-    fn permits(permits: u32) -> impl Fn(&mut Acquire) {
+    fn set_permits(permits: u32) -> impl Fn(&mut Acquire) {
         move |acquire| acquire.mode = Mode::Permits { permits, limit: 3 }
     }
 
     #[test]
-    fn a_grant_after_the_ttl_passes() {
-        Fixture::default().granted("a", 1, 100, 120).waited("a", 2, 200, 1_100).assert_holds(C4);
+    fn grant_after_ttl_passes() {
+        Fixture::default().granted("a", 1, 100, 120).granted_after_wait("a", 2, 200, 1_100).assert_holds(C4);
     }
 
     #[test]
-    fn a_grant_after_a_release_passes_and_other_locks_are_their_own() {
+    fn grant_after_release_passes_and_locks_are_independent() {
         let fixture = Fixture::default().granted("a", 1, 0, 10).released("a", 1, 20, 30).granted("a", 2, 40, 50);
-        fixture.believed("a", 1, 19).granted("b", 3, 45, 55).granted("b", 4, 50, 1_045).assert_holds(C4);
+        fixture.assumed_held("a", 1, 19).granted("b", 3, 45, 55).granted("b", 4, 50, 1_045).assert_holds(C4);
     }
 
     #[test]
-    fn a_grant_before_the_ttl_is_over_is_caught() {
+    fn grant_before_ttl_elapses_is_detected() {
         let fixture = Fixture::default().granted("a", 1, 100, 120).granted("a", 2, 200, 1_099);
-        fixture
-            .assert_broken(C4, &["C4", "token 2", "1.099000 s", "token 1", "1.100000 s", "acquire sent at 0.100000 s"]);
+        fixture.assert_violated(
+            C4,
+            &["C4", "token 2", "1.099000 s", "token 1", "1.100000 s", "acquire sent at 0.100000 s"],
+        );
     }
 
     #[test]
-    fn a_renewal_counts_from_its_send() {
+    fn renewal_ttl_counts_from_send_time() {
         let fixture = Fixture::default().granted("a", 1, 0, 10).renewed("a", 1, 900, 950).granted("a", 2, 1_000, 1_800);
-        fixture.assert_broken(C4, &["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"]);
+        fixture.assert_violated(C4, &["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"]);
     }
 
     #[test]
-    fn a_grant_in_between_does_not_hide_an_early_one() {
+    fn intervening_grant_does_not_hide_early_grant() {
         let fixture = Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 500, 1_200).released("a", 2, 0, 1_300);
-        fixture.granted("a", 3, 510, 600).assert_broken(C4, &["token 3", "token 1"]);
+        fixture.granted("a", 3, 510, 600).assert_violated(C4, &["token 3", "token 1"]);
     }
 
     #[test]
-    fn those_who_share_are_not_in_each_others_way() {
-        let fixture = Fixture::default().granted_as("a", 1, 0, 10, shared).granted_as("a", 2, 20, 30, shared);
-        fixture.granted("a", 3, 40, 1_020).believed("a", 1, 31).assert_holds(C4);
+    fn shared_holders_do_not_conflict() {
+        let fixture =
+            Fixture::default().granted_with("a", 1, 0, 10, set_shared).granted_with("a", 2, 20, 30, set_shared);
+        fixture.granted("a", 3, 40, 1_020).assumed_held("a", 1, 31).assert_holds(C4);
     }
 
     #[test]
-    fn a_writer_beside_a_reader_is_caught() {
-        let fixture = Fixture::default().granted_as("a", 1, 0, 10, shared).granted_as("a", 2, 20, 30, shared);
-        fixture.granted("a", 3, 40, 1_019).assert_broken(C4, &["token 3", "token 2 was promised until 1.020000 s"]);
+    fn exclusive_grant_during_shared_lease_is_detected() {
+        let fixture =
+            Fixture::default().granted_with("a", 1, 0, 10, set_shared).granted_with("a", 2, 20, 30, set_shared);
+        fixture.granted("a", 3, 40, 1_019).assert_violated(C4, &["token 3", "token 2 was promised until 1.020000 s"]);
     }
 
     #[test]
-    fn more_permits_than_there_are_are_caught() {
-        let fixture = Fixture::default().granted_as("a", 1, 0, 10, permits(2)).granted_as("a", 2, 20, 30, permits(1));
-        fixture.granted_as("a", 3, 40, 1_001, permits(2)).assert_holds(C4);
-        let fixture = Fixture::default().granted_as("a", 1, 0, 10, permits(2)).granted_as("a", 2, 20, 30, permits(1));
-        fixture.granted_as("a", 3, 40, 50, permits(1)).assert_broken(C4, &["4 of 3 permits", "token 3", "1, 2"]);
+    fn permits_over_limit_are_detected() {
+        let fixture =
+            Fixture::default().granted_with("a", 1, 0, 10, set_permits(2)).granted_with("a", 2, 20, 30, set_permits(1));
+        fixture.granted_with("a", 3, 40, 1_001, set_permits(2)).assert_holds(C4);
+        let fixture =
+            Fixture::default().granted_with("a", 1, 0, 10, set_permits(2)).granted_with("a", 2, 20, 30, set_permits(1));
+        fixture
+            .granted_with("a", 3, 40, 50, set_permits(1))
+            .assert_violated(C4, &["4 of 3 permits", "token 3", "1, 2"]);
     }
 
     #[test]
-    fn what_hangs_on_a_session_is_promised_as_long_as_that() {
-        let fixture = || Fixture::default().opened(0, 5).granted_as("a", 1, 10, 20, under_session).kept_alive(900, 950);
+    fn session_grant_is_guaranteed_until_session_expires() {
+        let fixture = || {
+            Fixture::default().session_opened(0, 5).granted_with("a", 1, 10, 20, set_session).session_renewed(900, 950)
+        };
         fixture().granted("a", 2, 1_000, 1_900).assert_holds(C4);
-        let words = ["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"];
-        fixture().granted("a", 2, 1_000, 1_899).assert_broken(C4, &words);
+        let fragments = ["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"];
+        fixture().granted("a", 2, 1_000, 1_899).assert_violated(C4, &fragments);
     }
 
     #[test]
-    fn an_opening_that_is_sent_again_promises_what_is_left() {
-        let fixture = || Fixture::default().opened(0, 5).granted_as("a", 1, 10, 20, under_session);
-        fixture().opened_again(600, 610, 380).granted("a", 2, 700, 1_000).assert_holds(C4);
-        let more = fixture().opened_again(600, 610, 900).granted("a", 2, 700, 1_000);
-        more.assert_broken(C4, &["token 2", "token 1 was promised until 1.500000 s", "opening of the session"]);
+    fn retried_open_session_guarantees_remaining_ttl() {
+        let fixture = || Fixture::default().session_opened(0, 5).granted_with("a", 1, 10, 20, set_session);
+        fixture().session_open_retried(600, 610, 380).granted("a", 2, 700, 1_000).assert_holds(C4);
+        let more = fixture().session_open_retried(600, 610, 900).granted("a", 2, 700, 1_000);
+        more.assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s", "opening of the session"]);
     }
 
     #[test]
-    fn a_converted_grant_is_promised_under_its_new_token() {
+    fn converted_grant_is_guaranteed_under_new_token() {
         let downgrade = |acquire: &mut Acquire| {
             acquire.replaces = Some(1);
             acquire.mode = Mode::Shared;
         };
-        let fixture = || Fixture::default().granted("a", 1, 0, 10).granted_as("a", 2, 20, 30, downgrade);
-        fixture().granted_as("a", 3, 40, 50, shared).believed("a", 2, 60).assert_holds(C4);
-        fixture().granted("a", 3, 40, 999).assert_broken(C4, &["token 3", "token 2 was promised until 1.000000 s"]);
+        let fixture = || Fixture::default().granted("a", 1, 0, 10).granted_with("a", 2, 20, 30, downgrade);
+        fixture().granted_with("a", 3, 40, 50, set_shared).assumed_held("a", 2, 60).assert_holds(C4);
+        fixture().granted("a", 3, 40, 999).assert_violated(C4, &["token 3", "token 2 was promised until 1.000000 s"]);
     }
 
     #[test]
-    fn a_client_that_is_sure_for_too_long_is_caught() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, 1_100).believed("a", 1, 1_101);
-        fixture.assert_broken(C4, &["C4", "default/a", "token 1", "1.101000 s", "token 2", "1.100000 s"]);
+    fn lock_assumed_held_after_next_grant_is_detected() {
+        let fixture = Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, 1_100).assumed_held("a", 1, 1_101);
+        fixture.assert_violated(C4, &["C4", "default/a", "token 1", "1.101000 s", "token 2", "1.100000 s"]);
     }
 
     #[test]
-    fn who_lost_a_lock_by_force_may_not_have_heard_of_it() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).forced("a", 1, 20, 30).granted("a", 2, 25, 35);
-        fixture.believed("a", 1, 36).believed("a", 1, 19).assert_holds(C4);
+    fn holder_may_assume_lock_held_after_force_release() {
+        let fixture = Fixture::default().granted("a", 1, 0, 10).force_released("a", 1, 20, 30).granted("a", 2, 25, 35);
+        fixture.assumed_held("a", 1, 36).assumed_held("a", 1, 19).assert_holds(C4);
     }
 
     #[test]
-    fn who_converts_a_lock_may_lose_it_by_force_under_a_token_that_nobody_was_told_of() {
-        let convert = || Call::Acquire(Acquire { replaces: Some(1), ..call(2) });
+    fn convert_may_be_force_released_under_unobserved_token() {
+        let convert = || Call::Acquire(Acquire { replaces: Some(1), ..default_acquire(2) });
         let fixture = || Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, convert(), Response::Unknown);
-        let lost = fixture().forced("a", 2, 30, 40).granted("a", 3, 35, 45);
-        lost.believed("a", 1, 50).believed("a", 1, 29).assert_holds(C4);
+        let lost = fixture().force_released("a", 2, 30, 40).granted("a", 3, 35, 45);
+        lost.assumed_held("a", 1, 50).assumed_held("a", 1, 29).assert_holds(C4);
         // What another one was told of is no successor.
-        let another = fixture().granted("a", 3, 25, 35).forced("a", 3, 40, 45).believed("a", 1, 50);
-        another.assert_broken(C4, &["sure to hold it under token 1", "token 3"]);
+        let another = fixture().granted("a", 3, 25, 35).force_released("a", 3, 40, 45).assumed_held("a", 1, 50);
+        another.assert_violated(C4, &["sure to hold it under token 1", "token 3"]);
     }
 
     #[test]
-    fn a_release_that_the_log_does_not_know_is_no_excuse() {
+    fn release_missing_from_log_does_not_justify_early_grant() {
         let fixture = Fixture::default().granted("a", 1, 0, 10).released("a", 1, 20, 30).granted("a", 2, 40, 50);
-        let fixture = fixture.founded().acquire(1, "a", 1, None, grants("a", 1)).tick(1_002);
-        fixture.acquire(1_002, "a", 2, None, grants("a", 2)).node(1).assert_broken(C4, &["token 2", "token 1"]);
+        let fixture = fixture.bootstrapped().acquire(1, "a", 1, None, granted_outcome("a", 1)).tick(1_002);
+        fixture
+            .acquire(1_002, "a", 2, None, granted_outcome("a", 2))
+            .finish_node_log(1)
+            .assert_violated(C4, &["token 2", "token 1"]);
     }
 
     #[test]
-    fn a_lock_delay_counts_after_an_expiry() {
-        let delayed = acquire_as("a", 1, 1, None, |acquire| acquire.lock_delay_ms = 500);
+    fn grant_during_lock_delay_after_expiry_is_detected() {
+        let delayed = acquire_op_with("a", 1, 1, None, |acquire| acquire.lock_delay_ms = 500);
         let log = |fixture: Fixture| {
-            let fixture = fixture.founded().entry(1, delayed, grants("a", 1)).tick(1_002).tick(1_503);
-            let second = grants_as("a", 2, Mode::Exclusive, LeaseId(2), 1_000);
-            fixture.acquire(1_503, "a", 2, None, second).node(1)
+            let fixture = fixture.bootstrapped().entry(1, delayed, granted_outcome("a", 1)).tick(1_002).tick(1_503);
+            let second = granted_outcome_with("a", 2, Mode::Exclusive, LeaseId(2), 1_000);
+            fixture.acquire(1_503, "a", 2, None, second).finish_node_log(1)
         };
         let delay = |acquire: &mut Acquire| acquire.lock_delay_ms = 500;
-        let fixture = log(Fixture::default()).granted_as("a", 1, 0, 10, delay);
-        fixture.granted("a", 2, 1_300, 1_499).assert_broken(C4, &["token 2", "token 1 was promised until 1.500000 s"]);
+        let fixture = log(Fixture::default()).granted_with("a", 1, 0, 10, delay);
+        fixture
+            .granted("a", 2, 1_300, 1_499)
+            .assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s"]);
     }
 }

@@ -2,14 +2,14 @@
 //! ahead of real time: between two entries it advances by no more than the clients' clock does between the sending of
 //! the first one's request and the answer to the second one's.
 
+use super::entry_times::{TimedEntry, timed_entries};
 use super::facts::Facts;
 use super::report::{Invariant::C11, Report};
-use super::witnesses::{Witness, witnesses};
-use crate::dump::Entry;
+use crate::dump::DumpEntry;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for log in facts.nodes {
-        let mut last: Option<&Entry> = None;
+        let mut last: Option<&DumpEntry> = None;
         for entry in log.committed() {
             if let Some(last) = last {
                 check_step(facts, report, log.node, last, entry);
@@ -20,18 +20,18 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     check_real_time(facts, report);
 }
 
-fn check_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &Entry, entry: &Entry) {
+fn check_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &DumpEntry, entry: &DumpEntry) {
     let (before, after, index) = (last.now, entry.now, entry.index);
-    report.hold(C11, after >= before, || {
+    report.check(C11, after >= before, || {
         format!("node {node}: log time goes back from {before} to {after} ms at index {index}")
     });
     let step = facts.bounds.step_ms_max;
-    report.hold(C11, after <= before + step, || {
+    report.check(C11, after <= before + step, || {
         format!(
             "node {node}: log time jumps from {before} to {after} ms at index {index}, the longest step is {step} ms"
         )
     });
-    report.hold(C11, entry.is_stamped_by_its_leader() || after == before, || {
+    report.check(C11, entry.is_stamped_by_its_leader() || after == before, || {
         format!(
             "node {node}: index {index} of term {} moves log time from {before} to {after} ms without a stamp of its own \
              leader ({:?})",
@@ -41,30 +41,30 @@ fn check_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &Entry, e
 }
 
 fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
-    let witnesses = witnesses(facts);
+    let entries = timed_entries(facts);
     // The least head start of log time over the clock among the entries so far.
-    let mut least: Option<(i128, &Witness)> = None;
-    for witness in &witnesses {
-        let log_ns = i128::from(witness.now) * 1_000_000;
-        if let Some((start, first)) = least {
-            let ahead = log_ns - i128::from(witness.done.0) - start;
-            report.hold(C11, ahead <= i128::from(facts.bounds.rounding_ms) * 1_000_000, || {
+    let mut min_offset: Option<(i128, &TimedEntry)> = None;
+    for entry in &entries {
+        let log_ns = i128::from(entry.log_time) * 1_000_000;
+        if let Some((offset, first)) = min_offset {
+            let ahead = log_ns - i128::from(entry.completed_at.0) - offset;
+            report.check(C11, ahead <= i128::from(facts.bounds.rounding_ms) * 1_000_000, || {
                 format!(
                     "log time ran ahead of real time by {} µs: from {} ms at index {} (sent at {}) to {} ms at index {} \
                      (answered at {})",
                     ahead / 1_000,
-                    first.now,
+                    first.log_time,
                     first.index,
-                    first.sent,
-                    witness.now,
-                    witness.index,
-                    witness.done
+                    first.sent_at,
+                    entry.log_time,
+                    entry.index,
+                    entry.completed_at
                 )
             });
         }
-        let start = log_ns - i128::from(witness.sent.0);
-        if least.is_none_or(|(other, _)| start < other) {
-            least = Some((start, witness));
+        let offset = log_ns - i128::from(entry.sent_at.0);
+        if min_offset.is_none_or(|(other, _)| offset < other) {
+            min_offset = Some((offset, entry));
         }
     }
 }
@@ -73,48 +73,52 @@ fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
 mod tests {
     use leasehold_state_machine::LeaderStamp;
 
-    use super::super::fixture::{Fixture, grants, normal};
+    use super::super::fixture::{Fixture, granted_outcome, normal_entry};
     use super::C11;
-    use crate::dump::Entry;
+    use crate::dump::DumpEntry;
 
-    fn log(second: u64) -> Fixture {
-        let fixture = Fixture::default().founded().acquire(10, "a", 1, None, grants("a", 1));
-        fixture.acquire(second, "b", 2, None, grants("b", 2)).node(1)
+    fn log_with_second_grant_at(second: u64) -> Fixture {
+        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        fixture.acquire(second, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1)
     }
 
     #[test]
     fn log_time_behind_real_time_passes() {
-        log(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_500, 1_600).assert_holds(C11);
+        log_with_second_grant_at(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_500, 1_600).assert_holds(C11);
     }
 
     #[test]
-    fn log_time_ahead_of_real_time_is_caught() {
-        let fixture = log(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_400, 1_480);
-        fixture.assert_broken(C11, &["C11", "ahead of real time by 10000 µs", "10 ms at index 2", "500 ms at index 3"]);
+    fn log_time_ahead_of_real_time_is_detected() {
+        let fixture = log_with_second_grant_at(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_400, 1_480);
+        fixture
+            .assert_violated(C11, &["C11", "ahead of real time by 10000 µs", "10 ms at index 2", "500 ms at index 3"]);
     }
 
     #[test]
-    fn a_release_that_is_asked_for_again_was_made_by_the_first_call() {
-        let log = || Fixture::default().founded().release(10, "a", 1, true).release(500, "b", 2, true).node(1);
+    fn retried_release_is_timed_from_first_call() {
+        let log = || {
+            Fixture::default().bootstrapped().release(10, "a", 1, true).release(500, "b", 2, true).finish_node_log(1)
+        };
         let again = |fixture: Fixture| fixture.released("a", 1, 1_400, 1_480).released("b", 2, 1_450, 1_490);
         again(log().released("a", 1, 990, 1_480)).assert_holds(C11);
-        again(log()).assert_broken(C11, &["ahead of real time"]);
+        again(log()).assert_violated(C11, &["ahead of real time"]);
     }
 
     #[test]
-    fn log_time_that_goes_back_is_caught() {
-        log(9).assert_broken(C11, &["C11", "node 1", "from 10 to 9 ms at index 3"]);
+    fn decreasing_log_time_is_detected() {
+        log_with_second_grant_at(9).assert_violated(C11, &["C11", "node 1", "from 10 to 9 ms at index 3"]);
     }
 
     #[test]
-    fn a_jump_is_caught() {
-        log(1_011).assert_broken(C11, &["from 10 to 1011 ms at index 3", "1000 ms"]);
+    fn log_time_jump_is_detected() {
+        log_with_second_grant_at(1_011).assert_violated(C11, &["from 10 to 1011 ms at index 3", "1000 ms"]);
     }
 
     #[test]
-    fn a_stamp_of_an_earlier_leader_that_moves_time_is_caught() {
-        let late = Entry { term: 2, leader: 3, stamped: Some(LeaderStamp { term: 1, node: 1 }), ..normal(2, 90) };
-        let fixture = Fixture::default().founded().raw(late).node(1);
-        fixture.assert_broken(C11, &["index 2 of term 2", "from 0 to 90 ms", "without a stamp"]);
+    fn log_time_advanced_by_stale_leader_stamp_is_detected() {
+        let late =
+            DumpEntry { term: 2, leader: 3, stamped: Some(LeaderStamp { term: 1, node: 1 }), ..normal_entry(2, 90) };
+        let fixture = Fixture::default().bootstrapped().raw_entry(late).finish_node_log(1);
+        fixture.assert_violated(C11, &["index 2 of term 2", "from 0 to 90 ms", "without a stamp"]);
     }
 }

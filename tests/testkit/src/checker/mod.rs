@@ -6,20 +6,21 @@
 
 mod c01_same_log;
 mod c02_tokens;
+mod c03_denials;
 mod c03_grants;
-mod c03_refusals;
 mod c04_never_early;
 mod c05_not_late;
 mod c06_nothing_lost;
-mod c07_once;
+mod c07_at_most_once;
 mod c08_fifo;
-mod c09_authority;
-mod c10_guarded;
+mod c09_ownership;
+mod c10_fencing;
 mod c11_log_time;
 mod c12_reads;
 mod c13_progress;
-mod c14_told;
-mod c15_revoked;
+mod c14_notification;
+mod c15_revocation;
+mod entry_times;
 mod facts;
 #[cfg(test)]
 mod fixture;
@@ -27,10 +28,9 @@ mod linearizable;
 mod outages;
 mod replay;
 mod report;
-mod witnesses;
 
-pub use c10_guarded::{Access, Resource, check as check_guarded};
-pub use c13_progress::{Ending, NodeEnd, check as check_progress};
+pub use c10_fencing::{Access, Resource, check as check_guarded};
+pub use c13_progress::{FinalNodeState, Recovery, check as check_progress};
 pub use report::{Invariant, Report, Violation};
 
 use facts::Facts;
@@ -40,18 +40,18 @@ use crate::history::History;
 
 /// What a run left behind.
 #[derive(Debug, Clone, Default)]
-pub struct Evidence {
+pub struct CheckerInput {
     /// The calls of the clients.
     pub history: History,
     /// The logs of the nodes.
-    pub nodes: Vec<NodeLog>,
+    pub node_logs: Vec<NodeLog>,
     /// The limits that the run was configured with.
-    pub bounds: Bounds,
+    pub bounds: TimingBounds,
 }
 
 /// Limits of the product that the checks need.
 #[derive(Debug, Clone)]
-pub struct Bounds {
+pub struct TimingBounds {
     /// The most that one entry may advance log time, in ms.
     pub step_ms_max: u64,
     /// Time between two ticks while a deadline is pending, in ms. A change of the leader may lengthen a lease by this.
@@ -59,21 +59,21 @@ pub struct Bounds {
     /// The limit of clock drift, in parts per million.
     pub drift_max_ppm: u64,
     /// How much later an answer may come on a busy machine, in ms.
-    pub late_slack_ms: u64,
+    pub expiry_slack_ms: u64,
     /// How long it may take, on a busy machine, until whoever waits has heard of a grant, in ms.
-    pub told_slack_ms: u64,
+    pub notification_slack_ms: u64,
     /// Error of log time by rounding to whole milliseconds, in ms.
     pub rounding_ms: u64,
 }
 
-impl Default for Bounds {
+impl Default for TimingBounds {
     fn default() -> Self {
         Self {
             step_ms_max: 1_000,
             tick_ms: 250,
             drift_max_ppm: 1_000,
-            late_slack_ms: 1_500,
-            told_slack_ms: 1_500,
+            expiry_slack_ms: 1_500,
+            notification_slack_ms: 1_500,
             rounding_ms: 1,
         }
     }
@@ -81,23 +81,23 @@ impl Default for Bounds {
 
 /// Runs all checks that the evidence allows.
 #[must_use]
-pub fn check(evidence: &Evidence) -> Report {
-    let facts = Facts::gather(evidence);
+pub fn check(input: &CheckerInput) -> Report {
+    let facts = Facts::new(input);
     let mut report = Report::default();
     c01_same_log::check(&facts, &mut report);
     c02_tokens::check(&facts, &mut report);
     c03_grants::check(&facts, &mut report);
-    c03_refusals::check(&facts, &mut report);
+    c03_denials::check(&facts, &mut report);
     c04_never_early::check(&facts, &mut report);
     c05_not_late::check(&facts, &mut report);
     c06_nothing_lost::check(&facts, &mut report);
-    c07_once::check(&facts, &mut report);
+    c07_at_most_once::check(&facts, &mut report);
     c08_fifo::check(&facts, &mut report);
-    c09_authority::check(&facts, &mut report);
+    c09_ownership::check(&facts, &mut report);
     c11_log_time::check(&facts, &mut report);
     c12_reads::check(&facts, &mut report);
-    c14_told::check(&facts, &mut report);
-    c15_revoked::check(&facts, &mut report);
+    c14_notification::check(&facts, &mut report);
+    c15_revocation::check(&facts, &mut report);
     linearizable::check(&facts, &mut report);
     report
 }

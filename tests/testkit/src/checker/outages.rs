@@ -3,31 +3,31 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::history::Fault;
+use crate::history::FaultRecord;
 
 /// Faults, to be asked for often.
 pub(super) struct Outages<'a> {
     /// By their begin.
-    faults: Vec<&'a Fault>,
+    faults: Vec<&'a FaultRecord>,
     /// The latest end among the first so many.
-    latest: Vec<Moment>,
+    latest_ends: Vec<Moment>,
 }
 
 impl<'a> Outages<'a> {
-    pub(super) fn of(faults: &'a [Fault]) -> Self {
-        let mut faults: Vec<&Fault> = faults.iter().collect();
+    pub(super) fn from_faults(faults: &'a [FaultRecord]) -> Self {
+        let mut faults: Vec<&FaultRecord> = faults.iter().collect();
         faults.sort_by_key(|fault| fault.begin);
         let latest = faults.iter().scan(Moment::default(), |latest, fault| {
             *latest = fault.end.unwrap_or(Moment(u64::MAX)).max(*latest);
             Some(*latest)
         });
-        Self { latest: latest.collect(), faults }
+        Self { latest_ends: latest.collect(), faults }
     }
 
     /// How long faults lasted between two moments; None when one of them never ended.
-    pub(super) fn between(&self, from: Moment, until: Moment) -> Option<Duration> {
+    pub(super) fn duration_between(&self, from: Moment, until: Moment) -> Option<Duration> {
         let begun = self.faults.partition_point(|fault| fault.begin <= until);
-        let overlapping = (0..begun).rev().take_while(|at| self.latest[*at] >= from).map(|at| self.faults[at]);
+        let overlapping = (0..begun).rev().take_while(|at| self.latest_ends[*at] >= from).map(|at| self.faults[at]);
         let overlapping = overlapping.filter(|fault| fault.end.is_none_or(|end| end >= from));
         overlapping.map(|fault| Some(fault.end?.min(until).since(fault.begin.max(from)))).sum()
     }
@@ -38,14 +38,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outages_count_where_they_overlap_with_what_is_asked_for() {
+    fn outage_duration_sums_overlaps_with_queried_range() {
         let at = |ms| Moment::default().plus_ms(ms);
-        let fault =
-            |begin, end: Option<u64>| Fault { what: String::new(), node: None, begin: at(begin), end: end.map(at) };
+        let fault = |begin, end: Option<u64>| FaultRecord {
+            description: String::new(),
+            node: None,
+            begin: at(begin),
+            end: end.map(at),
+        };
         // One lasts beyond those that began after it.
         let faults = [fault(50, Some(60)), fault(0, Some(100)), fault(10, Some(20)), fault(200, None)];
-        let outages = Outages::of(&faults);
-        let between = |from, until| outages.between(at(from), at(until)).map(|long| long.as_millis());
+        let outages = Outages::from_faults(&faults);
+        let between = |from, until| outages.duration_between(at(from), at(until)).map(|duration| duration.as_millis());
         assert_eq!(between(70, 80), Some(10));
         assert_eq!(between(15, 55), Some(40 + 5 + 5));
         assert_eq!(between(101, 199), Some(0));

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_reference::{Model, go_together};
+use leasehold_reference::{Model, are_compatible};
 use leasehold_state_machine::{
-    Attempt, Batch, Bounds, EventKind, FencingToken, LogTime, LossReason, Mode, Outcome, Refusal, RequestId,
+    Attempt, Batch, Bounds, EventKind, FencingToken, LogTime, LossReason, Mode, Outcome, Rejection, RequestId,
 };
 
-use super::facts::lock_of;
-use crate::dump::{Entry, Kind, NodeLog};
+use super::facts::qualified_lock_name;
+use crate::dump::{DumpEntry, DumpEntryKind, NodeLog};
 
 /// A whole log, replayed.
 #[derive(Default)]
@@ -16,13 +16,13 @@ pub(super) struct Replay {
     /// Outcomes that the model would not have given, each with its index.
     pub(super) mismatches: Vec<String>,
     /// Outcomes on which model and log agree.
-    pub(super) agreed: usize,
+    pub(super) matched_outcomes: usize,
     /// Every grant ever made, by token.
     pub(super) grants: BTreeMap<u64, ReplayedGrant>,
     /// Log index at which each wait ended without a grant. None: it goes on when the log ends.
     waits: BTreeMap<RequestId, Option<u64>>,
     /// Every end of a wait without a grant, with its log index.
-    ended: BTreeSet<(RequestId, u64)>,
+    ended_waits: BTreeSet<(RequestId, u64)>,
 }
 
 /// One grant, from its making to its end.
@@ -37,31 +37,31 @@ pub(super) struct ReplayedGrant {
     /// Log index of the entry that made it.
     pub(super) index: u64,
     /// Log time at its making.
-    pub(super) at: u64,
+    pub(super) log_time: u64,
     /// None: the log ends before it does.
-    pub(super) end: Option<End>,
+    pub(super) end: Option<GrantEnd>,
 }
 
 /// How a grant ended.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct End {
-    pub(super) why: LossReason,
+pub(super) struct GrantEnd {
+    pub(super) reason: LossReason,
     /// Log index of the entry that ended it.
     pub(super) index: u64,
 }
 
 /// The end of all that a request did.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Over {
+pub(super) struct RequestEnd {
     /// Log index from which on it neither waits nor holds. None: it does when the log ends.
     pub(super) index: Option<u64>,
     /// A lock-delay follows, if it has one.
-    pub(super) may_delay: bool,
+    pub(super) may_start_lock_delay: bool,
 }
 
 impl ReplayedGrant {
     pub(super) fn ended_by_command(&self) -> bool {
-        self.end.is_some_and(|end| end.why != LossReason::Expired)
+        self.end.is_some_and(|end| end.reason != LossReason::Expired)
     }
 }
 
@@ -79,27 +79,27 @@ impl Replay {
         replay
     }
 
-    fn apply(&mut self, model: &mut Model, entry: &Entry) -> Result<(), String> {
+    fn apply(&mut self, model: &mut Model, entry: &DumpEntry) -> Result<(), String> {
         if entry.commands.len() != entry.outcomes.len() {
             return Err(format!("{} commands have {} outcomes", entry.commands.len(), entry.outcomes.len()));
         }
-        if entry.kind == Kind::Normal {
+        if entry.kind == DumpEntryKind::Normal {
             let batch = Batch {
                 at: LogTime(entry.at.unwrap_or(0)),
                 stamped_by: entry.stamped.unwrap_or_default(),
                 commands: entry.commands.clone(),
             };
-            let told: Vec<Outcome> = entry.outcomes.iter().map(without_text).collect();
-            let effects = model.apply(entry.id(), &batch, &told);
+            let logged: Vec<Outcome> = entry.outcomes.iter().map(without_error_text).collect();
+            let effects = model.apply(entry.id(), &batch, &logged);
             for event in effects.events {
-                self.note(&event.namespace, entry, event.at, event.kind);
+                self.record_event(&event.namespace, entry, event.at, event.kind);
             }
-            for (at, (found, expected)) in told.iter().zip(&effects.outcomes).enumerate() {
+            for (at, (found, expected)) in logged.iter().zip(&effects.outcomes).enumerate() {
                 if found != expected {
                     let operation = &entry.commands[at].operation;
                     return Err(format!("{operation:?} came to {found:?}, by the model it comes to {expected:?}"));
                 }
-                self.agreed += 1;
+                self.matched_outcomes += 1;
             }
         }
         match model.now() {
@@ -108,38 +108,40 @@ impl Replay {
         }
     }
 
-    fn note(&mut self, namespace: &str, entry: &Entry, at: LogTime, kind: EventKind) {
+    fn record_event(&mut self, namespace: &str, entry: &DumpEntry, log_time: LogTime, kind: EventKind) {
         match kind {
             EventKind::Granted { request, attempt, granted, .. } => {
                 self.waits.remove(&request);
                 for grant in granted.grants.iter() {
                     let FencingToken(token) = grant.token;
-                    let lock = lock_of(namespace, &grant.name);
-                    let (index, at, mode) = (entry.index, at.0, grant.mode);
-                    let grant = ReplayedGrant { token, lock, mode, request, attempt, index, at, end: None };
+                    let lock = qualified_lock_name(namespace, &grant.name);
+                    let (index, log_time, mode) = (entry.index, log_time.0, grant.mode);
+                    let grant = ReplayedGrant { token, lock, mode, request, attempt, index, log_time, end: None };
                     self.grants.insert(token, grant);
                 }
             }
-            EventKind::Lost { token, reason, .. } => self.end(token, reason, entry.index),
-            EventKind::Converted { replaced, .. } => self.end(replaced, LossReason::Converted, entry.index),
+            EventKind::Lost { token, reason, .. } => self.record_grant_end(token, reason, entry.index),
+            EventKind::Converted { replaced, .. } => {
+                self.record_grant_end(replaced, LossReason::Converted, entry.index)
+            }
             EventKind::Queued { request, .. } => drop(self.waits.insert(request, None)),
             EventKind::WaitEnded { request, .. } => {
                 self.waits.insert(request, Some(entry.index));
-                self.ended.insert((request, entry.index));
+                self.ended_waits.insert((request, entry.index));
             }
             EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
         }
     }
 
-    fn end(&mut self, token: FencingToken, why: LossReason, index: u64) {
+    fn record_grant_end(&mut self, token: FencingToken, reason: LossReason, index: u64) {
         if let Some(grant) = self.grants.get_mut(&token.0) {
-            grant.end = Some(End { why, index });
+            grant.end = Some(GrantEnd { reason, index });
         }
     }
 
     /// Whether a wait of this request ended without a grant after one entry, and by another one.
-    pub(super) fn wait_ended(&self, request: RequestId, after: u64, until: u64) -> bool {
-        self.ended.range((request, after)..=(request, until)).any(|(_, index)| *index > after)
+    pub(super) fn wait_ended_between(&self, request: RequestId, after: u64, until: u64) -> bool {
+        self.ended_waits.range((request, after)..=(request, until)).any(|(_, index)| *index > after)
     }
 
     pub(super) fn grant(&self, token: u64) -> Option<&ReplayedGrant> {
@@ -147,41 +149,45 @@ impl Replay {
     }
 
     /// How it ended for each request that ever waited, or was granted something.
-    pub(super) fn over(&self) -> BTreeMap<RequestId, Over> {
-        let waits = self.waits.iter().map(|(request, index)| (*request, Over { index: *index, may_delay: false }));
-        let mut over: BTreeMap<RequestId, Over> = waits.collect();
+    pub(super) fn request_ends(&self) -> BTreeMap<RequestId, RequestEnd> {
+        let waits = self
+            .waits
+            .iter()
+            .map(|(request, index)| (*request, RequestEnd { index: *index, may_start_lock_delay: false }));
+        let mut ends: BTreeMap<RequestId, RequestEnd> = waits.collect();
         for grant in self.grants.values() {
             let index = grant.end.map(|end| end.index);
-            let by_itself = grant.end.is_some_and(|end| matches!(end.why, LossReason::Expired | LossReason::Forced));
-            let last = over.entry(grant.request).or_insert(Over { index, may_delay: by_itself });
+            let is_involuntary =
+                grant.end.is_some_and(|end| matches!(end.reason, LossReason::Expired | LossReason::Forced));
+            let last = ends.entry(grant.request).or_insert(RequestEnd { index, may_start_lock_delay: is_involuntary });
             last.index = last.index.zip(index).map(|(last, index)| last.max(index));
-            last.may_delay |= by_itself;
+            last.may_start_lock_delay |= is_involuntary;
         }
-        over
+        ends
     }
 
     /// Every grant that an expiry made way for: the lease that ran out, and the grant of the same entry that could not
     /// be beside it.
-    pub(super) fn successions(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
+    pub(super) fn grants_after_expiry(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
         let mut expired: BTreeMap<(&str, u64), Vec<&ReplayedGrant>> = BTreeMap::new();
         for grant in self.grants.values() {
-            if let Some(end) = grant.end.filter(|end| end.why == LossReason::Expired) {
+            if let Some(end) = grant.end.filter(|end| end.reason == LossReason::Expired) {
                 expired.entry((&grant.lock, end.index)).or_default().push(grant);
             }
         }
         let before = |next: &ReplayedGrant| {
             let ended = expired.get(&(next.lock.as_str(), next.index))?;
-            ended.iter().find(|grant| grant.token < next.token && !go_together(grant.mode, next.mode)).copied()
+            ended.iter().find(|grant| grant.token < next.token && !are_compatible(grant.mode, next.mode)).copied()
         };
         self.grants.values().filter_map(|next| Some((before(next)?, next))).collect()
     }
 }
 
 /// The texts of bad fields are for people: the model does not know them.
-fn without_text(outcome: &Outcome) -> Outcome {
+fn without_error_text(outcome: &Outcome) -> Outcome {
     match outcome {
-        Outcome::Refused(Refusal::Invalid { field, .. }) => {
-            Outcome::Refused(Refusal::Invalid { field: field.clone(), problem: String::new() })
+        Outcome::Refused(Rejection::Invalid { field, .. }) => {
+            Outcome::Refused(Rejection::Invalid { field: field.clone(), problem: String::new() })
         }
         other => other.clone(),
     }

@@ -26,7 +26,7 @@ pub enum Invariant {
 }
 
 impl Invariant {
-    fn rule(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::C1 => "every node applies the same log, as the model does",
             Self::C2 => "fencing tokens strictly increase",
@@ -50,7 +50,7 @@ impl Invariant {
 
 impl fmt::Display for Invariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self:?} ({})", self.rule())
+        write!(f, "{self:?} ({})", self.description())
     }
 }
 
@@ -70,49 +70,49 @@ impl fmt::Display for Violation {
 }
 
 /// A report lists so many violations of one invariant, and counts the others.
-const LISTED_MAX: usize = 10;
+const LISTED_VIOLATIONS_MAX: usize = 10;
 
 /// What was checked, and which violations were found.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     violations: Vec<Violation>,
-    counts: BTreeMap<Invariant, Count>,
+    counts: BTreeMap<Invariant, CheckCounts>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Count {
+struct CheckCounts {
     checked: usize,
-    broken: usize,
-    left_out: usize,
+    violated: usize,
+    skipped: usize,
 }
 
 impl Report {
     /// Compares one fact with an invariant. `breach` describes the violation if they do not agree.
-    pub(super) fn hold(&mut self, invariant: Invariant, agrees: bool, breach: impl FnOnce() -> String) {
+    pub(super) fn check(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> String) {
         let count = self.counts.entry(invariant).or_default();
         count.checked += 1;
-        if !agrees {
-            count.broken += 1;
-            if count.broken <= LISTED_MAX {
-                self.violations.push(Violation { invariant, message: breach() });
+        if !holds {
+            count.violated += 1;
+            if count.violated <= LISTED_VIOLATIONS_MAX {
+                self.violations.push(Violation { invariant, message: describe() });
             }
         }
     }
 
     /// Counts facts that agree with an invariant.
-    pub(super) fn agree(&mut self, invariant: Invariant, facts: usize) {
-        self.counts.entry(invariant).or_default().checked += facts;
+    pub(super) fn record_passed(&mut self, invariant: Invariant, checks: usize) {
+        self.counts.entry(invariant).or_default().checked += checks;
     }
 
     /// Counts facts that could not be compared with an invariant.
-    pub(super) fn leave_out(&mut self, invariant: Invariant, facts: usize) {
-        self.counts.entry(invariant).or_default().left_out += facts;
+    pub(super) fn record_skipped(&mut self, invariant: Invariant, checks: usize) {
+        self.counts.entry(invariant).or_default().skipped += checks;
     }
 
     /// How many facts could not be compared with an invariant.
     #[must_use]
-    pub fn left_out(&self, invariant: Invariant) -> usize {
-        self.counts.get(&invariant).map_or(0, |count| count.left_out)
+    pub fn skipped(&self, invariant: Invariant) -> usize {
+        self.counts.get(&invariant).map_or(0, |count| count.skipped)
     }
 
     /// The first violations of each invariant.
@@ -137,8 +137,8 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (invariant, count) in &self.counts {
-            let left_out = if count.left_out == 0 { String::new() } else { format!(", {} left out", count.left_out) };
-            writeln!(f, "{invariant:?}: {} of {} facts broken{left_out}", count.broken, count.checked)?;
+            let skipped = if count.skipped == 0 { String::new() } else { format!(", {} left out", count.skipped) };
+            writeln!(f, "{invariant:?}: {} of {} facts broken{skipped}", count.violated, count.checked)?;
         }
         for violation in &self.violations {
             writeln!(f, "{violation}")?;

@@ -10,4 +10,4 @@ pub mod tools;
 
 pub use program::Program;
 pub use redis_server::RedisServer;
-pub use resp::{RespConnection, encoded, reply_length};
+pub use resp::{RespConnection, encode_resp_command, reply_length};

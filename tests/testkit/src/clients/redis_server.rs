@@ -8,51 +8,51 @@ use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use super::RespConnection;
-use super::tools::Runner;
-use crate::cluster::{PATIENCE, eventually, free_port};
+use super::tools::Launcher;
+use crate::cluster::{CLUSTER_TIMEOUT, eventually, free_port};
 
 /// Starts that may fail because somebody took the port.
-const PORT_CLASHES_MAX: usize = 5;
+const PORT_CONFLICTS_MAX: usize = 5;
 
 /// A running server. It keeps nothing on disk.
 #[derive(Debug)]
 pub struct RedisServer {
     child: Child,
     port: u16,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl RedisServer {
     /// Starts it and waits until it answers.
-    pub async fn start(server: &Runner) -> Result<Self> {
-        for _ in 0..PORT_CLASHES_MAX {
+    pub async fn start(server: &Launcher) -> Result<Self> {
+        for _ in 0..PORT_CONFLICTS_MAX {
             let mut started = Self::spawn(server)?;
             let address = started.address();
-            let answers = || async {
+            let responds_to_ping = || async {
                 let mut connection = RespConnection::connect(&address).await.ok()?;
                 (connection.call(&["PING"]).await.ok()? == b"+PONG\r\n").then_some(())
             };
-            let ended = started.child.try_wait()?.is_some();
-            if !ended && eventually(PATIENCE, "redis-server answers", answers).await.is_ok() {
+            let has_exited = started.child.try_wait()?.is_some();
+            if !has_exited && eventually(CLUSTER_TIMEOUT, "redis-server answers", responds_to_ping).await.is_ok() {
                 return Ok(started);
             }
             if started.child.try_wait()?.is_none() {
-                bail!("redis-server does not answer: {}", started.log());
+                bail!("redis-server does not answer: {}", started.log_text());
             }
         }
-        bail!("redis-server ended {PORT_CLASHES_MAX} times at once")
+        bail!("redis-server ended {PORT_CONFLICTS_MAX} times at once")
     }
 
-    fn spawn(server: &Runner) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("leasehold-redis-").tempdir()?;
+    fn spawn(server: &Launcher) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("leasehold-redis-").tempdir()?;
         let port = free_port()?;
-        let log = File::create(folder.path().join("redis.log"))?;
+        let log = File::create(dir.path().join("redis.log"))?;
         let mut command = server.command();
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
-        command.arg("--dir").arg(folder.path());
+        command.arg("--dir").arg(dir.path());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().context("redis-server does not start")?;
-        Ok(Self { child, port, folder })
+        Ok(Self { child, port, dir })
     }
 
     /// Where clients connect.
@@ -63,12 +63,12 @@ impl RedisServer {
 
     /// Where it keeps its files.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("redis.log")).unwrap_or_default()
+    fn log_text(&self) -> String {
+        std::fs::read_to_string(self.dir.path().join("redis.log")).unwrap_or_default()
     }
 }
 

@@ -11,7 +11,7 @@ const REPLY_BYTES_MAX: usize = 8 << 20;
 /// How deep arrays may lie in one another.
 const DEPTH_MAX: usize = 32;
 /// How long one answer may take: longer than a node holds a call without a leader.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection to a server, or to what stands for one.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct RespConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
     /// What of `buffer` was given out already.
-    taken: usize,
+    consumed: usize,
 }
 
 impl RespConnection {
@@ -27,12 +27,12 @@ impl RespConnection {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::new(), taken: 0 })
+        Ok(Self { stream, buffer: Vec::new(), consumed: 0 })
     }
 
     /// One command and its reply.
-    pub async fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Vec<u8>> {
-        self.send(&encoded(words)).await?;
+    pub async fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<Vec<u8>> {
+        self.send(&encode_resp_command(args)).await?;
         self.reply().await
     }
 
@@ -43,36 +43,36 @@ impl RespConnection {
 
     /// The next whole reply, as it came.
     pub async fn reply(&mut self) -> Result<Vec<u8>> {
-        tokio::time::timeout(ANSWER_MAX, self.next_reply()).await.context("no reply in time")?
+        tokio::time::timeout(REPLY_TIMEOUT, self.next_reply()).await.context("no reply in time")?
     }
 
     async fn next_reply(&mut self) -> Result<Vec<u8>> {
         loop {
-            if let Some(length) = reply_length(&self.buffer[self.taken..])? {
-                let reply = self.buffer[self.taken..self.taken + length].to_vec();
-                self.taken += length;
-                if self.taken == self.buffer.len() {
+            if let Some(length) = reply_length(&self.buffer[self.consumed..])? {
+                let reply = self.buffer[self.consumed..self.consumed + length].to_vec();
+                self.consumed += length;
+                if self.consumed == self.buffer.len() {
                     self.buffer.clear();
-                    self.taken = 0;
+                    self.consumed = 0;
                 }
                 return Ok(reply);
             }
-            let waiting = String::from_utf8_lossy(&self.buffer[self.taken..]).into_owned();
-            ensure!(waiting.len() < REPLY_BYTES_MAX, "a reply has more than {REPLY_BYTES_MAX} bytes");
+            let pending = String::from_utf8_lossy(&self.buffer[self.consumed..]).into_owned();
+            ensure!(pending.len() < REPLY_BYTES_MAX, "a reply has more than {REPLY_BYTES_MAX} bytes");
             let read = self.stream.read_buf(&mut self.buffer).await?;
-            ensure!(read > 0, "the connection was closed after {waiting:?}");
+            ensure!(read > 0, "the connection was closed after {pending:?}");
         }
     }
 }
 
 /// A command as a client sends it.
 #[must_use]
-pub fn encoded<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        let word = word.as_ref();
-        bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        bytes.extend_from_slice(word);
+pub fn encode_resp_command<W: AsRef<[u8]>>(args: &[W]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        let arg = arg.as_ref();
+        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        bytes.extend_from_slice(arg);
         bytes.extend_from_slice(b"\r\n");
     }
     bytes
@@ -86,25 +86,25 @@ pub fn reply_length(bytes: &[u8]) -> Result<Option<usize>> {
 fn frame_length(bytes: &[u8], depth: usize) -> Result<Option<usize>> {
     ensure!(depth <= DEPTH_MAX, "a reply is nested deeper than {DEPTH_MAX}");
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
-    let (line, head) = (&bytes[..end], end + 2);
+    let (line, header_len) = (&bytes[..end], end + 2);
     let number = || -> Result<i64> { Ok(std::str::from_utf8(&line[1..])?.parse()?) };
     let elements = match line.first() {
-        Some(b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(') => return Ok(Some(head)),
+        Some(b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(') => return Ok(Some(header_len)),
         Some(b'$' | b'!' | b'=') => {
-            let Ok(length) = usize::try_from(number()?) else { return Ok(Some(head)) };
-            let whole = head + length + 2;
-            return Ok((bytes.len() >= whole).then_some(whole));
+            let Ok(length) = usize::try_from(number()?) else { return Ok(Some(header_len)) };
+            let frame_len = header_len + length + 2;
+            return Ok((bytes.len() >= frame_len).then_some(frame_len));
         }
         Some(b'*' | b'~' | b'>') => number()?,
         Some(b'%') => number()? * 2,
         other => bail!("{other:?} begins no reply: {:?}", String::from_utf8_lossy(line)),
     };
-    let mut whole = head;
+    let mut frame_len = header_len;
     for _ in 0..elements {
-        let Some(length) = frame_length(&bytes[whole..], depth + 1)? else { return Ok(None) };
-        whole += length;
+        let Some(length) = frame_length(&bytes[frame_len..], depth + 1)? else { return Ok(None) };
+        frame_len += length;
     }
-    Ok(Some(whole))
+    Ok(Some(frame_len))
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_whole_at_its_last_byte_and_not_before() {
+    fn reply_is_complete_only_at_its_last_byte() {
         let replies: [&[u8]; 9] = [
             b"+OK\r\n",
             b"-ERR no\r\n",
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_arrays_of_bulk_strings() {
-        assert_eq!(encoded(&["GET", "a\r\n"]), b"*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\n");
+    fn command_is_encoded_as_array_of_bulk_strings() {
+        assert_eq!(encode_resp_command(&["GET", "a\r\n"]), b"*2\r\n$3\r\nGET\r\n$3\r\na\r\n\r\n");
     }
 }

@@ -8,12 +8,12 @@ use super::Node;
 
 impl Node {
     /// Returns how many calls of this name the node has completed on this API (the label `door`), with any result.
-    pub async fn calls(&self, door: &str, call: &str) -> Result<u64> {
+    pub async fn call_count(&self, api: &str, call: &str) -> Result<u64> {
         let mut stream = TcpStream::connect(self.http_address()).await?;
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
         let mut page = String::new();
         stream.read_to_string(&mut page).await?;
-        let series = format!("leasehold_calls_total{{door=\"{door}\",call=\"{call}\",");
+        let series = format!("leasehold_calls_total{{door=\"{api}\",call=\"{call}\",");
         let values = page.lines().filter_map(|line| line.strip_prefix(&series)?.split_once("} "));
         values.map(|(_, value)| Ok(value.parse::<u64>()?)).sum()
     }

@@ -12,10 +12,10 @@ use super::ports::free_port;
 use crate::clock::Moment;
 use crate::disk::Disk;
 use crate::dump::NodeLog;
-use crate::failpoints::{Failpoints, VARIABLE};
+use crate::failpoints::{FAILPOINTS_ENV_VAR, FailpointClient};
 
 /// How long an orderly end may take.
-const END_MAX: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_TAIL_LINES: usize = 40;
 
 /// One node of a [`Cluster`](super::Cluster).
@@ -33,10 +33,10 @@ pub struct Node {
     redis_port: Option<u16>,
     child: Option<Child>,
     stopped: bool,
-    /// Failpoints that its process is started with, see [`Node::arm_at_start`].
-    armed: Vec<(String, String)>,
+    /// Failpoints that its process is started with, see [`Node::add_startup_failpoint`].
+    startup_failpoints: Vec<(String, String)>,
     /// More words of its command line.
-    more: Vec<String>,
+    extra_args: Vec<String>,
     /// What its data folder lies on, if that is a disk of its own. Goes after the process.
     disk: Option<Disk>,
 }
@@ -44,7 +44,7 @@ pub struct Node {
 impl Node {
     pub(super) fn new(
         binary: &Path,
-        folder: &Path,
+        dir: &Path,
         id: u64,
         peer_port: u16,
         peers: &str,
@@ -53,8 +53,8 @@ impl Node {
         Ok(Self {
             id,
             binary: binary.to_owned(),
-            data_dir: folder.join(format!("node-{id}")),
-            log: folder.join(format!("node-{id}.log")),
+            data_dir: dir.join(format!("node-{id}")),
+            log: dir.join(format!("node-{id}.log")),
             config,
             peers: peers.to_owned(),
             client_port: free_port()?,
@@ -63,26 +63,26 @@ impl Node {
             redis_port: None,
             child: None,
             stopped: false,
-            armed: Vec::new(),
-            more: Vec::new(),
+            startup_failpoints: Vec::new(),
+            extra_args: Vec::new(),
             disk: None,
         })
     }
 
     /// A new node of the same binary and settings, beside this one.
-    pub(super) fn sibling(&self, id: u64) -> Result<Self> {
-        let folder = self.log.parent().context("its log is in a folder")?;
-        Self::new(&self.binary, folder, id, free_port()?, &self.peers, self.config.clone())
+    pub(super) fn new_sibling(&self, id: u64) -> Result<Self> {
+        let dir = self.log.parent().context("its log is in a folder")?;
+        Self::new(&self.binary, dir, id, free_port()?, &self.peers, self.config.clone())
     }
 
     /// From its next start on peers reach it at another port.
-    pub(super) fn move_peer_port(&mut self) -> Result<()> {
+    pub(super) fn change_peer_port(&mut self) -> Result<()> {
         self.peer_port = free_port()?;
         Ok(())
     }
 
     /// From its next start on clients reach it at another port.
-    pub(super) fn move_client_port(&mut self) -> Result<()> {
+    pub(super) fn change_client_port(&mut self) -> Result<()> {
         self.client_port = free_port()?;
         Ok(())
     }
@@ -93,12 +93,12 @@ impl Node {
     }
 
     /// From its next start on its command line has these words, too.
-    pub fn start_with(&mut self, words: &[&str]) {
-        self.more = words.iter().map(ToString::to_string).collect();
+    pub fn set_extra_args(&mut self, args: &[&str]) {
+        self.extra_args = args.iter().map(ToString::to_string).collect();
     }
 
     /// Its data folder lies on that disk from now on. It has not been started yet.
-    pub(super) fn lie_on(&mut self, disk: Disk) {
+    pub(super) fn attach_disk(&mut self, disk: Disk) {
         self.data_dir = disk.path().join("data");
         self.disk = Some(disk);
     }
@@ -113,18 +113,18 @@ impl Node {
 
     /// The failpoints of its process; the cluster was started with the binary that has them.
     #[must_use]
-    pub fn failpoints(&self) -> Failpoints {
-        Failpoints::at(self.http_address())
+    pub fn failpoints(&self) -> FailpointClient {
+        FailpointClient::new(self.http_address())
     }
 
     /// From its next start on a failpoint does this from the first moment, see [`Failpoints::set`].
-    pub fn arm_at_start(&mut self, name: &str, action: &str) {
-        self.armed.push((name.to_owned(), action.to_owned()));
+    pub fn add_startup_failpoint(&mut self, name: &str, action: &str) {
+        self.startup_failpoints.push((name.to_owned(), action.to_owned()));
     }
 
     /// From its next start on it has no failpoint armed.
-    pub fn disarm_at_start(&mut self) {
-        self.armed.clear();
+    pub fn clear_startup_failpoints(&mut self) {
+        self.startup_failpoints.clear();
     }
 
     /// Its id.
@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// From its next start on it listens for Redis clients.
-    pub(super) fn open_redis_door(&mut self) -> Result<()> {
+    pub(super) fn enable_redis(&mut self) -> Result<()> {
         self.redis_port = Some(free_port()?);
         Ok(())
     }
@@ -196,13 +196,14 @@ impl Node {
         command.arg("--data-dir").arg(&self.data_dir);
         command.args(["--listen", &self.client_address(), "--peer-listen", &self.peer_address()]);
         command.args(["--http-listen", &self.http_address(), "--peers", &self.peers, "--bootstrap"]);
-        command.args(&self.more);
+        command.args(&self.extra_args);
         if self.redis_port.is_some() {
             command.args(["--redis-listen", &self.redis_address()]);
         }
-        if !self.armed.is_empty() {
-            let armed: Vec<String> = self.armed.iter().map(|(name, action)| format!("{name}={action}")).collect();
-            command.env(VARIABLE, armed.join(";"));
+        if !self.startup_failpoints.is_empty() {
+            let startup_failpoints: Vec<String> =
+                self.startup_failpoints.iter().map(|(name, action)| format!("{name}={action}")).collect();
+            command.env(FAILPOINTS_ENV_VAR, startup_failpoints.join(";"));
         }
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("{} does not start", self.binary.display()))?;
@@ -229,13 +230,13 @@ impl Node {
     /// SIGTERM, and waits for an orderly end. A process that takes too long is killed, and that is an error.
     pub fn terminate(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
-        signal(&child, Signal::TERM)?;
+        send_signal(&child, Signal::TERM)?;
         let start = Moment::now();
         while child.try_wait()?.is_none() {
-            if start.elapsed() > END_MAX {
+            if start.elapsed() > SHUTDOWN_TIMEOUT {
                 child.kill()?;
                 child.wait()?;
-                bail!("node {} did not end within {END_MAX:?} of SIGTERM\n{}", self.id, self.log_tail());
+                bail!("node {} did not end within {SHUTDOWN_TIMEOUT:?} of SIGTERM\n{}", self.id, self.log_tail());
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -246,7 +247,7 @@ impl Node {
     /// on until the one that takes the signal gets a processor.
     pub fn pause(&mut self) -> Result<()> {
         let child = self.child.as_ref().with_context(|| format!("node {} does not run", self.id))?;
-        signal(child, Signal::STOP)?;
+        send_signal(child, Signal::STOP)?;
         // `NOWAIT` leaves an exit status for `Child` to collect.
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(Pid::from_child(child)), changes)?;
@@ -258,7 +259,7 @@ impl Node {
     pub fn resume(&mut self) {
         if let Some(child) = self.child.as_ref().filter(|_| self.stopped) {
             // A process that has ended cannot be continued, and need not.
-            let _ = signal(child, Signal::CONT);
+            let _ = send_signal(child, Signal::CONT);
         }
         self.stopped = false;
     }
@@ -271,7 +272,7 @@ impl Node {
     }
 
     /// How the process ended, if it did by itself.
-    pub fn exited(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
         Some(status)
@@ -291,25 +292,25 @@ impl Node {
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
-    pub(super) fn lost_its_port(&self) -> bool {
+    pub(super) fn has_port_conflict(&self) -> bool {
         self.log_text().to_lowercase().contains("address already in use")
     }
 
     /// Its log as `leasehold debug log` prints it. It must not run.
-    pub fn dump(&self) -> Result<NodeLog> {
-        self.dump_beside(&[])
+    pub fn dump_log(&self) -> Result<NodeLog> {
+        self.dump_log_deduplicated(&[])
     }
 
     /// The same; what these logs of other nodes have already is not kept twice.
-    pub fn dump_beside(&self, others: &[NodeLog]) -> Result<NodeLog> {
+    pub fn dump_log_deduplicated(&self, others: &[NodeLog]) -> Result<NodeLog> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
         let path = self.log.with_extension("dump");
         let mut command = Command::new(&self.binary);
         command.args(["debug", "log", "--data-dir"]).arg(&self.data_dir);
         let output = command.stdin(Stdio::null()).stdout(File::create(&path)?).output()?;
-        let problems = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`debug log` of node {}: {}: {problems}", self.id, output.status);
-        Ok(NodeLog::read_beside(self.id, std::io::BufReader::new(File::open(&path)?), others)?)
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "`debug log` of node {}: {}: {stderr}", self.id, output.status);
+        Ok(NodeLog::read_deduplicated(self.id, std::io::BufReader::new(File::open(&path)?), others)?)
     }
 }
 
@@ -320,7 +321,7 @@ impl Drop for Node {
     }
 }
 
-fn signal(child: &Child, signal: Signal) -> Result<()> {
+fn send_signal(child: &Child, signal: Signal) -> Result<()> {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
     Ok(kill_process(pid, signal)?)
 }

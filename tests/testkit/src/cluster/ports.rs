@@ -8,21 +8,21 @@ use anyhow::{Result, bail};
 use rand::Rng;
 
 /// Below what Linux gives to outgoing connections: while a node is down nobody gets its port by chance.
-const RANGE: std::ops::Range<u16> = 12_000..32_000;
-const TRIES_MAX: usize = 1_000;
+const PORT_RANGE: std::ops::Range<u16> = 12_000..32_000;
+const ATTEMPTS_MAX: usize = 1_000;
 
-static GIVEN: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
+static ALLOCATED_PORTS: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
 
 /// A port of loopback that nobody listens on, and that this process has not given out before.
 pub fn free_port() -> Result<u16> {
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-    let given = given.get_or_insert_default();
-    for _ in 0..TRIES_MAX {
-        let port = rand::rng().random_range(RANGE);
-        if !given.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            given.insert(port);
+    let mut allocated = ALLOCATED_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let allocated = allocated.get_or_insert_default();
+    for _ in 0..ATTEMPTS_MAX {
+        let port = rand::rng().random_range(PORT_RANGE);
+        if !allocated.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            allocated.insert(port);
             return Ok(port);
         }
     }
-    bail!("no free port among {RANGE:?} after {TRIES_MAX} tries")
+    bail!("no free port among {PORT_RANGE:?} after {ATTEMPTS_MAX} tries")
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use crate::clock::Moment;
 
 /// Bytes that are carried at a time.
-const CHUNK: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
 /// Listens on loopback and carries bytes to and from one address. Cut, it carries nothing and says nothing, as a
@@ -24,17 +24,17 @@ pub struct Proxy {
     cut: watch::Sender<bool>,
     /// Each open connection has a receiver, and ends at the next change.
     disconnect: watch::Sender<()>,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 impl Proxy {
     /// Begins to carry.
     pub async fn start(target: String) -> io::Result<Self> {
-        Self::start_distant(target, Duration::ZERO).await
+        Self::start_with_latency(target, Duration::ZERO).await
     }
 
     /// The same, with a round trip. Connecting takes one round trip, as TCP's handshake does.
-    pub async fn start_distant(target: String, round_trip: Duration) -> io::Result<Self> {
+    pub async fn start_with_latency(target: String, round_trip: Duration) -> io::Result<Self> {
         Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), target, round_trip).await
     }
 
@@ -45,12 +45,18 @@ impl Proxy {
         let (cut, is_cut) = watch::channel(false);
         let disconnect = watch::Sender::new(());
         let disconnects = disconnect.clone();
-        let accepting = tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, target.clone(), round_trip, is_cut.clone(), disconnects.subscribe()));
+        let accept_task = tokio::spawn(async move {
+            while let Ok((downstream, _)) = listener.accept().await {
+                tokio::spawn(proxy_connection(
+                    downstream,
+                    target.clone(),
+                    round_trip,
+                    is_cut.clone(),
+                    disconnects.subscribe(),
+                ));
             }
         });
-        Ok(Self { address, cut, disconnect, accepting })
+        Ok(Self { address, cut, disconnect, accept_task })
     }
 
     /// Where the client connects instead.
@@ -80,28 +86,31 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 
-async fn carry(
-    near: TcpStream,
+async fn proxy_connection(
+    downstream: TcpStream,
     target: String,
     round_trip: Duration,
     cut: watch::Receiver<bool>,
     mut disconnect: watch::Receiver<()>,
 ) {
     let mut was_cut = cut.clone();
-    let both = async {
-        pause(round_trip).await;
+    let forwarding = async {
+        sleep_if_nonzero(round_trip).await;
         // One that comes while the wire is cut hears nothing at all.
-        let far = TcpStream::connect(target).await?;
-        near.set_nodelay(true)?;
-        far.set_nodelay(true)?;
-        let (near_read, near_write) = near.into_split();
-        let (far_read, far_write) = far.into_split();
+        let upstream = TcpStream::connect(target).await?;
+        downstream.set_nodelay(true)?;
+        upstream.set_nodelay(true)?;
+        let (downstream_read, downstream_write) = downstream.into_split();
+        let (upstream_read, upstream_write) = upstream.into_split();
         let delay = round_trip / 2;
-        tokio::try_join!(one_way(near_read, far_write, delay, cut.clone()), one_way(far_read, near_write, delay, cut))?;
+        tokio::try_join!(
+            forward(downstream_read, upstream_write, delay, cut.clone()),
+            forward(upstream_read, downstream_write, delay, cut)
+        )?;
         io::Result::Ok(())
     };
     let reset = async {
@@ -111,13 +120,13 @@ async fn carry(
         }
     };
     tokio::select! {
-        _done = both => {}
+        _done = forwarding => {}
         () = reset => {}
         Ok(()) = disconnect.changed() => {}
     }
 }
 
-async fn one_way(
+async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     delay: Duration,
@@ -125,7 +134,7 @@ async fn one_way(
 ) -> io::Result<()> {
     let (send, mut in_flight) = mpsc::channel::<(Moment, Vec<u8>)>(CHUNKS_IN_FLIGHT_MAX);
     let reading = async move {
-        let mut chunk = vec![0; CHUNK];
+        let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let length = from.read(&mut chunk).await?;
             if send.send((Moment::now(), chunk[..length].to_vec())).await.is_err() || length == 0 {
@@ -135,7 +144,7 @@ async fn one_way(
     };
     let writing = async move {
         while let Some((read_at, chunk)) = in_flight.recv().await {
-            pause(delay.saturating_sub(read_at.elapsed())).await;
+            sleep_if_nonzero(delay.saturating_sub(read_at.elapsed())).await;
             // What was read before a cut and not passed on is lost with it.
             if cut.wait_for(|cut| !*cut).await.is_err() {
                 break;
@@ -151,7 +160,7 @@ async fn one_way(
 }
 
 /// Unlike `sleep`, this does not wait for the next timer tick if the duration is zero.
-async fn pause(duration: Duration) {
+async fn sleep_if_nonzero(duration: Duration) {
     if !duration.is_zero() {
         tokio::time::sleep(duration).await;
     }

@@ -12,9 +12,9 @@ use tonic::transport::Endpoint;
 use crate::clock::Moment;
 
 /// How long a node has to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two looks at a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Asks for the cluster's state.
 #[derive(Debug)]
@@ -22,40 +22,40 @@ pub struct StatusClient;
 
 impl StatusClient {
     /// What the node at `address` says; None when it doesn't answer.
-    pub async fn ask(address: &str) -> Option<StatusResponse> {
-        Self::ask_by(&Dialer::tcp(), address).await
+    pub async fn fetch(address: &str) -> Option<StatusResponse> {
+        Self::fetch_with_dialer(&Dialer::tcp(), address).await
     }
 
     /// The same over a connection that this opens.
-    pub async fn ask_by(dialer: &Dialer, address: &str) -> Option<StatusResponse> {
+    pub async fn fetch_with_dialer(dialer: &Dialer, address: &str) -> Option<StatusResponse> {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-        let endpoint = endpoint.connect_timeout(ANSWER_MAX).timeout(ANSWER_MAX);
+        let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
         // A handshake has no bound of its own.
-        let channel = tokio::time::timeout(ANSWER_MAX, dialer.connect(&endpoint)).await.ok()?.ok()?;
-        let answer = ClusterServiceClient::new(channel).status(StatusRequest::default()).await.ok()?;
-        Some(answer.into_inner())
+        let channel = tokio::time::timeout(RESPONSE_TIMEOUT, dialer.connect(&endpoint)).await.ok()?.ok()?;
+        let response = ClusterServiceClient::new(channel).status(StatusRequest::default()).await.ok()?;
+        Some(response.into_inner())
     }
 }
 
 /// Looks until the condition holds, at most `patience` long.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
-    patience: Duration,
+    timeout: Duration,
     condition: &str,
-    mut look: impl FnMut() -> F,
+    mut poll: impl FnMut() -> F,
 ) -> Result<T> {
     let start = Moment::now();
     loop {
-        if let Some(value) = look().await {
+        if let Some(value) = poll().await {
             return Ok(value);
         }
-        if start.elapsed() > patience {
-            bail!("not within {patience:?}: {condition}");
+        if start.elapsed() > timeout {
+            bail!("not within {timeout:?}: {condition}");
         }
-        pause().await;
+        sleep_poll_interval().await;
     }
 }
 
 /// Between two looks.
-pub(super) async fn pause() {
-    tokio::time::sleep(LOOK_EVERY).await;
+pub(super) async fn sleep_poll_interval() {
+    tokio::time::sleep(POLL_INTERVAL).await;
 }

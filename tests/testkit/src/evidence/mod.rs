@@ -2,14 +2,14 @@
 //! few minutes.
 //!
 //! CI runs one slice for each commit, [`of_commit`]; the program `evidence` runs all, or some by name, and goes on
-//! where it stopped: what was found of which sources is in [`Results`].
+//! where it stopped: what was found of which sources is in [`SliceResults`].
 
 mod plan;
 mod results;
 mod runner;
 mod table;
 
-pub use plan::{Part, Slice, Step, of_commit, parts};
-pub use results::{Outcome, Results, sources};
-pub use runner::run;
-pub use table::table;
+pub use plan::{LongTier, Slice, SliceStep, long_tiers, slice_for_commit};
+pub use results::{SliceOutcome, SliceResults, source_fingerprint};
+pub use runner::run_slice;
+pub use table::summary_table;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// What came of a slice.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct SliceOutcome {
     /// Whether nothing was wrong.
     pub passed: bool,
     /// How long it took, with what it had to build.
@@ -19,50 +19,50 @@ pub struct Outcome {
 
 /// The outcomes of the slices that were run on the same sources, by the names of the slices.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Results {
+pub struct SliceResults {
     /// See [`sources`].
-    pub sources: String,
+    pub fingerprint: String,
     /// By name.
-    pub outcomes: BTreeMap<String, Outcome>,
+    pub outcomes: BTreeMap<String, SliceOutcome>,
     #[serde(skip)]
     path: PathBuf,
 }
 
-impl Results {
+impl SliceResults {
     /// Reads what the file at `path` says of these sources. What it says of others is forgotten with the next
-    /// [`Results::add`].
+    /// [`SliceResults::add`].
     pub fn read(path: &Path, sources: &str) -> Result<Self> {
-        let known = match fs::read(path) {
+        let stored = match fs::read(path) {
             Ok(text) => serde_json::from_slice::<Self>(&text)
                 .with_context(|| format!("{} is damaged: remove it to begin anew", path.display()))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
             Err(error) => return Err(error).with_context(|| path.display().to_string()),
         };
-        let outcomes = if known.sources == sources { known.outcomes } else { BTreeMap::new() };
-        Ok(Self { sources: sources.to_owned(), outcomes, path: path.to_owned() })
+        let outcomes = if stored.fingerprint == sources { stored.outcomes } else { BTreeMap::new() };
+        Ok(Self { fingerprint: sources.to_owned(), outcomes, path: path.to_owned() })
     }
 
     /// Adds one, and writes the file.
-    pub fn add(&mut self, slice: &str, outcome: Outcome) -> Result<()> {
+    pub fn record(&mut self, slice: &str, outcome: SliceOutcome) -> Result<()> {
         self.outcomes.insert(slice.to_owned(), outcome);
-        let new = self.path.with_extension("new");
-        fs::write(&new, serde_json::to_vec_pretty(self)?)?;
-        fs::rename(&new, &self.path)?;
+        let temporary = self.path.with_extension("new");
+        fs::write(&temporary, serde_json::to_vec_pretty(self)?)?;
+        fs::rename(&temporary, &self.path)?;
         Ok(())
     }
 
     /// Whether the slice was run and passed.
     #[must_use]
-    pub fn passed(&self, slice: &str) -> bool {
+    pub fn has_passed(&self, slice: &str) -> bool {
         self.outcomes.get(slice).is_some_and(|outcome| outcome.passed)
     }
 }
 
 /// Names the sources in `workspace`: their commit, and a checksum of what was changed since.
-pub fn sources(workspace: &Path) -> Result<String> {
-    let git = |words: &[&str]| -> Result<Vec<u8>> {
-        let output = Command::new("git").args(words).current_dir(workspace).output().context("git does not start")?;
-        ensure!(output.status.success(), "git {}: {}", words.join(" "), String::from_utf8_lossy(&output.stderr));
+pub fn source_fingerprint(workspace: &Path) -> Result<String> {
+    let git = |args: &[&str]| -> Result<Vec<u8>> {
+        let output = Command::new("git").args(args).current_dir(workspace).output().context("git does not start")?;
+        ensure!(output.status.success(), "git {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)
     };
     let commit = String::from_utf8(git(&["rev-parse", "HEAD"])?)?.trim().to_owned();
@@ -75,17 +75,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_stay_until_the_sources_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("results.json");
-        let mut results = Results::read(&path, "a").unwrap();
-        results.add("one", Outcome { passed: true, seconds: 1.5 }).unwrap();
-        results.add("two", Outcome { passed: false, seconds: 2.0 }).unwrap();
-        let again = Results::read(&path, "a").unwrap();
-        assert!(again.passed("one") && !again.passed("two") && !again.passed("three"));
-        assert!(!Results::read(&path, "b").unwrap().passed("one"));
+    fn results_persist_until_sources_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("results.json");
+        let mut results = SliceResults::read(&path, "a").unwrap();
+        results.record("one", SliceOutcome { passed: true, seconds: 1.5 }).unwrap();
+        results.record("two", SliceOutcome { passed: false, seconds: 2.0 }).unwrap();
+        let reloaded = SliceResults::read(&path, "a").unwrap();
+        assert!(reloaded.has_passed("one") && !reloaded.has_passed("two") && !reloaded.has_passed("three"));
+        assert!(!SliceResults::read(&path, "b").unwrap().has_passed("one"));
         fs::write(&path, "{").unwrap();
-        let error = Results::read(&path, "a").unwrap_err();
+        let error = SliceResults::read(&path, "a").unwrap_err();
         assert!(format!("{error:#}").contains("remove it"), "{error:#}");
     }
 }

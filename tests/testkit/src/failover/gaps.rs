@@ -6,16 +6,16 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use super::load::Load;
-use super::{Cluster, Stages};
+use super::load::FailoverLoad;
+use super::{FailoverStages, TargetCluster};
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
-use crate::cluster::{PATIENCE, eventually};
-use crate::numbers::Numbers;
+use crate::cluster::{CLUSTER_TIMEOUT, eventually};
+use crate::percentiles::Percentiles;
 
 /// How a leader ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum LeaderFault {
     /// kill -9: its host resets its connections.
     Kill,
     /// SIGSTOP: its connections stay open and are silent, as when its machine loses power. It goes on once others
@@ -27,97 +27,121 @@ pub enum Fault {
 
 /// What was seen.
 #[derive(Debug)]
-pub struct Gaps {
+pub struct FailoverReport {
     /// The longest time around each end in which no client was granted anything.
-    pub service: Numbers,
+    pub service_gaps: Percentiles,
     /// The same of each client.
-    pub client: Numbers,
-    stages: Vec<(Stages, Duration)>,
-    terms: u64,
-    ends: u64,
+    pub client_gaps: Percentiles,
+    stages: Vec<(FailoverStages, Duration)>,
+    elections: u64,
+    rounds: u64,
     failures: u64,
 }
 
-impl Gaps {
+impl FailoverReport {
     /// For a person, in lines.
     #[must_use]
-    pub fn text(&self) -> String {
-        let line = |what: &str, numbers: &Numbers| {
+    pub fn to_text(&self) -> String {
+        let line = |label: &str, percentiles: &Percentiles| {
             format!(
-                "  {what:34} p50 {:>7.1} ms   p90 {:>7.1} ms   p99 {:>7.1} ms   longest {:>7.1} ms   of {}\n",
-                numbers.at(50),
-                numbers.at(90),
-                numbers.at(99),
-                numbers.at(100),
-                numbers.count()
+                "  {label:34} p50 {:>7.1} ms   p90 {:>7.1} ms   p99 {:>7.1} ms   longest {:>7.1} ms   of {}\n",
+                percentiles.percentile_ms(50),
+                percentiles.percentile_ms(90),
+                percentiles.percentile_ms(99),
+                percentiles.percentile_ms(100),
+                percentiles.count()
             )
         };
-        let mut text = line("gap in service", &self.service) + &line("gap of a client", &self.client);
-        let spans = |span: fn(&(Stages, Duration)) -> Duration| Numbers::new(self.stages.iter().map(span).collect());
+        let mut text = line("gap in service", &self.service_gaps) + &line("gap of a client", &self.client_gaps);
+        let percentiles_of = |duration_of: fn(&(FailoverStages, Duration)) -> Duration| {
+            Percentiles::new(self.stages.iter().map(duration_of).collect())
+        };
         if !self.stages.is_empty() {
-            text += &line("  until a follower campaigns", &spans(|(stages, _)| stages.noticed));
-            text += &line("  until it leads", &spans(|(stages, _)| stages.elected.saturating_sub(stages.noticed)));
-            text += &line("  until the next grant", &spans(|(stages, next)| next.saturating_sub(stages.elected)));
+            text += &line("  until a follower campaigns", &percentiles_of(|(stages, _)| stages.until_campaign));
+            text += &line(
+                "  until it leads",
+                &percentiles_of(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
+            );
+            text += &line(
+                "  until the next grant",
+                &percentiles_of(|(stages, next)| next.saturating_sub(stages.until_elected)),
+            );
         }
-        text + &format!("  elections {} for {} ends; attempts that failed {}\n", self.terms, self.ends, self.failures)
+        text + &format!(
+            "  elections {} for {} ends; attempts that failed {}\n",
+            self.elections, self.rounds, self.failures
+        )
     }
 
     /// For a program.
     #[must_use]
-    pub fn json(&self) -> serde_json::Value {
+    pub fn to_json(&self) -> serde_json::Value {
         json!({
-            "service": self.service.json(), "client": self.client.json(), "stages": Stages::json(&self.stages),
-            "elections": self.terms, "ends": self.ends, "failed_attempts": self.failures,
+            "service": self.service_gaps.to_json(), "client": self.client_gaps.to_json(), "stages": FailoverStages::to_json(&self.stages),
+            "elections": self.elections, "ends": self.rounds, "failed_attempts": self.failures,
         })
     }
 }
 
 /// Ends the leader so many times under so many clients.
-pub async fn measure<L: Locker>(cluster: &mut Cluster, fault: Fault, ends: u64, clients: usize) -> Result<Gaps> {
-    let load = Load::start::<L>(cluster, clients).await?;
+pub async fn measure<L: Locker>(
+    cluster: &mut TargetCluster,
+    fault: LeaderFault,
+    rounds: u64,
+    clients: usize,
+) -> Result<FailoverReport> {
+    let load = FailoverLoad::start::<L>(cluster, clients).await?;
     let first_term = cluster.term().await?;
     let (mut service, mut client, mut stages) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..ends {
-        let leader = cluster.settle().await?;
+    for _ in 0..rounds {
+        let leader = cluster.wait_for_leader().await?;
         let begin = Moment::now();
-        eventually(PATIENCE, "all clients are served", || async { load.all_served_after(begin).then_some(()) }).await?;
-        load.take();
+        eventually(CLUSTER_TIMEOUT, "all clients are served", || async { load.all_served_after(begin).then_some(()) })
+            .await?;
+        load.take_grant_times();
         let at = Moment::now();
         match fault {
-            Fault::Kill => cluster.kill(leader)?,
-            Fault::Freeze => cluster.freeze(leader, true)?,
-            Fault::Restart => cluster.restart(leader).await?,
+            LeaderFault::Kill => cluster.kill(leader)?,
+            LeaderFault::Freeze => cluster.set_frozen(leader, true)?,
+            LeaderFault::Restart => cluster.restart(leader).await?,
         }
         // Twice: what was on its way when the leader ended may be answered yet.
         for _ in 0..2 {
             let from = Moment::now();
-            eventually(PATIENCE, "all clients are served again", || async {
+            eventually(CLUSTER_TIMEOUT, "all clients are served again", || async {
                 load.all_served_after(from).then_some(())
             })
             .await?;
         }
-        let grants = load.take();
+        let grants = load.take_grant_times();
         match fault {
-            Fault::Kill => cluster.start_node(leader)?,
-            Fault::Freeze => cluster.freeze(leader, false)?,
-            Fault::Restart => {}
+            LeaderFault::Kill => cluster.start_node(leader)?,
+            LeaderFault::Freeze => cluster.set_frozen(leader, false)?,
+            LeaderFault::Restart => {}
         }
         let mut all: Vec<Moment> = grants.iter().flatten().copied().collect();
         all.sort_unstable();
-        let (silence, next) = longest(&all);
-        service.push(silence);
-        client.extend(grants.iter().map(|grants| longest(grants).0));
-        stages.extend(cluster.stages(leader, at).map(|stages| (stages, next.since(at))));
+        let (gap, next) = longest_gap(&all);
+        service.push(gap);
+        client.extend(grants.iter().map(|grants| longest_gap(grants).0));
+        stages.extend(cluster.failover_stages(leader, at).map(|stages| (stages, next.since(at))));
     }
-    cluster.settle().await?;
-    let terms = cluster.term().await? - first_term;
+    cluster.wait_for_leader().await?;
+    let elections = cluster.term().await? - first_term;
     let failures = load.failures();
     load.finish().await;
-    Ok(Gaps { service: Numbers::new(service), client: Numbers::new(client), stages, terms, ends, failures })
+    Ok(FailoverReport {
+        service_gaps: Percentiles::new(service),
+        client_gaps: Percentiles::new(client),
+        stages,
+        elections,
+        rounds,
+        failures,
+    })
 }
 
 /// The longest time between neighbours, and when it ended.
-fn longest(moments: &[Moment]) -> (Duration, Moment) {
+fn longest_gap(moments: &[Moment]) -> (Duration, Moment) {
     let pairs = moments.windows(2).map(|pair| (pair[1].since(pair[0]), pair[1]));
     pairs.max().unwrap_or_default()
 }
@@ -127,10 +151,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_silence_is_found_with_its_end() {
+    fn longest_gap_returns_duration_and_end_time() {
         let at = |ms: u64| Moment(ms * 1_000_000);
         let moments = [at(1), at(2), at(700), at(705)];
-        assert_eq!(longest(&moments), (Duration::from_millis(698), at(700)));
-        assert_eq!(longest(&[]), (Duration::ZERO, Moment(0)));
+        assert_eq!(longest_gap(&moments), (Duration::from_millis(698), at(700)));
+        assert_eq!(longest_gap(&[]), (Duration::ZERO, Moment(0)));
     }
 }

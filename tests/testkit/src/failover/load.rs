@@ -8,36 +8,36 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::Cluster;
+use super::TargetCluster;
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
 
 /// Between two cycles of one client: a load that leaves the machine time for its nodes.
-const PAUSE: Duration = Duration::from_millis(5);
+const THINK_TIME: Duration = Duration::from_millis(5);
 /// Longer than any test of a gap.
 const TTL: Duration = Duration::from_secs(10);
 /// One attempt; then the next.
-const ATTEMPT_MAX: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When each client was granted something.
-type Grants = Arc<Mutex<Vec<Moment>>>;
+type GrantTimes = Arc<Mutex<Vec<Moment>>>;
 
 /// Clients at work.
-pub(super) struct Load {
-    clients: Vec<Grants>,
+pub(super) struct FailoverLoad {
+    clients: Vec<GrantTimes>,
     failures: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     tasks: JoinSet<()>,
 }
 
-impl Load {
-    pub(super) async fn start<L: Locker>(cluster: &Cluster, clients: usize) -> Result<Self> {
+impl FailoverLoad {
+    pub(super) async fn start<L: Locker>(cluster: &TargetCluster, clients: usize) -> Result<Self> {
         let mut load =
             Self { clients: Vec::new(), failures: Arc::default(), stop: Arc::default(), tasks: JoinSet::new() };
         for number in 0..clients {
-            let grants = Grants::default();
-            let locker = cluster.locker::<L>(number).await?;
-            load.tasks.spawn(work(locker, number, grants.clone(), load.failures.clone(), load.stop.clone()));
+            let grants = GrantTimes::default();
+            let locker = cluster.connect_locker::<L>(number).await?;
+            load.tasks.spawn(run_client(locker, number, grants.clone(), load.failures.clone(), load.stop.clone()));
             load.clients.push(grants);
         }
         Ok(load)
@@ -49,8 +49,8 @@ impl Load {
     }
 
     /// Takes the moments of all grants so far, one list a client; each keeps its last one.
-    pub(super) fn take(&self) -> Vec<Vec<Moment>> {
-        let take = |grants: &Grants| {
+    pub(super) fn take_grant_times(&self) -> Vec<Vec<Moment>> {
+        let take = |grants: &GrantTimes| {
             let mut grants = grants.lock();
             let kept = grants.last().copied().into_iter().collect();
             std::mem::replace(&mut *grants, kept)
@@ -69,10 +69,10 @@ impl Load {
     }
 }
 
-async fn work<L: Locker>(
+async fn run_client<L: Locker>(
     mut locker: L,
     number: usize,
-    grants: Grants,
+    grants: GrantTimes,
     failures: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
 ) {
@@ -80,16 +80,16 @@ async fn work<L: Locker>(
     while !stop.load(Ordering::Relaxed) {
         // A new name each time: a lock that was lost with a leader is not in the way.
         cycle += 1;
-        match locker.lock(&format!("served-{number}-{cycle}"), TTL, ATTEMPT_MAX, true).await {
+        match locker.lock(&format!("served-{number}-{cycle}"), TTL, ATTEMPT_TIMEOUT, true).await {
             Ok(Some(hold)) => {
                 grants.lock().push(Moment::now());
                 // One whose release gets lost runs out by itself.
-                let _released = tokio::time::timeout(ATTEMPT_MAX, locker.unlock(hold)).await;
+                let _released = tokio::time::timeout(ATTEMPT_TIMEOUT, locker.unlock(hold)).await;
             }
             Ok(None) | Err(_) => {
                 failures.fetch_add(1, Ordering::Relaxed);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(THINK_TIME).await;
     }
 }

@@ -5,11 +5,11 @@
 //! load. [`calm`] counts elections without a fault. Whether locks stay exclusive under faults is what `chaos --workload
 //! compete` checks.
 
-pub mod calm;
 mod cluster;
 pub mod gaps;
 mod load;
+pub mod spurious_elections;
 mod stages;
 
-pub use cluster::Cluster;
-pub use stages::Stages;
+pub use cluster::TargetCluster;
+pub use stages::FailoverStages;

@@ -5,58 +5,64 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::clock::Moment;
-use crate::numbers::Numbers;
+use crate::percentiles::Percentiles;
 
 /// A follower's word that it campaigns: it saw the leader's process gone, or waited in vain (openraft's own, when its
 /// level is shown).
-const NOTICED: [&str; 2] = ["the leader's process has exited", "trigger pre-vote"];
+const CAMPAIGN_MESSAGES: [&str; 2] = ["the leader's process has exited", "trigger pre-vote"];
 /// A node's word of the leader that it knows.
-const KNOWN: &str = "leader changed";
+const LEADER_CHANGED_MESSAGE: &str = "leader changed";
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// What lies further back belongs to an earlier end.
-const LATEST: Duration = Duration::from_secs(60);
+const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// Times after the end of a leader.
 #[derive(Debug, Clone, Copy)]
-pub struct Stages {
+pub struct FailoverStages {
     /// Until the first survivor campaigns.
-    pub noticed: Duration,
+    pub until_campaign: Duration,
     /// Until the next leader knows that it leads.
-    pub elected: Duration,
+    pub until_elected: Duration,
 }
 
-impl Stages {
+impl FailoverStages {
     /// From all that the survivors, by id, have logged.
     #[must_use]
-    pub fn read(words: &[(u64, String)], ended: Moment) -> Option<Self> {
-        let end_us = ended.time_of_day_us();
+    pub fn from_logs(logs: &[(u64, String)], failed_at: Moment) -> Option<Self> {
+        let failed_at_us = failed_at.time_of_day_us();
         let after = |line: &str| {
-            let since = (time_of_day_us(line)? + DAY_US - end_us) % DAY_US;
+            let since = (time_of_day_us(line)? + DAY_US - failed_at_us) % DAY_US;
             let since = Duration::from_micros(since);
-            (since < LATEST).then_some(since)
+            (since < FAILOVER_DURATION_MAX).then_some(since)
         };
-        let said = |text: &str, word: &str| {
+        let first_logged = |text: &str, word: &str| {
             let lines = text.lines().filter(|line| line.contains(word)).filter_map(&after);
             lines.min()
         };
-        let noticed = words.iter().flat_map(|(_, text)| NOTICED.iter().filter_map(|word| said(text, word))).min()?;
-        let elected = words.iter().filter_map(|(node, text)| {
-            let itself = format!("leader={node}");
-            let of_itself = |line: &&str| line.contains(KNOWN) && line.split(' ').any(|word| word == itself);
-            let lines = text.lines().filter(of_itself).filter_map(&after);
+        let until_campaign = logs
+            .iter()
+            .flat_map(|(_, text)| CAMPAIGN_MESSAGES.iter().filter_map(|word| first_logged(text, word)))
+            .min()?;
+        let until_elected = logs.iter().filter_map(|(node, text)| {
+            let leader_field = format!("leader={node}");
+            let is_own_election =
+                |line: &&str| line.contains(LEADER_CHANGED_MESSAGE) && line.split(' ').any(|word| word == leader_field);
+            let lines = text.lines().filter(is_own_election).filter_map(&after);
             lines.min()
         });
-        Some(Self { noticed, elected: elected.min()? })
+        Some(Self { until_campaign, until_elected: until_elected.min()? })
     }
 
     /// Of many ends, for a program: what each stage took.
     #[must_use]
-    pub fn json(of: &[(Self, Duration)]) -> serde_json::Value {
-        let numbers = |span: fn(&(Self, Duration)) -> Duration| Numbers::new(of.iter().map(span).collect()).json();
+    pub fn to_json(samples: &[(Self, Duration)]) -> serde_json::Value {
+        let percentiles = |duration_of: fn(&(Self, Duration)) -> Duration| {
+            Percentiles::new(samples.iter().map(duration_of).collect()).to_json()
+        };
         json!({
-            "until_noticed": numbers(|(stages, _)| stages.noticed),
-            "election": numbers(|(stages, _)| stages.elected.saturating_sub(stages.noticed)),
-            "until_next_grant": numbers(|(stages, granted)| granted.saturating_sub(stages.elected)),
+            "until_noticed": percentiles(|(stages, _)| stages.until_campaign),
+            "election": percentiles(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
+            "until_next_grant": percentiles(|(stages, granted)| granted.saturating_sub(stages.until_elected)),
         })
     }
 }
@@ -76,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_log_lines_are_read() {
+    fn time_of_day_is_parsed_from_log_line() {
         assert_eq!(time_of_day_us("2026-11-25T01:02:03.000450Z  INFO x"), Some(3_723_000_450));
         assert_eq!(time_of_day_us("2026-11-25T00:00:01.5Z"), Some(1_500_000));
         assert_eq!(time_of_day_us("no time"), None);

@@ -1,7 +1,7 @@
 //! How long a cluster that holds many locks takes to tolerate a loss again, after one of its nodes has lost its data.
 //! The same for Leasehold and for etcd, each by its documented steps.
 
-mod calls;
+mod load;
 
 use std::time::Duration;
 
@@ -11,81 +11,88 @@ use tokio::task::JoinSet;
 
 use crate::chaos::locker::Locker;
 use crate::clock::Moment;
-use crate::failover::Cluster;
-use calls::Load;
+use crate::failover::TargetCluster;
+use load::HealLoad;
 
 /// Locks of one request: Leasehold takes so many, etcd more.
-const LOCKS_AT_ONCE: usize = 64;
+const LOCKS_PER_REQUEST: usize = 64;
 /// Requests at a time while the locks are taken.
-const FILLERS: usize = 16;
+const PRELOAD_CONCURRENCY: usize = 16;
 
 /// What was seen.
 #[derive(Debug)]
-pub struct Healed {
+pub struct HealReport {
     locks: usize,
-    filled: Duration,
-    healed: Duration,
+    preload_time: Duration,
+    heal_time: Duration,
     calls: u64,
     failed: u64,
-    longest: Duration,
+    latency_max: Duration,
 }
 
-impl Healed {
+impl HealReport {
     /// For a person.
     #[must_use]
-    pub fn text(&self) -> String {
-        let Self { locks, filled: _, healed, calls, failed, longest } = self;
+    pub fn to_text(&self) -> String {
+        let Self { locks, preload_time: _, heal_time: healed, calls, failed, latency_max } = self;
         format!(
             "{locks} locks held: a loss is tolerated again {healed:.1?} after the emptied node was started; {failed} of {calls} calls \
-             failed, the longest took {longest:.1?}"
+             failed, the longest took {latency_max:.1?}"
         )
     }
 
     /// For a program.
     #[must_use]
-    pub fn json(&self) -> serde_json::Value {
-        let ms = |span: Duration| span.as_secs_f64() * 1e3;
+    pub fn to_json(&self) -> serde_json::Value {
+        let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
         json!({
-            "locks": self.locks, "filled_ms": ms(self.filled), "healed_ms": ms(self.healed),
-            "calls": self.calls, "failed_calls": self.failed, "longest_call_ms": ms(self.longest),
+            "locks": self.locks, "filled_ms": ms(self.preload_time), "healed_ms": ms(self.heal_time),
+            "calls": self.calls, "failed_calls": self.failed, "longest_call_ms": ms(self.latency_max),
         })
     }
 }
 
 /// Takes so many locks, then kills a follower under so many clients, empties its folder and starts it.
-pub async fn measure<L: Locker>(cluster: &mut Cluster, locks: usize, clients: usize) -> Result<Healed> {
-    let began = Moment::now();
-    fill::<L>(cluster, locks).await?;
-    let filled = began.elapsed();
-    let leader = cluster.settle().await?;
-    let load = Load::start::<L>(cluster, clients).await?;
-    load.all_have_worked().await?;
-    load.forget();
+pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clients: usize) -> Result<HealReport> {
+    let preload_started = Moment::now();
+    preload_locks::<L>(cluster, locks).await?;
+    let filled = preload_started.elapsed();
+    let leader = cluster.wait_for_leader().await?;
+    let load = HealLoad::start::<L>(cluster, clients).await?;
+    load.wait_until_all_active().await?;
+    load.reset_stats();
     let victim = cluster.ids().find(|id| *id != leader).context("there are followers")?;
     cluster.kill(victim)?;
-    cluster.empty(victim)?;
+    cluster.wipe(victim)?;
     let started = Moment::now();
-    cluster.readmit(victim).await?;
+    cluster.rejoin(victim).await?;
     let healed = started.elapsed();
-    let seen = load.finish().await;
-    Ok(Healed { locks, filled, healed, calls: seen.calls, failed: seen.failed, longest: seen.longest })
+    let stats = load.finish().await;
+    Ok(HealReport {
+        locks,
+        preload_time: filled,
+        heal_time: healed,
+        calls: stats.calls,
+        failed: stats.failed,
+        latency_max: stats.latency_max,
+    })
 }
 
 /// Takes locks that stay held.
-async fn fill<L: Locker>(cluster: &Cluster, locks: usize) -> Result<()> {
-    let mut fillers = JoinSet::new();
-    for filler in 0..FILLERS {
-        let mut locker = cluster.locker::<L>(filler).await?;
-        fillers.spawn(async move {
-            for first in (filler * LOCKS_AT_ONCE..locks).step_by(FILLERS * LOCKS_AT_ONCE) {
-                let names = first..locks.min(first + LOCKS_AT_ONCE);
-                locker.keep(names.map(|number| format!("kept-{number}")).collect()).await?;
+async fn preload_locks<L: Locker>(cluster: &TargetCluster, locks: usize) -> Result<()> {
+    let mut tasks = JoinSet::new();
+    for worker in 0..PRELOAD_CONCURRENCY {
+        let mut locker = cluster.connect_locker::<L>(worker).await?;
+        tasks.spawn(async move {
+            for first in (worker * LOCKS_PER_REQUEST..locks).step_by(PRELOAD_CONCURRENCY * LOCKS_PER_REQUEST) {
+                let names = first..locks.min(first + LOCKS_PER_REQUEST);
+                locker.preload(names.map(|number| format!("kept-{number}")).collect()).await?;
             }
             anyhow::Ok(())
         });
     }
-    while let Some(filled) = fillers.join_next().await {
-        filled??;
+    while let Some(result) = tasks.join_next().await {
+        result??;
     }
     Ok(())
 }

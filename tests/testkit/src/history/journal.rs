@@ -10,16 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use prost::Message;
 
-use super::{Record, Sink};
+use super::{Record, RecordSink};
 use crate::clock::Moment;
-use crate::workload::Wire;
+use crate::workload::WireRecorder;
 
-const SENT: u8 = 1;
-const ANSWERED: u8 = 2;
-const RECORD: u8 = 3;
-const GIVEN_UP: u8 = 4;
+const FRAME_REQUEST: u8 = 1;
+const FRAME_RESPONSE: u8 = 2;
+const FRAME_RECORD: u8 = 3;
+const FRAME_ABANDONED: u8 = 4;
 /// Kind, worker, number, moment.
-const HEAD_BYTES: usize = 1 + 4 + 8 + 8;
+const HEADER_BYTES: usize = 1 + 4 + 8 + 8;
 /// A frame that claims to be longer was torn.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
@@ -35,111 +35,121 @@ impl Journal {
 
     /// An operation is about to be sent. What `number` gives is its number: drawn here, so that the file is in their
     /// order.
-    pub fn sent(&self, worker: u32, number: impl FnOnce() -> u64, operation: &Operation) -> u64 {
+    pub fn record_request(&self, worker: u32, sequence: impl FnOnce() -> u64, operation: &Operation) -> u64 {
         let operation = v1::Operation { id: 0, timeout_ms: 0, operation: Some(operation.clone()) };
         let body = operation.encode_to_vec();
         let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = number();
-        append(&mut file, SENT, worker, number, Moment::now(), &body);
-        number
+        let sequence = sequence();
+        append(&mut file, FRAME_REQUEST, worker, sequence, Moment::now(), &body);
+        sequence
     }
 
     /// It was answered.
-    pub fn answered(&self, worker: u32, number: u64, answer: &Answer) {
+    pub fn record_response(&self, worker: u32, sequence: u64, answer: &Answer) {
         let now = Moment::now();
         let body = v1::Answer { id: 0, answer: Some(answer.clone()) }.encode_to_vec();
         let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, ANSWERED, worker, number, now, &body);
+        append(&mut file, FRAME_RESPONSE, worker, sequence, now, &body);
     }
 
     /// Nobody waits for its answer any more.
-    pub fn given_up(&self, worker: u32, number: u64) {
+    pub fn record_abandoned(&self, worker: u32, sequence: u64) {
         let now = Moment::now();
         let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, GIVEN_UP, worker, number, now, &[]);
+        append(&mut file, FRAME_ABANDONED, worker, sequence, now, &[]);
     }
 
     /// Reads what a process left behind: calls without an answer are unknown. A last frame that was torn never was.
     pub fn read(path: &Path) -> io::Result<Vec<Record>> {
-        let mut from = BufReader::new(File::open(path)?);
-        let (mut wires, mut records) = (BTreeMap::<u32, Wire>::new(), Vec::new());
-        while let Some(frame) = Frame::read(&mut from)? {
-            let wire = || Wire::new(frame.worker);
-            let bad = |error: &dyn std::error::Error| io::Error::other(format!("{}: {error}", path.display()));
+        let mut reader = BufReader::new(File::open(path)?);
+        let (mut recorders, mut records) = (BTreeMap::<u32, WireRecorder>::new(), Vec::new());
+        while let Some(frame) = JournalFrame::read(&mut reader)? {
+            let new_recorder = || WireRecorder::new(frame.worker);
+            let decode_error = |error: &dyn std::error::Error| io::Error::other(format!("{}: {error}", path.display()));
             match frame.kind {
-                SENT => {
-                    let operation = v1::Operation::decode(&*frame.body).map_err(|error| bad(&error))?;
+                FRAME_REQUEST => {
+                    let operation = v1::Operation::decode(&*frame.body).map_err(|error| decode_error(&error))?;
                     if let Some(operation) = operation.operation {
-                        wires.entry(frame.worker).or_insert_with(wire).put_sent(frame.at, operation);
+                        recorders
+                            .entry(frame.worker)
+                            .or_insert_with(new_recorder)
+                            .record_request(frame.timestamp, operation);
                     }
                 }
-                ANSWERED => {
-                    let answer = v1::Answer::decode(&*frame.body).map_err(|error| bad(&error))?;
+                FRAME_RESPONSE => {
+                    let answer = v1::Answer::decode(&*frame.body).map_err(|error| decode_error(&error))?;
                     if let Some(answer) = answer.answer {
-                        wires.entry(frame.worker).or_insert_with(wire).put_answer(frame.number, frame.at, answer);
+                        recorders.entry(frame.worker).or_insert_with(new_recorder).record_response(
+                            frame.sequence,
+                            frame.timestamp,
+                            answer,
+                        );
                     }
                 }
-                GIVEN_UP => wires.entry(frame.worker).or_insert_with(wire).put_given_up(frame.number, frame.at),
+                FRAME_ABANDONED => recorders
+                    .entry(frame.worker)
+                    .or_insert_with(new_recorder)
+                    .record_abandoned(frame.sequence, frame.timestamp),
                 _ => records.push(serde_json::from_slice(&frame.body)?),
             }
         }
-        records.extend(wires.values().flat_map(Wire::records));
+        records.extend(recorders.values().flat_map(WireRecorder::records));
         Ok(records)
     }
 }
 
-impl Sink for Journal {
+impl RecordSink for Journal {
     fn push(&self, record: Record) {
         let body = serde_json::to_vec(&record).expect("a record is JSON");
         let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        append(&mut file, RECORD, record.worker, 0, Moment::now(), &body);
+        append(&mut file, FRAME_RECORD, record.worker, 0, Moment::now(), &body);
     }
 }
 
-fn append(file: &mut File, kind: u8, worker: u32, number: u64, at: Moment, body: &[u8]) {
+fn append(file: &mut File, kind: u8, worker: u32, sequence: u64, timestamp: Moment, body: &[u8]) {
     let length = u32::try_from(body.len()).expect("a frame is shorter than its bound");
-    let mut frame = Vec::with_capacity(4 + HEAD_BYTES + body.len());
+    let mut frame = Vec::with_capacity(4 + HEADER_BYTES + body.len());
     frame.extend_from_slice(&length.to_le_bytes());
     frame.push(kind);
     frame.extend_from_slice(&worker.to_le_bytes());
-    frame.extend_from_slice(&number.to_le_bytes());
-    frame.extend_from_slice(&at.0.to_le_bytes());
+    frame.extend_from_slice(&sequence.to_le_bytes());
+    frame.extend_from_slice(&timestamp.0.to_le_bytes());
     frame.extend_from_slice(body);
     file.write_all(&frame).expect("the history can be written");
 }
 
-struct Frame {
+struct JournalFrame {
     kind: u8,
     worker: u32,
-    number: u64,
-    at: Moment,
+    sequence: u64,
+    timestamp: Moment,
     body: Vec<u8>,
 }
 
-impl Frame {
+impl JournalFrame {
     /// None at the end, be it torn or not.
-    fn read(from: &mut impl Read) -> io::Result<Option<Self>> {
-        let mut head = [0; 4 + HEAD_BYTES];
-        if !fill(from, &mut head)? {
+    fn read(reader: &mut impl Read) -> io::Result<Option<Self>> {
+        let mut header = [0; 4 + HEADER_BYTES];
+        if !read_exact_or_eof(reader, &mut header)? {
             return Ok(None);
         }
-        let number_at = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
-        let word_at = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
-        let length = word_at(0) as usize;
+        let u64_at = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
+        let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
+        let length = u32_at(0) as usize;
         if length > FRAME_BYTES_MAX {
             return Err(io::Error::other(format!("a frame of {length} bytes")));
         }
         let mut body = vec![0; length];
-        if !fill(from, &mut body)? {
+        if !read_exact_or_eof(reader, &mut body)? {
             return Ok(None);
         }
-        Ok(Some(Self { kind: head[4], worker: word_at(5), number: number_at(9), at: Moment(number_at(17)), body }))
+        Ok(Some(Self { kind: header[4], worker: u32_at(5), sequence: u64_at(9), timestamp: Moment(u64_at(17)), body }))
     }
 }
 
 /// False: it ended before.
-fn fill(from: &mut impl Read, to: &mut [u8]) -> io::Result<bool> {
-    match from.read_exact(to) {
+fn read_exact_or_eof(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
+    match reader.read_exact(buffer) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
         Err(error) => Err(error),
@@ -151,41 +161,41 @@ mod tests {
     use super::*;
     use crate::history::{Call, Response};
 
-    fn get(name: &str) -> Operation {
+    fn get_operation(name: &str) -> Operation {
         Operation::Get(v1::GetRequest { name: name.into(), ..Default::default() })
     }
 
     #[test]
-    fn a_torn_journal_keeps_what_was_whole() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("journal");
+    fn torn_journal_keeps_complete_frames() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal");
         let journal = Journal::create(&path).unwrap();
-        assert_eq!(journal.sent(4, || 0, &get("a")), 0);
+        assert_eq!(journal.record_request(4, || 0, &get_operation("a")), 0);
         let lock = v1::LockInfo { revision: 7, ..Default::default() };
-        journal.answered(4, 0, &Answer::Get(v1::GetResponse { lock: Some(lock) }));
-        journal.sent(4, || 1, &get("b"));
-        journal.sent(4, || 2, &get("c"));
+        journal.record_response(4, 0, &Answer::Get(v1::GetResponse { lock: Some(lock) }));
+        journal.record_request(4, || 1, &get_operation("b"));
+        journal.record_request(4, || 2, &get_operation("c"));
         let length = std::fs::metadata(&path).unwrap().len();
         File::options().write(true).open(&path).unwrap().set_len(length - 1).unwrap();
         let records = Journal::read(&path).unwrap();
         assert_eq!(records.len(), 2, "the last send was torn: {records:?}");
         assert!(records.iter().all(|record| record.worker == 4 && record.call == Call::Get));
-        assert!(matches!(records[0].response, Response::Seen { revision: 7, .. }));
-        assert_eq!((&records[1].response, records[1].complete), (&Response::Unknown, None));
+        assert!(matches!(records[0].response, Response::Read { revision: 7, .. }));
+        assert_eq!((&records[1].response, records[1].completed_at), (&Response::Unknown, None));
     }
 
     #[test]
-    fn records_of_other_makers_are_kept_too() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("journal");
+    fn pushed_record_is_read_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal");
         let journal = Journal::create(&path).unwrap();
         let record = Record {
             worker: 1,
             lock: "default/a".into(),
-            invoke: Moment(5),
-            first_send: None,
-            complete: Some(Moment(5)),
-            call: Call::Believe { token: 9 },
+            invoked_at: Moment(5),
+            first_sent_at: None,
+            completed_at: Some(Moment(5)),
+            call: Call::AssumeHeld { token: 9 },
             response: Response::Held,
         };
         journal.push(record.clone());

@@ -5,9 +5,9 @@ mod record;
 mod recorder;
 
 pub use journal::Journal;
-pub use record::KINDS;
-pub use record::{Acquire, Call, Fault, OpenSession, Record, Release, Renew, Response, SeenHolder};
-pub use recorder::{Recorder, Sink, Span};
+pub use record::COVERAGE_KINDS;
+pub use record::{Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, Response};
+pub use recorder::{PendingCall, RecordSink, Recorder};
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -20,45 +20,50 @@ pub struct History {
     /// The calls, in no particular order.
     pub records: Vec<Record>,
     /// What the test did to the cluster meanwhile.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FaultRecord>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Line {
+enum HistoryLine {
     #[serde(rename = "call")]
     Record(Record),
     #[serde(rename = "fault")]
-    Fault(Fault),
+    Fault(FaultRecord),
 }
 
 impl History {
     /// How often what was asked and came of it, for what a workload can do: what never occurred was not tested.
     #[must_use]
-    pub fn counts(&self) -> BTreeMap<&'static str, usize> {
-        let mut counts = BTreeMap::from(KINDS.map(|kind| (kind, 0)));
-        for kind in self.records.iter().flat_map(Record::kinds) {
+    pub fn counts_by_kind(&self) -> BTreeMap<&'static str, usize> {
+        let mut counts = BTreeMap::from(COVERAGE_KINDS.map(|kind| (kind, 0)));
+        for kind in self.records.iter().flat_map(Record::coverage_kinds) {
             *counts.entry(kind).or_default() += 1;
         }
         counts
     }
 
     /// Writes one JSON object a line.
-    pub fn write(&self, mut to: impl Write) -> io::Result<()> {
-        let lines = self.records.iter().cloned().map(Line::Record).chain(self.faults.iter().cloned().map(Line::Fault));
+    pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
+        let lines = self
+            .records
+            .iter()
+            .cloned()
+            .map(HistoryLine::Record)
+            .chain(self.faults.iter().cloned().map(HistoryLine::Fault));
         for line in lines {
-            serde_json::to_writer(&mut to, &line)?;
-            to.write_all(b"\n")?;
+            serde_json::to_writer(&mut writer, &line)?;
+            writer.write_all(b"\n")?;
         }
-        to.flush()
+        writer.flush()
     }
 
     /// Reads what [`History::write`] wrote.
-    pub fn read(from: impl BufRead) -> io::Result<Self> {
+    pub fn read(reader: impl BufRead) -> io::Result<Self> {
         let mut history = Self::default();
-        for line in from.lines() {
+        for line in reader.lines() {
             match serde_json::from_str(&line?)? {
-                Line::Record(record) => history.records.push(record),
-                Line::Fault(fault) => history.faults.push(fault),
+                HistoryLine::Record(record) => history.records.push(record),
+                HistoryLine::Fault(fault) => history.faults.push(fault),
             }
         }
         Ok(history)
@@ -71,19 +76,19 @@ mod tests {
     use crate::clock::Moment;
 
     #[test]
-    fn a_history_survives_json_lines() {
+    fn history_round_trips_through_json_lines() {
         let recorder = Recorder::new();
-        let span = recorder.begin(3, "default/a");
+        let span = recorder.begin_call(3, "default/a");
         span.end(
             Call::Renew(Renew { lease: "00ff".into(), token: Some(7), ttl_ms: 1000 }),
             Response::Renewed { left_ms: 1000 },
         );
-        let fault = recorder.fault_begins("kill -9", Some(2));
-        recorder.fault_ends(fault);
+        let fault = recorder.begin_fault("kill -9", Some(2));
+        recorder.end_fault(fault);
         let history = recorder.take();
         let mut bytes = Vec::new();
         history.write(&mut bytes).unwrap();
         assert_eq!(History::read(bytes.as_slice()).unwrap(), history);
-        assert!(history.records[0].invoke > Moment(0));
+        assert!(history.records[0].invoked_at > Moment(0));
     }
 }

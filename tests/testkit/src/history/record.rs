@@ -16,11 +16,11 @@ pub struct Record {
     /// `namespace/name`; empty for calls that concern a whole session.
     pub lock: Arc<str>,
     /// When the call began.
-    pub invoke: Moment,
+    pub invoked_at: Moment,
     /// When its request was first sent, where that is known: never before `invoke`.
-    pub first_send: Option<Moment>,
+    pub first_sent_at: Option<Moment>,
     /// When it was answered. None: it never was.
-    pub complete: Option<Moment>,
+    pub completed_at: Option<Moment>,
     /// What was asked.
     pub call: Call,
     /// What was answered.
@@ -31,18 +31,18 @@ impl Record {
     /// Whether it is a call, and not what a client did or thought beside its calls.
     #[must_use]
     pub fn is_call(&self) -> bool {
-        !matches!(self.call, Call::Believe { .. } | Call::Wait { .. })
+        !matches!(self.call, Call::AssumeHeld { .. } | Call::Wait { .. })
     }
 
     /// The moment that leases are counted from.
     #[must_use]
-    pub fn sent(&self) -> Moment {
-        self.first_send.unwrap_or(self.invoke)
+    pub fn sent_at(&self) -> Moment {
+        self.first_sent_at.unwrap_or(self.invoked_at)
     }
 
     /// The acquire and the token and lease it came to, if it did.
     #[must_use]
-    pub fn granted(&self) -> Option<(&Acquire, u64, &str)> {
+    pub fn as_grant(&self) -> Option<(&Acquire, u64, &str)> {
         match (&self.call, &self.response) {
             (Call::Acquire(acquire), Response::Granted { token, lease, .. }) => Some((acquire, *token, lease)),
             _ => None,
@@ -51,7 +51,7 @@ impl Record {
 }
 
 /// What a record can show of the things that a client can do.
-pub const KINDS: [&str; 15] = [
+pub const COVERAGE_KINDS: [&str; 15] = [
     "granted",
     "granted to share",
     "granted permits",
@@ -71,9 +71,9 @@ pub const KINDS: [&str; 15] = [
 
 impl Record {
     /// What it shows of the things that a client can do.
-    pub(super) fn kinds(&self) -> Vec<&'static str> {
+    pub(super) fn coverage_kinds(&self) -> Vec<&'static str> {
         match (&self.call, &self.response) {
-            (Call::Acquire(acquire), Response::Granted { .. }) => acquire.kinds(),
+            (Call::Acquire(acquire), Response::Granted { .. }) => acquire.coverage_kinds(),
             (Call::Acquire(_), Response::Held) => vec!["held"],
             (Call::Acquire(_), Response::Deadlock) => vec!["deadlock"],
             (Call::Acquire(_), Response::WaitEnded) => vec!["wait ended"],
@@ -87,18 +87,18 @@ impl Record {
 }
 
 impl Acquire {
-    fn kinds(&self) -> Vec<&'static str> {
-        let shows = [
+    fn coverage_kinds(&self) -> Vec<&'static str> {
+        let candidates = [
             ("granted", true),
             ("granted to share", self.mode == Mode::Shared && self.replaces.is_none()),
             ("granted permits", matches!(self.mode, Mode::Permits { .. })),
-            ("granted several", self.locks > 1),
+            ("granted several", self.lock_count > 1),
             ("granted under a session", self.session.is_some()),
             ("granted with a lock-delay", self.lock_delay_ms > 0),
             ("upgraded", self.replaces.is_some() && self.mode == Mode::Exclusive),
             ("downgraded", self.replaces.is_some() && self.mode == Mode::Shared),
         ];
-        shows.into_iter().filter(|(_, shown)| *shown).map(|(kind, _)| kind).collect()
+        candidates.into_iter().filter(|(_, applies)| *applies).map(|(kind, _)| kind).collect()
     }
 }
 
@@ -137,7 +137,7 @@ pub enum Call {
         attempt: Attempt,
     },
     /// No call: the client's guard said, without asking anybody, that it held the lock at this moment.
-    Believe {
+    AssumeHeld {
         /// Under this token.
         token: u64,
     },
@@ -163,7 +163,7 @@ pub struct Acquire {
     /// How long the lock stays ungrantable after an expiry or a forced release.
     pub lock_delay_ms: u64,
     /// How many locks the same request names.
-    pub locks: u32,
+    pub lock_count: u32,
 }
 
 /// See [`Call::OpenSession`].
@@ -205,7 +205,7 @@ pub enum Response {
         /// What the answer said is left, from the first send; 0 with `confirm`.
         left_ms: u64,
         /// The grant ended a wait: nothing counts from the send.
-        confirm: bool,
+        needs_confirmation: bool,
     },
     /// A try was refused.
     Held,
@@ -236,17 +236,17 @@ pub enum Response {
         left_ms: u64,
     },
     /// The lease has ended.
-    Gone,
+    LeaseGone,
     /// The release's answer: whether this call ended the grant.
     Released(bool),
     /// The cancel was answered.
     Cancelled,
     /// The answer to a read.
-    Seen {
+    Read {
         /// Log index up to which it is true.
         revision: u64,
         /// Who holds the lock, in token order.
-        holders: Vec<SeenHolder>,
+        holders: Vec<ObservedHolder>,
     },
     /// Nobody knows: it may have happened, or happen yet.
     Unknown,
@@ -259,7 +259,7 @@ pub enum Response {
 
 /// A holder in the answer to a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenHolder {
+pub struct ObservedHolder {
     /// Its token.
     pub token: u64,
     /// Time left of its lease by the answer.
@@ -270,9 +270,9 @@ pub struct SeenHolder {
 
 /// What the test did to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fault {
+pub struct FaultRecord {
     /// In words: `kill -9`, `SIGSTOP`.
-    pub what: String,
+    pub description: String,
     /// To which node; None: to several.
     pub node: Option<u64>,
     /// From.

@@ -4,16 +4,16 @@ use std::fmt;
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Call, Fault, History, Record, Response};
+use super::{Call, FaultRecord, History, Record, Response};
 use crate::clock::Moment;
 
 /// Where records go that a client makes itself.
-pub trait Sink: fmt::Debug + Send + Sync + 'static {
+pub trait RecordSink: fmt::Debug + Send + Sync + 'static {
     /// Adds one.
     fn push(&self, record: Record);
 }
 
-impl Sink for Recorder {
+impl RecordSink for Recorder {
     fn push(&self, record: Record) {
         Self::push(self, record);
     }
@@ -26,12 +26,12 @@ pub struct Recorder(Arc<Mutex<History>>);
 /// A call that has begun. Dropped without [`Span::end`] it leaves no record: end every call that was sent.
 #[derive(Debug)]
 #[must_use = "a call that is not ended is not recorded"]
-pub struct Span {
+pub struct PendingCall {
     recorder: Recorder,
     worker: u32,
     lock: Arc<str>,
-    invoke: Moment,
-    first_send: Option<Moment>,
+    invoked_at: Moment,
+    first_sent_at: Option<Moment>,
 }
 
 impl Recorder {
@@ -42,27 +42,33 @@ impl Recorder {
     }
 
     /// A call begins now.
-    pub fn begin(&self, worker: u32, lock: impl Into<Arc<str>>) -> Span {
-        Span { recorder: self.clone(), worker, lock: lock.into(), invoke: Moment::now(), first_send: None }
+    pub fn begin_call(&self, worker: u32, lock: impl Into<Arc<str>>) -> PendingCall {
+        PendingCall {
+            recorder: self.clone(),
+            worker,
+            lock: lock.into(),
+            invoked_at: Moment::now(),
+            first_sent_at: None,
+        }
     }
 
     /// Adds a record that was put together elsewhere.
     pub fn push(&self, record: Record) {
-        self.with(|history| history.records.push(record));
+        self.with_history(|history| history.records.push(record));
     }
 
-    /// A fault begins now. Returns its number, for [`Recorder::fault_ends`].
-    pub fn fault_begins(&self, what: &str, node: Option<u64>) -> usize {
-        let fault = Fault { what: what.to_owned(), node, begin: Moment::now(), end: None };
-        self.with(|history| {
+    /// A fault begins now. Returns its number, for [`Recorder::end_fault`].
+    pub fn begin_fault(&self, description: &str, node: Option<u64>) -> usize {
+        let fault = FaultRecord { description: description.to_owned(), node, begin: Moment::now(), end: None };
+        self.with_history(|history| {
             history.faults.push(fault);
             history.faults.len() - 1
         })
     }
 
     /// The cluster serves again after that fault.
-    pub fn fault_ends(&self, fault: usize) {
-        self.with(|history| {
+    pub fn end_fault(&self, fault: usize) {
+        self.with_history(|history| {
             if let Some(fault) = history.faults.get_mut(fault) {
                 fault.end = Some(Moment::now());
             }
@@ -71,40 +77,40 @@ impl Recorder {
 
     /// A copy of everything recorded so far.
     #[must_use]
-    pub fn so_far(&self) -> History {
-        self.with(|history| history.clone())
+    pub fn snapshot(&self) -> History {
+        self.with_history(|history| history.clone())
     }
 
     /// Takes everything recorded so far.
     #[must_use]
     pub fn take(&self) -> History {
-        self.with(mem::take)
+        self.with_history(mem::take)
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut History) -> T) -> T {
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_history<T>(&self, action: impl FnOnce(&mut History) -> T) -> T {
+        action(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Span {
+impl PendingCall {
     /// When the call began.
     #[must_use]
-    pub fn invoked(&self) -> Moment {
-        self.invoke
+    pub fn invoked_at(&self) -> Moment {
+        self.invoked_at
     }
 
     /// The request left at `moment` for the first time. Later calls change nothing.
-    pub fn sent_at(&mut self, moment: Moment) {
-        self.first_send.get_or_insert(moment);
+    pub fn record_sent(&mut self, moment: Moment) {
+        self.first_sent_at.get_or_insert(moment);
     }
 
     /// The call is over now.
     pub fn end(self, call: Call, response: Response) {
-        let complete = match &response {
+        let completed_at = match &response {
             Response::Unknown => None,
             _ => Some(Moment::now()),
         };
-        let Self { recorder, worker, lock, invoke, first_send } = self;
-        recorder.push(Record { worker, lock, invoke, first_send, complete, call, response });
+        let Self { recorder, worker, lock, invoked_at, first_sent_at } = self;
+        recorder.push(Record { worker, lock, invoked_at, first_sent_at, completed_at, call, response });
     }
 }

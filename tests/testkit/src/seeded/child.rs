@@ -8,51 +8,66 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::process::Command;
 
-use super::Scratch;
-use super::scratch::WHOLE;
-use crate::child::{self, run_to_end};
+use super::ScratchWorkspace;
+use super::scratch::FEATURE_UNIFIER_PACKAGE;
+use crate::child::{self, run_with_timeout};
 
 /// How a program ended.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct ChildOutput {
     /// None: it was killed at the limit.
     pub(super) status: Option<ExitStatus>,
-    pub(super) took: Duration,
+    pub(super) elapsed: Duration,
     pub(super) stdout: String,
     pub(super) stderr: String,
 }
 
-impl Ended {
+impl ChildOutput {
     pub(super) fn succeeded(&self) -> bool {
         self.status.is_some_and(|status| status.success())
     }
 }
 
 /// Runs cargo with the features of the whole product, so that all tiers share one build of each dependency.
-pub(super) async fn cargo(words: &[&str], scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
-    let mut command = Command::from(child::cargo());
-    command.args(&words[..1]).args(["-p", WHOLE]).args(&words[1..]);
-    run(command, scratch, notes, limit).await
+pub(super) async fn run_cargo(
+    args: &[&str],
+    scratch: &ScratchWorkspace,
+    output_dir: &Path,
+    limit: Duration,
+) -> Result<ChildOutput> {
+    let mut command = Command::from(child::cargo_command());
+    command.args(&args[..1]).args(["-p", FEATURE_UNIFIER_PACKAGE]).args(&args[1..]);
+    run(command, scratch, output_dir, limit).await
 }
 
 /// Runs the simulation that was built last. `cargo run` takes only one package, and would build it again.
-pub(super) async fn simulation(words: &[&str], scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
-    let mut command = Command::new(scratch.target().join("debug/sim"));
-    command.args(words);
-    run(command, scratch, notes, limit).await
+pub(super) async fn run_simulation(
+    args: &[&str],
+    scratch: &ScratchWorkspace,
+    output_dir: &Path,
+    limit: Duration,
+) -> Result<ChildOutput> {
+    let mut command = Command::new(scratch.target_dir().join("debug/sim"));
+    command.args(args);
+    run(command, scratch, output_dir, limit).await
 }
 
 /// The output goes to files in `notes`, because a test may print more than a pipe holds.
-async fn run(mut command: Command, scratch: &Scratch, notes: &Path, limit: Duration) -> Result<Ended> {
-    let (stdout, stderr) = (notes.join("stdout"), notes.join("stderr"));
+async fn run(
+    mut command: Command,
+    scratch: &ScratchWorkspace,
+    output_dir: &Path,
+    limit: Duration,
+) -> Result<ChildOutput> {
+    let (stdout, stderr) = (output_dir.join("stdout"), output_dir.join("stderr"));
     command
-        .current_dir(scratch.sources())
-        .env("CARGO_TARGET_DIR", scratch.target())
+        .current_dir(scratch.source_dir())
+        .env("CARGO_TARGET_DIR", scratch.target_dir())
         .env("CARGO_INCREMENTAL", "1")
         .env("CARGO_TERM_COLOR", "never")
         .stdout(File::create(&stdout)?)
         .stderr(File::create(&stderr)?);
-    let (status, took) = run_to_end(&mut command, limit).await?;
+    let (status, elapsed) = run_with_timeout(&mut command, limit).await?;
     let read = |path: &Path| std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    Ok(Ended { status, took, stdout: read(&stdout)?, stderr: read(&stderr)? })
+    Ok(ChildOutput { status, elapsed, stdout: read(&stdout)?, stderr: read(&stderr)? })
 }

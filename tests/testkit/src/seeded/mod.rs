@@ -2,39 +2,39 @@
 //! (docs/development.md, "Long tiers").
 //!
 //! The patches are in `tests/testkit/seeded-bugs`, one in each file. A patch has a head that names the broken rule and
-//! the harm for a user, and then a unified diff. It is applied to a copy of the sources ([`Scratch`]), never to the
-//! product, which has no switches for bugs. [`Trial`] builds the copy and runs the [`Tier`]s, cheap ones first, until
+//! the harm for a user, and then a unified diff. It is applied to a copy of the sources ([`ScratchWorkspace`]), never to the
+//! product, which has no switches for bugs. [`TierRunner`] builds the copy and runs the [`Tier`]s, cheap ones first, until
 //! one fails.
 
 mod child;
-mod choice;
 mod patch;
 mod report;
+mod reproducer;
+mod runner;
 mod scratch;
-mod sighting;
+mod selection;
 mod tier;
-mod trial;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-pub use choice::choose;
-pub use patch::{Expectation, Patch};
-pub use report::Report;
-pub use scratch::Scratch;
-pub use sighting::{Found, Repeated, Sighting, Sightings};
-pub use tier::{Part, TIERS, Tier};
-pub use trial::{Catch, Trial, Verdict};
+pub use patch::{ExpectedCatch, Patch};
+pub use report::SeededBugReport;
+pub use reproducer::{FailingSeed, Reproducer, Reproduction, ReproductionReport};
+pub use runner::{Detection, PatchVerdict, TierRunner};
+pub use scratch::ScratchWorkspace;
+pub use selection::select_for_commit;
+pub use tier::{TIERS, TestSelector, Tier};
 
 /// The workspace that this program was built from.
 #[must_use]
-pub fn workspace() -> PathBuf {
+pub fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Every patch, by name.
-pub fn patches() -> Result<Vec<Patch>> {
+pub fn load_patches() -> Result<Vec<Patch>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeded-bugs");
     let mut patches = Vec::new();
     for entry in std::fs::read_dir(&dir).with_context(|| format!("{}", dir.display()))? {
@@ -42,6 +42,6 @@ pub fn patches() -> Result<Vec<Patch>> {
         ensure!(path.extension().is_some_and(|extension| extension == "patch"), "{} is no patch", path.display());
         patches.push(Patch::read(&path)?);
     }
-    patches.sort_by(|one, other| one.name.cmp(&other.name));
+    patches.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(patches)
 }

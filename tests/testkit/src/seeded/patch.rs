@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use diffy::patch_set::{FileOperation, ParseOptions, PatchSet};
 
-use super::sighting::Sighting;
-use super::tier::{Part, Tier};
+use super::reproducer::Reproducer;
+use super::tier::{TestSelector, Tier};
 
 /// Where a bug is expected to be caught.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expectation {
+pub struct ExpectedCatch {
     /// The tier.
     pub tier: &'static Tier,
     /// Which tests of it.
-    pub part: Part,
+    pub selector: TestSelector,
 }
 
 /// A patch that breaks one rule.
@@ -25,15 +25,15 @@ pub struct Patch {
     /// The rules of RULES.md and the invariants that no longer hold.
     pub rule: String,
     /// What goes wrong for a user.
-    pub harm: String,
+    pub impact: String,
     /// The tier that has to notice it at the latest.
     pub tier: &'static Tier,
     /// Tests that are tried before all others.
-    pub caught_by: Option<Expectation>,
+    pub caught_by: Option<ExpectedCatch>,
     /// When it was last seen to be caught by that.
-    pub seen: Option<String>,
+    pub last_caught: Option<String>,
     /// Faults of the simulation that are there for bugs like it.
-    pub simulation: Vec<Sighting>,
+    pub reproducers: Vec<Reproducer>,
     diff: String,
 }
 
@@ -46,20 +46,21 @@ impl Patch {
     }
 
     fn parse(name: &str, text: &str) -> Result<Self> {
-        let (head, diff) = text.split_once("\n--- ").context("a head comes before the diff")?;
-        let (mut rule, mut harm, mut tier, mut caught_by, mut seen) = (None, None, None, None, None);
-        let mut simulation = Vec::new();
-        for line in head.lines().filter(|line| !line.is_empty()) {
+        let (header, diff) = text.split_once("\n--- ").context("a head comes before the diff")?;
+        let (mut rule, mut impact, mut tier, mut caught_by, mut last_caught) = (None, None, None, None, None);
+        let mut reproducers = Vec::new();
+        for line in header.lines().filter(|line| !line.is_empty()) {
             let (key, value) = line.split_once(": ").with_context(|| format!("{line:?} is no line of a head"))?;
             match key {
                 "Rule" => rule = Some(value.to_owned()),
-                "Harm" => harm = Some(value.to_owned()),
-                "Seen" => seen = Some(value.to_owned()),
-                "Simulation" => simulation.push(Sighting::parse(value)?),
-                "Tier" => tier = Some(Tier::named(value)?),
+                "Harm" => impact = Some(value.to_owned()),
+                "Seen" => last_caught = Some(value.to_owned()),
+                "Simulation" => reproducers.push(Reproducer::parse(value)?),
+                "Tier" => tier = Some(Tier::from_name(value)?),
                 "Caught-by" => {
-                    let (tier, part) = value.split_once(' ').unwrap_or((value, ""));
-                    caught_by = Some(Expectation { tier: Tier::named(tier)?, part: Part::parse(part)? });
+                    let (tier, selector) = value.split_once(' ').unwrap_or((value, ""));
+                    caught_by =
+                        Some(ExpectedCatch { tier: Tier::from_name(tier)?, selector: TestSelector::parse(selector)? });
                 }
                 other => bail!("a head has no {other}"),
             }
@@ -67,11 +68,11 @@ impl Patch {
         Ok(Self {
             name: name.to_owned(),
             rule: rule.context("its head has no Rule")?,
-            harm: harm.context("its head has no Harm")?,
+            impact: impact.context("its head has no Harm")?,
             tier: tier.context("its head has no Tier")?,
             caught_by,
-            seen,
-            simulation,
+            last_caught,
+            reproducers: reproducers,
             diff: format!("--- {diff}"),
         })
     }
@@ -91,11 +92,11 @@ impl Patch {
             let patch = file.patch().as_text().context("sources are text")?;
             let lines: Vec<&str> = text.split_inclusive('\n').collect();
             for (number, hunk) in patch.hunks().iter().enumerate() {
-                let before: Vec<&str> = hunk.lines().iter().filter_map(before).collect();
-                let places = lines.windows(before.len()).filter(|window| *window == before).count();
+                let before: Vec<&str> = hunk.lines().iter().filter_map(original_line).collect();
+                let matches = lines.windows(before.len()).filter(|window| *window == before).count();
                 ensure!(
-                    places == 1,
-                    "patch {} does not apply: hunk {} fits {places} places of {original}",
+                    matches == 1,
+                    "patch {} does not apply: hunk {} fits {matches} places of {original}",
                     self.name,
                     number + 1
                 );
@@ -110,7 +111,7 @@ impl Patch {
 }
 
 /// A line as it was before.
-fn before<'a>(line: &diffy::Line<'a, str>) -> Option<&'a str> {
+fn original_line<'a>(line: &diffy::Line<'a, str>) -> Option<&'a str> {
     match *line {
         diffy::Line::Context(text) | diffy::Line::Delete(text) => Some(text),
         diffy::Line::Insert(_) => None,
@@ -121,10 +122,10 @@ fn before<'a>(line: &diffy::Line<'a, str>) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "Rule: one\nHarm: two\nTier: faults\nCaught-by: client a::b\nSimulation: mute, seed 7\n\n\
+    const SAMPLE_PATCH: &str = "Rule: one\nHarm: two\nTier: faults\nCaught-by: client a::b\nSimulation: mute, seed 7\n\n\
                         --- a/x/y.rs\n+++ b/x/y.rs\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n";
 
-    fn applied_to(source: &str, text: &str) -> Result<Vec<(PathBuf, String)>> {
+    fn apply_to(source: &str, text: &str) -> Result<Vec<(PathBuf, String)>> {
         let dir = tempfile::tempdir()?;
         std::fs::create_dir(dir.path().join("x"))?;
         std::fs::write(dir.path().join("x/y.rs"), source)?;
@@ -132,30 +133,30 @@ mod tests {
     }
 
     #[test]
-    fn a_head_says_what_is_broken_and_who_should_notice() {
-        let patch = Patch::parse("p", TEXT).unwrap();
-        assert_eq!((patch.rule.as_str(), patch.harm.as_str(), patch.tier.name), ("one", "two", "faults"));
+    fn header_is_parsed_and_invalid_headers_are_rejected() {
+        let patch = Patch::parse("p", SAMPLE_PATCH).unwrap();
+        assert_eq!((patch.rule.as_str(), patch.impact.as_str(), patch.tier.name), ("one", "two", "faults"));
         let expected = patch.caught_by.unwrap();
-        assert_eq!((expected.tier.name, expected.part), ("client", Part::parse("a::b").unwrap()));
-        assert_eq!(patch.simulation, [Sighting::parse("mute, seed 7").unwrap()]);
+        assert_eq!((expected.tier.name, expected.selector), ("client", TestSelector::parse("a::b").unwrap()));
+        assert_eq!(patch.reproducers, [Reproducer::parse("mute, seed 7").unwrap()]);
         for missing in ["Rule: one\n", "Harm: two\n", "Tier: faults\n"] {
-            assert!(Patch::parse("p", &TEXT.replace(missing, "")).is_err(), "{missing}");
+            assert!(Patch::parse("p", &SAMPLE_PATCH.replace(missing, "")).is_err(), "{missing}");
         }
-        assert!(Patch::parse("p", &TEXT.replace("faults", "some other day")).is_err());
-        assert!(Patch::parse("p", &TEXT.replace("Harm", "Charm")).is_err());
+        assert!(Patch::parse("p", &SAMPLE_PATCH.replace("faults", "some other day")).is_err());
+        assert!(Patch::parse("p", &SAMPLE_PATCH.replace("Harm", "Charm")).is_err());
     }
 
     #[test]
-    fn a_diff_applies_wherever_its_lines_have_moved_to() {
-        let changed = applied_to("zero\none\ntwo\n", TEXT).unwrap();
+    fn hunk_applies_at_shifted_offset() {
+        let changed = apply_to("zero\none\ntwo\n", SAMPLE_PATCH).unwrap();
         assert_eq!(changed, [(PathBuf::from("x/y.rs"), "zero\none\nthree\n".to_owned())]);
     }
 
     #[test]
-    fn a_diff_that_fits_nowhere_or_in_two_places_is_refused() {
-        let nowhere = applied_to("one\nfour\n", TEXT).unwrap_err().to_string();
+    fn hunk_with_no_match_or_two_matches_is_rejected() {
+        let nowhere = apply_to("one\nfour\n", SAMPLE_PATCH).unwrap_err().to_string();
         assert!(nowhere.contains("fits 0 places"), "{nowhere}");
-        let twice = applied_to("one\ntwo\none\ntwo\n", TEXT).unwrap_err().to_string();
+        let twice = apply_to("one\ntwo\none\ntwo\n", SAMPLE_PATCH).unwrap_err().to_string();
         assert!(twice.contains("fits 2 places"), "{twice}");
     }
 }

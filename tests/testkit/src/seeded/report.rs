@@ -4,53 +4,53 @@ use std::fmt::Write as _;
 
 use comfy_table::{ContentArrangement, Table, presets};
 
-use super::{Patch, Verdict};
+use super::{Patch, PatchVerdict};
 
 /// Verdicts, as they came in.
 #[derive(Debug, Default)]
-pub struct Report {
-    rows: Vec<(Patch, Verdict)>,
+pub struct SeededBugReport {
+    rows: Vec<(Patch, PatchVerdict)>,
 }
 
-const HEAD: [&str; 5] = ["planted bug", "rule", "caught by", "tests, s", "with builds, s"];
+const COLUMN_HEADERS: [&str; 5] = ["planted bug", "rule", "caught by", "tests, s", "with builds, s"];
 
-impl Report {
+impl SeededBugReport {
     /// Adds one.
-    pub fn add(&mut self, patch: &Patch, verdict: Verdict) {
+    pub fn add(&mut self, patch: &Patch, verdict: PatchVerdict) {
         self.rows.push((patch.clone(), verdict));
     }
 
     /// Whether every bug was caught.
     #[must_use]
     pub fn all_caught(&self) -> bool {
-        self.rows.iter().all(|(_, verdict)| verdict.catch.is_some())
+        self.rows.iter().all(|(_, verdict)| verdict.detection.is_some())
     }
 
     /// Bugs, and how many of them were caught.
     #[must_use]
     pub fn summary(&self) -> String {
-        let caught = self.rows.iter().filter(|(_, verdict)| verdict.catch.is_some()).count();
+        let caught = self.rows.iter().filter(|(_, verdict)| verdict.detection.is_some()).count();
         format!("{caught} of {} planted bugs were caught", self.rows.len())
     }
 
     /// For a terminal.
     #[must_use]
-    pub fn table(&self) -> String {
+    pub fn to_table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
-        table.set_header(HEAD);
+        table.set_header(COLUMN_HEADERS);
         for (patch, verdict) in &self.rows {
-            table.add_row(cells(patch, verdict));
+            table.add_row(row_cells(patch, verdict));
         }
         table.to_string()
     }
 
     /// For a page.
     #[must_use]
-    pub fn markdown(&self) -> String {
-        let mut text = format!("| {} |\n|{}\n", HEAD.join(" | "), " --- |".repeat(HEAD.len()));
+    pub fn to_markdown(&self) -> String {
+        let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
         for (patch, verdict) in &self.rows {
-            let cells = cells(patch, verdict).map(|cell| cell.replace('|', "\\|"));
+            let cells = row_cells(patch, verdict).map(|cell| cell.replace('|', "\\|"));
             // Writing to a string does not fail.
             let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
@@ -63,10 +63,12 @@ impl Report {
     }
 }
 
-fn cells(patch: &Patch, verdict: &Verdict) -> [String; 5] {
-    let (by, tests) = match &verdict.catch {
-        Some(catch) => (format!("{}: {}", catch.tier.name, catch.by), format!("{:.1}", catch.tests.as_secs_f64())),
+fn row_cells(patch: &Patch, verdict: &PatchVerdict) -> [String; 5] {
+    let (by, tests) = match &verdict.detection {
+        Some(catch) => {
+            (format!("{}: {}", catch.tier.name, catch.cause), format!("{:.1}", catch.test_time.as_secs_f64()))
+        }
         None => (format!("NOT CAUGHT (expected of {})", patch.tier.name), String::new()),
     };
-    [patch.name.clone(), patch.rule.clone(), by, tests, format!("{:.0}", verdict.total.as_secs_f64())]
+    [patch.name.clone(), patch.rule.clone(), by, tests, format!("{:.0}", verdict.total_time.as_secs_f64())]
 }

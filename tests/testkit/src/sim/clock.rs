@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::world::NODES;
+use super::world::INITIAL_NODES;
 
 thread_local! {
-    static LAST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static LAST_ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Unix time at which every simulation begins.
@@ -21,35 +21,35 @@ const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
 /// True time since the simulation of this thread began.
 pub(crate) fn elapsed() -> Duration {
-    let now = turmoil::sim_elapsed().unwrap_or_default().max(LAST.get());
-    LAST.set(now);
+    let now = turmoil::sim_elapsed().unwrap_or_default().max(LAST_ELAPSED.get());
+    LAST_ELAPSED.set(now);
     now
 }
 
 /// The true time since 1970.
-pub(super) fn unix() -> Duration {
+pub(super) fn unix_time() -> Duration {
     EPOCH + elapsed()
 }
 
 /// Time begins, or has come so far without anybody looking.
-pub(super) fn set(now: Duration) {
-    LAST.set(now);
+pub(super) fn set_elapsed(now: Duration) {
+    LAST_ELAPSED.set(now);
 }
 
 /// The one node whose wall clock is wrong, while all others are right.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct WrongClock {
+pub(super) struct SkewedClock {
     pub(super) node: u64,
-    pub(super) error_s: i64,
+    pub(super) skew_s: i64,
 }
 
-impl WrongClock {
+impl SkewedClock {
     /// A third of the seeds have one. In another third all wall clocks are right, and in the rest all differ by days.
-    pub(super) fn draw(seed: u64) -> Option<Self> {
+    pub(super) fn from_seed(seed: u64) -> Option<Self> {
         const DAY: i64 = 24 * 60 * 60;
         let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let error_s = *[-100 * DAY, -3_600, 3_600, 25 * DAY, 5 * 365 * DAY].choose(&mut random)?;
-        (seed % 3 == 1).then(|| Self { node: random.random_range(1..=NODES), error_s })
+        let skew_s = *[-100 * DAY, -3_600, 3_600, 25 * DAY, 5 * 365 * DAY].choose(&mut random)?;
+        (seed % 3 == 1).then(|| Self { node: random.random_range(1..=INITIAL_NODES), skew_s })
     }
 }
 
@@ -59,23 +59,23 @@ pub(super) struct HostClock {
     /// What it showed when the simulation began.
     pub(super) offset: Duration,
     /// How much faster it runs than true time, in parts per million.
-    pub(super) fast_ppm: i32,
+    pub(super) drift_ppm: i32,
     /// Its wall clock was right then.
-    pub(super) is_right: bool,
+    pub(super) starts_synchronized: bool,
     /// Added to its wall clock.
-    pub(super) wall_error_s: i64,
+    pub(super) wall_skew_s: i64,
 }
 
 impl HostClock {
     fn now(self) -> Duration {
-        self.offset + elapsed().mul_f64(1.0 + f64::from(self.fast_ppm) / 1e6)
+        self.offset + elapsed().mul_f64(1.0 + f64::from(self.drift_ppm) / 1e6)
     }
 
-    pub(super) fn of_node(self) -> node::Clock {
+    pub(super) fn into_node_clock(self) -> node::Clock {
         node::Clock::new(Arc::new(self))
     }
 
-    pub(super) fn of_client(self) -> client::Clock {
+    pub(super) fn into_client_clock(self) -> client::Clock {
         client::Clock::new(Arc::new(self))
     }
 }
@@ -86,9 +86,9 @@ impl node::TimeSource for HostClock {
     }
 
     fn unix(&self) -> Duration {
-        let unix = EPOCH + if self.is_right { self.now().saturating_sub(self.offset) } else { self.now() };
-        let error = Duration::from_secs(self.wall_error_s.unsigned_abs());
-        if self.wall_error_s < 0 { unix.saturating_sub(error) } else { unix + error }
+        let unix = EPOCH + if self.starts_synchronized { self.now().saturating_sub(self.offset) } else { self.now() };
+        let error = Duration::from_secs(self.wall_skew_s.unsigned_abs());
+        if self.wall_skew_s < 0 { unix.saturating_sub(error) } else { unix + error }
     }
 }
 

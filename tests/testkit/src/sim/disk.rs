@@ -10,36 +10,36 @@ use std::time::Duration;
 
 use leasehold_consensus::runtime;
 use leasehold_consensus::storage::{
-    Backend, MarkBytes, Storage, StoredLogId, StoredPayload, StoredVote, Synced, Wal, WalState,
+    Backend, MarkerStorage, Storage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState,
 };
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError, RowBatch, RowScan, RowStore};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 /// How often a sync looks whether its disk goes on.
-const PAUSE_STEP: Duration = Duration::from_millis(1);
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What a disk does to a crash, and how fast it is.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DiskOptions {
     /// Shortest and longest sync.
-    pub(super) sync: (Duration, Duration),
+    pub(super) sync_latency: (Duration, Duration),
     /// Syncs are reported and not done.
-    pub(super) lies: bool,
+    pub(super) drops_syncs: bool,
 }
 
 /// How a node ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Loss {
+pub(super) enum CrashKind {
     /// The process: what it had handed to the operating system is there.
-    Process,
+    ProcessKill,
     /// The power: what was not synced is there in part, from the front, or not at all.
-    Power,
+    PowerLoss,
 }
 
 /// One thing that was written to the log.
 #[derive(Debug, Clone)]
-enum Record {
+enum WalRecord {
     Append(StoredLogId, StoredPayload),
     Truncate(u64),
     Purge(StoredLogId),
@@ -49,26 +49,26 @@ enum Record {
 
 /// What a log holds after its records.
 #[derive(Debug, Clone, Default)]
-struct Log {
+struct SimLog {
     state: WalState,
     entries: BTreeMap<u64, (StoredLogId, StoredPayload)>,
     /// Entries that were purged: the product never sees them again, the checker does.
     archive: BTreeMap<u64, (StoredLogId, StoredPayload)>,
 }
 
-impl Log {
-    fn write(&mut self, record: &Record) {
+impl SimLog {
+    fn apply(&mut self, record: &WalRecord) {
         match record {
-            Record::Append(id, payload) => {
+            WalRecord::Append(id, payload) => {
                 self.entries.insert(id.index(), (*id, payload.clone()));
                 self.state.last = Some(*id);
             }
-            Record::Truncate(from) => {
+            WalRecord::Truncate(from) => {
                 self.entries.split_off(from);
                 let last = self.entries.last_key_value().map(|(_, (id, _))| *id);
                 self.state.last = last.or(self.state.purged);
             }
-            Record::Purge(through) => {
+            WalRecord::Purge(through) => {
                 let rest = self.entries.split_off(&(through.index() + 1));
                 let mut purged = std::mem::replace(&mut self.entries, rest);
                 purged.split_off(&(self.committed_through(&purged, *through) + 1));
@@ -76,31 +76,31 @@ impl Log {
                 self.state.purged = Some(*through);
                 self.state.last = self.state.last.max(Some(*through));
             }
-            Record::Vote(vote) => self.state.vote = Some(*vote),
-            Record::Commit(through) => self.state.committed = Some(*through),
+            WalRecord::Vote(vote) => self.state.vote = Some(*vote),
+            WalRecord::Commit(through) => self.state.committed = Some(*through),
         }
     }
 }
 
-impl Log {
+impl SimLog {
     /// Up to where entries that are purged are the cluster's: a snapshot also goes over what an earlier leader left
     /// here and nobody committed.
     fn committed_through(&self, purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>, through: StoredLogId) -> u64 {
-        let has = |id: &StoredLogId| purged.get(&id.index()).is_some_and(|(found, _)| found == id);
-        let known = [Some(through), self.state.committed].into_iter().flatten().filter(has);
+        let contains = |id: &StoredLogId| purged.get(&id.index()).is_some_and(|(found, _)| found == id);
+        let known = [Some(through), self.state.committed].into_iter().flatten().filter(contains);
         known.map(StoredLogId::index).max().unwrap_or(0)
     }
 }
 
 /// All that is on a disk whose node is down.
 #[derive(Clone)]
-pub(super) struct Contents {
-    log: Log,
-    mark: Vec<u8>,
+pub(super) struct DiskContents {
+    log: SimLog,
+    commit_marker: Vec<u8>,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl Contents {
+impl DiskContents {
     /// Whether a cluster has ever written to it.
     pub(super) fn has_log(&self) -> bool {
         self.log.state.last.is_some()
@@ -110,36 +110,36 @@ impl Contents {
 /// Rows written or removed, in one batch.
 type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-struct Inner {
+struct DiskState {
     options: DiskOptions,
     random: StdRng,
     /// The log as it is on the platter, what was written since, and both together.
-    durable: Log,
-    unsynced: Vec<Record>,
-    log: Log,
+    durable_log: SimLog,
+    unsynced_records: Vec<WalRecord>,
+    log: SimLog,
     /// The mark: on the platter, and as written.
-    mark_durable: Vec<u8>,
-    mark: Vec<u8>,
-    rows_durable: BTreeMap<Vec<u8>, Vec<u8>>,
-    rows_unsynced: Vec<RowChanges>,
+    durable_commit_marker: Vec<u8>,
+    commit_marker: Vec<u8>,
+    durable_rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    unsynced_rows: Vec<RowChanges>,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Syncs take so many times as long.
-    slow: u32,
+    slowdown: u32,
     /// Syncs end only after that.
     paused: bool,
     /// The next syncs fail.
     failing: bool,
     /// A sync has failed: what it should have covered is on no platter and never will be, and a log ends at its first
     /// gap.
-    gap: bool,
-    syncs: u64,
+    has_lost_writes: bool,
+    sync_count: u64,
     /// Rises with every crash: what was under way before it never ends.
-    life: u64,
+    generation: u64,
 }
 
 /// One node's disk. Cheap to clone; outlives the node.
 #[derive(Clone)]
-pub(super) struct SimDisk(Arc<Mutex<Inner>>);
+pub(super) struct SimDisk(Arc<Mutex<DiskState>>);
 
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -149,23 +149,23 @@ impl fmt::Debug for SimDisk {
 
 impl SimDisk {
     pub(super) fn new(options: DiskOptions, seed: u64) -> Self {
-        Self(Arc::new(Mutex::new(Inner {
+        Self(Arc::new(Mutex::new(DiskState {
             options,
             random: StdRng::seed_from_u64(seed),
-            durable: Log::default(),
-            unsynced: Vec::new(),
-            log: Log::default(),
-            mark_durable: Vec::new(),
-            mark: Vec::new(),
-            rows_durable: BTreeMap::new(),
-            rows_unsynced: Vec::new(),
+            durable_log: SimLog::default(),
+            unsynced_records: Vec::new(),
+            log: SimLog::default(),
+            durable_commit_marker: Vec::new(),
+            commit_marker: Vec::new(),
+            durable_rows: BTreeMap::new(),
+            unsynced_rows: Vec::new(),
             rows: BTreeMap::new(),
-            slow: 1,
+            slowdown: 1,
             paused: false,
             failing: false,
-            gap: false,
-            syncs: 0,
-            life: 0,
+            has_lost_writes: false,
+            sync_count: 0,
+            generation: 0,
         })))
     }
 
@@ -173,88 +173,89 @@ impl SimDisk {
         Storage::new(Arc::new(self.clone()))
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn slow_down(&self, times: u32) {
-        self.inner().slow = times;
+    pub(super) fn set_slowdown(&self, factor: u32) {
+        self.inner().slowdown = factor;
     }
 
-    pub(super) fn pause(&self, paused: bool) {
+    pub(super) fn set_paused(&self, paused: bool) {
         self.inner().paused = paused;
     }
 
-    pub(super) fn fail(&self, failing: bool) {
+    pub(super) fn set_failing(&self, failing: bool) {
         self.inner().failing = failing;
     }
 
-    pub(super) fn syncs(&self) -> u64 {
-        self.inner().syncs
+    pub(super) fn sync_count(&self) -> u64 {
+        self.inner().sync_count
     }
 
     /// The node has ended: what is left is what it finds when it starts again.
-    pub(super) fn crash(&self, loss: Loss) {
+    pub(super) fn crash(&self, kind: CrashKind) {
         let inner = &mut *self.inner();
-        inner.life += 1;
-        inner.slow = 1;
+        inner.generation += 1;
+        inner.slowdown = 1;
         inner.failing = false;
         // The log's writer is a thread of its own: even a kill may come before it did.
-        let kept = inner.random.random_range(0..=inner.unsynced.len());
-        let kept = if std::mem::take(&mut inner.gap) { 0 } else { kept };
-        for record in std::mem::take(&mut inner.unsynced).into_iter().take(kept) {
-            inner.durable.write(&record);
+        let kept = inner.random.random_range(0..=inner.unsynced_records.len());
+        let kept = if std::mem::take(&mut inner.has_lost_writes) { 0 } else { kept };
+        for record in std::mem::take(&mut inner.unsynced_records).into_iter().take(kept) {
+            inner.durable_log.apply(&record);
         }
-        inner.log = inner.durable.clone();
-        let kept = inner.random.random_range(0..=inner.rows_unsynced.len());
-        for batch in std::mem::take(&mut inner.rows_unsynced).into_iter().take(kept) {
-            write_rows(&mut inner.rows_durable, batch);
+        inner.log = inner.durable_log.clone();
+        let kept = inner.random.random_range(0..=inner.unsynced_rows.len());
+        for batch in std::mem::take(&mut inner.unsynced_rows).into_iter().take(kept) {
+            write_rows(&mut inner.durable_rows, batch);
         }
-        inner.rows = inner.rows_durable.clone();
-        match loss {
-            Loss::Process => inner.mark_durable = inner.mark.clone(),
-            Loss::Power if inner.random.random() => inner.mark_durable = inner.mark.clone(),
-            Loss::Power => inner.mark = inner.mark_durable.clone(),
+        inner.rows = inner.durable_rows.clone();
+        match kind {
+            CrashKind::ProcessKill => inner.durable_commit_marker = inner.commit_marker.clone(),
+            CrashKind::PowerLoss if inner.random.random() => inner.durable_commit_marker = inner.commit_marker.clone(),
+            CrashKind::PowerLoss => inner.commit_marker = inner.durable_commit_marker.clone(),
         }
     }
 
     /// The disk is replaced by an empty one. What was committed is kept for the checker. Returns the old one.
-    pub(super) fn empty(&self) -> Contents {
+    pub(super) fn wipe(&self) -> DiskContents {
         let archive = {
             let mut log = self.inner().log.clone();
             if let Some(committed) = log.state.committed {
-                log.write(&Record::Purge(committed));
+                log.apply(&WalRecord::Purge(committed));
             }
             log.archive
         };
-        let log = Log { archive, ..Log::default() };
-        self.exchange(Contents { log, mark: Vec::new(), rows: BTreeMap::new() })
+        let log = SimLog { archive, ..SimLog::default() };
+        self.replace_contents(DiskContents { log, commit_marker: Vec::new(), rows: BTreeMap::new() })
     }
 
     /// What is on the disk of a node that is down.
-    pub(super) fn contents(&self) -> Contents {
+    pub(super) fn contents(&self) -> DiskContents {
         let inner = self.inner();
-        Contents { log: inner.log.clone(), mark: inner.mark.clone(), rows: inner.rows.clone() }
+        DiskContents { log: inner.log.clone(), commit_marker: inner.commit_marker.clone(), rows: inner.rows.clone() }
     }
 
     /// The disk is replaced by another one. Returns the old one.
-    pub(super) fn exchange(&self, new: Contents) -> Contents {
+    pub(super) fn replace_contents(&self, new: DiskContents) -> DiskContents {
         let inner = &mut *self.inner();
-        inner.life += 1;
-        inner.unsynced.clear();
-        inner.rows_unsynced.clear();
-        inner.gap = false;
-        (inner.durable, inner.mark_durable, inner.rows_durable) = (new.log.clone(), new.mark.clone(), new.rows.clone());
-        Contents {
+        inner.generation += 1;
+        inner.unsynced_records.clear();
+        inner.unsynced_rows.clear();
+        inner.has_lost_writes = false;
+        (inner.durable_log, inner.durable_commit_marker, inner.durable_rows) =
+            (new.log.clone(), new.commit_marker.clone(), new.rows.clone());
+        DiskContents {
             log: std::mem::replace(&mut inner.log, new.log),
-            mark: std::mem::replace(&mut inner.mark, new.mark),
+            commit_marker: std::mem::replace(&mut inner.commit_marker, new.commit_marker),
             rows: std::mem::replace(&mut inner.rows, new.rows),
         }
     }
 
     /// Every entry that this node ever had in its log and did not cut back, purged ones too; gaps are filled from
     /// `others`.
-    pub(super) fn archive(&self, others: &[Self]) -> Self {
+    pub(super) fn with_full_log(&self, others: &[Self]) -> Self {
         let (options, mut log) = {
             let inner = self.inner();
             (inner.options, inner.log.clone())
@@ -290,33 +291,33 @@ impl Backend for SimDisk {
         Ok(Box::new(self.clone()))
     }
 
-    fn open_mark(&self, _: &Path) -> io::Result<Box<dyn MarkBytes>> {
+    fn open_marker(&self, _: &Path) -> io::Result<Box<dyn MarkerStorage>> {
         Ok(Box::new(self.clone()))
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
-        Checkpoint::open_on(Box::new(self.clone()), dir)
+        Checkpoint::with_store(Box::new(self.clone()), dir)
     }
 
-    fn set_aside(&self) -> io::Result<()> {
-        self.empty();
+    fn move_aside(&self) -> io::Result<()> {
+        self.wipe();
         Ok(())
     }
 
     fn discard_checkpoint(&self, _: &Path) -> io::Result<()> {
         let mut inner = self.inner();
         inner.rows.clear();
-        inner.rows_durable.clear();
-        inner.rows_unsynced.clear();
+        inner.durable_rows.clear();
+        inner.unsynced_rows.clear();
         Ok(())
     }
 }
 
 impl SimDisk {
-    fn write(&self, record: Record) -> io::Result<()> {
+    fn write(&self, record: WalRecord) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.log.write(&record);
-        inner.unsynced.push(record);
+        inner.log.apply(&record);
+        inner.unsynced_records.push(record);
         Ok(())
     }
 }
@@ -342,56 +343,56 @@ impl Wal for SimDisk {
 
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
         for (id, payload) in entries {
-            self.write(Record::Append(id, payload))?;
+            self.write(WalRecord::Append(id, payload))?;
         }
         Ok(())
     }
 
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        self.write(Record::Truncate(from))
+        self.write(WalRecord::Truncate(from))
     }
 
     fn purge(&mut self, through: StoredLogId) -> io::Result<()> {
-        self.write(Record::Purge(through))
+        self.write(WalRecord::Purge(through))
     }
 
     fn save_vote(&mut self, vote: StoredVote) -> io::Result<()> {
-        self.write(Record::Vote(vote))
+        self.write(WalRecord::Vote(vote))
     }
 
     fn commit(&mut self, through: StoredLogId) -> io::Result<()> {
-        self.write(Record::Commit(through))
+        self.write(WalRecord::Commit(through))
     }
 
-    fn sync(&mut self, done: Synced) -> io::Result<()> {
-        let (takes, covered, life) = {
+    fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
+        let (latency, covered, generation) = {
             let inner = &mut *self.inner();
-            let (shortest, longest) = inner.options.sync;
-            let takes = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
-            let takes = Duration::from_micros(u64::try_from(takes).unwrap_or(0)) * inner.slow;
-            (takes, inner.unsynced.len(), inner.life)
+            let (shortest, longest) = inner.options.sync_latency;
+            let latency = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
+            let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown;
+            (latency, inner.unsynced_records.len(), inner.generation)
         };
         let disk = self.clone();
         runtime::spawn(async move {
-            tokio::time::sleep(takes).await;
+            tokio::time::sleep(latency).await;
             while disk.inner().paused {
-                tokio::time::sleep(PAUSE_STEP).await;
+                tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
             }
             let result = {
                 let inner = &mut *disk.inner();
-                if inner.life != life {
+                if inner.generation != generation {
                     // Of a node that is no more.
                     return;
                 }
                 if inner.failing {
                     // As Linux does: told once, and the pages are taken for clean. A later sync succeeds without them.
-                    inner.gap = true;
+                    inner.has_lost_writes = true;
                     Err(io::Error::other("simulated EIO"))
                 } else {
-                    inner.syncs += 1;
-                    let covered = if inner.options.lies || inner.gap { 0 } else { covered };
-                    for record in inner.unsynced.drain(..covered) {
-                        inner.durable.write(&record);
+                    inner.sync_count += 1;
+                    let covered = if inner.options.drops_syncs || inner.has_lost_writes { 0 } else { covered };
+                    for record in inner.unsynced_records.drain(..covered) {
+                        inner.durable_log.apply(&record);
                     }
                     Ok(())
                 }
@@ -402,23 +403,23 @@ impl Wal for SimDisk {
     }
 }
 
-impl MarkBytes for SimDisk {
+impl MarkerStorage for SimDisk {
     fn read(&self) -> io::Result<Vec<u8>> {
-        Ok(self.inner().mark.clone())
+        Ok(self.inner().commit_marker.clone())
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut inner = self.inner();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let length = inner.mark.len().max(offset + bytes.len());
-        inner.mark.resize(length, 0);
-        inner.mark[offset..offset + bytes.len()].copy_from_slice(bytes);
+        let length = inner.commit_marker.len().max(offset + bytes.len());
+        inner.commit_marker.resize(length, 0);
+        inner.commit_marker[offset..offset + bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
         let mut inner = self.inner();
-        inner.mark_durable = inner.mark.clone();
+        inner.durable_commit_marker = inner.commit_marker.clone();
         Ok(())
     }
 }
@@ -442,7 +443,7 @@ impl RowStore for SimDisk {
         let batch: RowChanges = batch.into_iter().collect();
         let mut inner = self.inner();
         write_rows(&mut inner.rows, batch.clone());
-        inner.rows_unsynced.push(batch);
+        inner.unsynced_rows.push(batch);
         Ok(())
     }
 
@@ -455,13 +456,13 @@ impl RowStore for SimDisk {
 
     fn flush(&self) -> Result<(), CheckpointError> {
         let inner = &mut *self.inner();
-        for batch in inner.rows_unsynced.drain(..) {
-            write_rows(&mut inner.rows_durable, batch);
+        for batch in inner.unsynced_rows.drain(..) {
+            write_rows(&mut inner.durable_rows, batch);
         }
         Ok(())
     }
 
-    fn attempt(&self) -> Result<Box<dyn Any>, CheckpointError> {
+    fn create_open_marker(&self) -> Result<Box<dyn Any>, CheckpointError> {
         Ok(Box::new(()))
     }
 }

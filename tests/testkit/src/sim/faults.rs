@@ -7,7 +7,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
-use super::run::Role;
+use super::run::TargetRole;
 
 /// One kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,11 +70,11 @@ impl SimFault {
 
     /// Whom it can hit.
     #[must_use]
-    pub fn roles(self) -> &'static [Role] {
+    pub fn target_roles(self) -> &'static [TargetRole] {
         match self {
-            Self::KillAll | Self::PowerCutAll | Self::Loss | Self::Slow => &[Role::Cluster],
-            Self::ClientCut | Self::ClientKill => &[Role::Client],
-            _ => &[Role::Leader, Role::Follower],
+            Self::KillAll | Self::PowerCutAll | Self::Loss | Self::Slow => &[TargetRole::Cluster],
+            Self::ClientCut | Self::ClientKill => &[TargetRole::Client],
+            _ => &[TargetRole::Leader, TargetRole::Follower],
         }
     }
 
@@ -86,7 +86,7 @@ impl SimFault {
     /// For how long, in ms, a stream may stand still after a fault that loses messages without an end of their
     /// connection: the simulated TCP does not send them again, so a keep-alive has to notice. Nodes send one each
     /// second and wait two for an answer, clients each five and wait three.
-    pub(super) fn noticed_after_ms(self) -> u64 {
+    pub(super) fn detection_delay_ms(self) -> u64 {
         match self {
             Self::Isolate | Self::Deaf | Self::Mute | Self::Bridge => 3_000,
             Self::PowerCut | Self::PowerCutAll | Self::Loss | Self::ClientCut => 8_000,
@@ -117,7 +117,7 @@ impl SimFault {
     }
 
     /// Draws one.
-    pub(super) fn draw(random: &mut StdRng) -> Self {
+    pub(super) fn random_weighted(random: &mut StdRng) -> Self {
         let total: u32 = Self::ALL.into_iter().map(Self::weight).sum();
         let mut at = random.random_range(0..total);
         for fault in Self::ALL {
@@ -130,7 +130,7 @@ impl SimFault {
     }
 
     /// How long it lasts, in steps.
-    pub(super) fn steps(self, random: &mut StdRng) -> u64 {
+    pub(super) fn random_duration_steps(self, random: &mut StdRng) -> u64 {
         match self {
             // Longer and shorter than leases.
             Self::Isolate | Self::Delay | Self::Deaf | Self::Mute | Self::Bridge => random.random_range(100..3_000),

@@ -11,18 +11,18 @@ use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners};
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
+use super::monitor::Monitor;
 use super::net;
-use super::sites::Sites;
-use super::stage::Stage;
-use super::world::NODES;
+use super::topology::Topology;
+use super::world::INITIAL_NODES;
 use crate::history::Recorder;
-use crate::workload::{self, Wire, WorkloadOptions};
+use crate::workload::{self, WireRecorder, WorkloadOptions};
 
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const HTTP_PORT: u16 = 7402;
 /// Between two tries of a client to reach any node.
-const CONNECT_PAUSE: Duration = Duration::from_millis(100);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Name of a node's host.
 pub(super) fn node_name(id: u64) -> String {
@@ -30,7 +30,7 @@ pub(super) fn node_name(id: u64) -> String {
 }
 
 /// The node at an address.
-fn node_of(address: &str) -> Option<u64> {
+fn node_at_address(address: &str) -> Option<u64> {
     leasehold_platform::net::host_of(address).strip_prefix("node-")?.parse().ok()
 }
 
@@ -54,87 +54,89 @@ pub(super) fn http_address(id: u64) -> String {
 pub(super) struct NodeHost {
     pub(super) id: u64,
     /// The highest node in its settings. One that is not of the first may be new to the cluster.
-    pub(super) nodes: u64,
-    pub(super) folder: PathBuf,
+    pub(super) highest_node: u64,
+    pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
     pub(super) clock: HostClock,
     pub(super) tuning: Tuning,
     pub(super) level_max: u32,
-    pub(super) sites: Sites,
-    pub(super) stage: Stage,
+    pub(super) topology: Topology,
+    pub(super) monitor: Monitor,
 }
 
 /// Where a node keeps what is a plain file.
-pub(super) fn data_dir(folder: &Path, id: u64) -> PathBuf {
-    folder.join(node_name(id))
+pub(super) fn data_dir(root_dir: &Path, id: u64) -> PathBuf {
+    root_dir.join(node_name(id))
 }
 
 impl NodeHost {
     /// From start to stop.
     pub(super) async fn run(self) -> turmoil::Result {
-        let (id, stage) = (self.id, self.stage.clone());
+        let (id, monitor) = (self.id, self.monitor.clone());
         if let Err(problem) = self.serve().await {
-            stage.violation(format!("node {id} does not run: {problem}"));
+            monitor.record_violation(format!("node {id} does not run: {problem}"));
         }
-        stage.ended(id);
+        monitor.record_node_stopped(id);
         Ok(())
     }
 
     async fn serve(self) -> Result<(), String> {
-        let Self { id, nodes, folder, disk, clock, tuning, level_max, sites, stage } = self;
-        stage.note(format_args!("node {id} starts"));
-        let text = |error: &dyn std::fmt::Display| error.to_string();
+        let Self { id, highest_node, root_dir, disk, clock, tuning, level_max, topology, monitor } = self;
+        monitor.log(format_args!("node {id} starts"));
+        let stringify = |error: &dyn std::fmt::Display| error.to_string();
         let address = |id| format!("{}:{PEER_PORT}", node_name(id));
         let options = NodeOptions {
             node_id: id,
-            data_dir: data_dir(&folder, id),
+            data_dir: data_dir(&root_dir, id),
             peer_address: address(id),
             client_address: endpoint(id),
-            peers: (1..=nodes).map(|id| (id, address(id))).collect::<BTreeMap<_, _>>(),
+            peers: (1..=highest_node).map(|id| (id, address(id))).collect::<BTreeMap<_, _>>(),
             bootstrap: true,
-            join: id > NODES,
-            anew: None,
+            join: id > INITIAL_NODES,
+            restore: None,
             level_max,
-            leader_priority: u32::from(sites.preferred == Some(id)),
+            leader_priority: u32::from(topology.preferred_leader == Some(id)),
             tuning,
-            clock: clock.of_node(),
+            clock: clock.into_node_clock(),
             storage: disk.storage(),
-            dialer: net::distant_dialer(Arc::new(move |to| {
-                node_of(to).map_or(Duration::ZERO, |peer| sites.between(id, peer))
+            dialer: net::dialer_with_latency(Arc::new(move |to| {
+                node_at_address(to).map_or(Duration::ZERO, |peer| topology.round_trip_between(id, peer))
             })),
         };
         let host = node_name(id);
-        let peers = net::listen(&host, PEER_PORT).await.map_err(|error| text(&error))?;
+        let peers = net::listen(&host, PEER_PORT).await.map_err(|error| stringify(&error))?;
         let listeners = Listeners {
-            grpc: net::listen(&host, CLIENT_PORT).await.map_err(|error| text(&error))?,
-            http: net::listen(&host, HTTP_PORT).await.map_err(|error| text(&error))?,
+            grpc: net::listen(&host, CLIENT_PORT).await.map_err(|error| stringify(&error))?,
+            http: net::listen(&host, HTTP_PORT).await.map_err(|error| stringify(&error))?,
             dapr: DaprListeners::default(),
             redis: None,
         };
-        let frontend = Frontend::new(FrontendOptions::default()).map_err(|error| text(&error))?;
-        let observer = stage.observe(id, frontend.observer());
-        let node = match Node::start(options, peers, observer).await.map_err(|error| text(&error)) {
+        let frontend = Frontend::new(FrontendOptions::default()).map_err(|error| stringify(&error))?;
+        let observer = monitor.wrap_observer(id, frontend.observer());
+        let node = match Node::start(options, peers, observer).await.map_err(|error| stringify(&error)) {
             Ok(node) => node,
             // Nor can a node start whose disk fails, when it has to cut its log back first (seed 265, 2026-12-17).
-            Err(why) if why.contains("EIO") => {
-                stage.note(format_args!("node {id} does not start: {why}"));
+            Err(message) if message.contains("EIO") => {
+                monitor.log(format_args!("node {id} does not start: {message}"));
                 return Ok(());
             }
-            Err(why) => return Err(why),
+            Err(message) => return Err(message),
         };
-        stage.started(id, node.clone());
+        monitor.record_node_started(id, node.clone());
         let stop = CancellationToken::new();
         let serving = frontend.run(listeners, node.clone(), stop.clone());
         let reason = tokio::select! {
             served = serving => return Err(format!("the frontend ended: {served:?}")),
             reason = node.stopped() => reason,
         };
-        stage.note(format_args!("node {id} stops: {reason:?}"));
+        monitor.log(format_args!("node {id} stops: {reason:?}"));
         match reason {
-            StopReason::Shutdown | StopReason::Outrun(_) => Ok(()),
+            StopReason::Shutdown | StopReason::LogConflict(_) => Ok(()),
             // A node whose disk fails has to stop.
-            StopReason::Fatal(why) if why.contains("EIO") => Ok(()),
-            StopReason::Identity(why) if why.contains("was re") && stage.leaves(id) => Ok(()),
+            StopReason::Fatal(message) if message.contains("EIO") => Ok(()),
+            StopReason::Identity(message) if message.contains("was re") && monitor.record_exit_if_expected(id) => {
+                Ok(())
+            }
             other => Err(format!("{other:?}")),
         }
     }
@@ -146,43 +148,43 @@ pub(super) struct ClientHost {
     pub(super) number: u32,
     pub(super) endpoints: Vec<String>,
     /// The file with its token, if it has one.
-    pub(super) token: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
     pub(super) clock: HostClock,
     pub(super) workload: WorkloadOptions,
     pub(super) recorder: Recorder,
     pub(super) stop: CancellationToken,
-    pub(super) stage: Stage,
+    pub(super) monitor: Monitor,
 }
 
 impl ClientHost {
     /// From connect to the end of the workload, recording into `wire`.
-    pub(super) async fn run(self, worker: u32, wire: Arc<Wire>) -> turmoil::Result {
-        self.stage.note(format_args!("client {} starts as worker {worker}", self.number));
+    pub(super) async fn run(self, worker: u32, wire_recorder: Arc<WireRecorder>) -> turmoil::Result {
+        self.monitor.log(format_args!("client {} starts as worker {worker}", self.number));
         while !self.stop.is_cancelled() {
             let mut options = ClientOptions::new(self.endpoints.iter().cloned());
-            options.clock = self.clock.of_client();
+            options.clock = self.clock.into_client_clock();
             options.dialer = net::dialer();
             options.connect_timeout = Duration::from_secs(1);
             options.call_timeout = Duration::from_secs(5);
             // It is told of all nodes. What it would ask beside its work would make other runs of the known seeds.
             options = workload::spread_over_nodes(options.without_discovery(), self.number);
-            if let Some(file) = &self.token {
+            if let Some(file) = &self.token_file {
                 options = options.with_token_file(file)?;
             }
-            if workload::is_foreign(self.number) {
-                options.observer = Some(Arc::clone(&wire) as Arc<dyn Observer>);
+            if workload::is_raw_grpc_client(self.number) {
+                options.observer = Some(Arc::clone(&wire_recorder) as Arc<dyn Observer>);
                 let sink = Arc::new(self.recorder.clone());
-                workload::drive_foreign(worker, &options, &self.workload, sink, self.stop.clone()).await;
+                workload::run_raw_grpc_client(worker, &options, &self.workload, sink, self.stop.clone()).await;
                 break;
             }
-            let records = (Arc::clone(&wire), self.recorder.clone());
-            match workload::work(worker, options, &self.workload, records, self.stop.clone()).await {
+            let records = (Arc::clone(&wire_recorder), self.recorder.clone());
+            match workload::connect_and_run_worker(worker, options, &self.workload, records, self.stop.clone()).await {
                 Ok(()) => break,
-                Err(error) => self.stage.note(format_args!("client {}: {error}", self.number)),
+                Err(error) => self.monitor.log(format_args!("client {}: {error}", self.number)),
             }
-            tokio::time::sleep(CONNECT_PAUSE).await;
+            tokio::time::sleep(CONNECT_RETRY_DELAY).await;
         }
-        self.stage.note(format_args!("client {} is done", self.number));
+        self.monitor.log(format_args!("client {} is done", self.number));
         Ok(())
     }
 }

@@ -6,68 +6,68 @@ use turmoil::Sim;
 
 /// What becomes of messages between two hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Link {
+pub(super) enum LinkFault {
     /// They arrive once the link is whole again.
-    Held,
+    Delayed,
     /// Those from the first host to the second one are lost.
-    OneWay,
+    DropForward,
     /// Those from the second host to the first one are lost.
-    OtherWay,
+    DropBackward,
     /// They are lost.
-    Cut,
+    Partitioned,
 }
 
 /// Names of two hosts, in order.
-pub(super) type Pair = (String, String);
+pub(super) type HostPair = (String, String);
 
 /// All links that are not whole.
 #[derive(Debug, Default)]
-pub(super) struct Links(BTreeMap<Pair, Link>);
+pub(super) struct LinkFaults(BTreeMap<HostPair, LinkFault>);
 
 /// The pair in order, and the state as that order sees it.
-pub(super) fn ordered(a: &str, b: &str, link: Link) -> (Pair, Link) {
+pub(super) fn normalize_pair(a: &str, b: &str, link: LinkFault) -> (HostPair, LinkFault) {
     if a <= b {
         return ((a.to_owned(), b.to_owned()), link);
     }
     let link = match link {
-        Link::OneWay => Link::OtherWay,
-        Link::OtherWay => Link::OneWay,
+        LinkFault::DropForward => LinkFault::DropBackward,
+        LinkFault::DropBackward => LinkFault::DropForward,
         other => other,
     };
     ((b.to_owned(), a.to_owned()), link)
 }
 
-impl Links {
+impl LinkFaults {
     /// Makes the links what `wanted` says; those that it does not name are whole.
-    pub(super) fn set(&mut self, sim: &Sim<'_>, wanted: BTreeMap<Pair, Link>) {
+    pub(super) fn set(&mut self, sim: &Sim<'_>, desired: BTreeMap<HostPair, LinkFault>) {
         for (pair, link) in &self.0 {
-            if wanted.get(pair) != Some(link) {
-                mend(sim, pair, *link);
+            if desired.get(pair) != Some(link) {
+                repair_link(sim, pair, *link);
             }
         }
-        for (pair, link) in &wanted {
+        for (pair, link) in &desired {
             if self.0.get(pair) != Some(link) {
-                harm(sim, pair, *link);
+                break_link(sim, pair, *link);
             }
         }
-        self.0 = wanted;
+        self.0 = desired;
     }
 }
 
-fn mend(sim: &Sim<'_>, (a, b): &Pair, link: Link) {
+fn repair_link(sim: &Sim<'_>, (a, b): &HostPair, link: LinkFault) {
     match link {
-        Link::Held => sim.release(a.as_str(), b.as_str()),
-        Link::OneWay => sim.repair_oneway(a.as_str(), b.as_str()),
-        Link::OtherWay => sim.repair_oneway(b.as_str(), a.as_str()),
-        Link::Cut => sim.repair(a.as_str(), b.as_str()),
+        LinkFault::Delayed => sim.release(a.as_str(), b.as_str()),
+        LinkFault::DropForward => sim.repair_oneway(a.as_str(), b.as_str()),
+        LinkFault::DropBackward => sim.repair_oneway(b.as_str(), a.as_str()),
+        LinkFault::Partitioned => sim.repair(a.as_str(), b.as_str()),
     }
 }
 
-fn harm(sim: &Sim<'_>, (a, b): &Pair, link: Link) {
+fn break_link(sim: &Sim<'_>, (a, b): &HostPair, link: LinkFault) {
     match link {
-        Link::Held => sim.hold(a.as_str(), b.as_str()),
-        Link::OneWay => sim.partition_oneway(a.as_str(), b.as_str()),
-        Link::OtherWay => sim.partition_oneway(b.as_str(), a.as_str()),
-        Link::Cut => sim.partition(a.as_str(), b.as_str()),
+        LinkFault::Delayed => sim.hold(a.as_str(), b.as_str()),
+        LinkFault::DropForward => sim.partition_oneway(a.as_str(), b.as_str()),
+        LinkFault::DropBackward => sim.partition_oneway(b.as_str(), a.as_str()),
+        LinkFault::Partitioned => sim.partition(a.as_str(), b.as_str()),
     }
 }

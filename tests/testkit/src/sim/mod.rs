@@ -6,29 +6,29 @@
 //! write-ahead log and of the checkpoint ([`disk`](self)), clocks, randomness. Identity and snapshot files are real
 //! files in a temporary folder.
 
-mod callers;
+mod access;
 mod clock;
 mod disk;
+mod dns;
 mod faults;
-mod holder;
+mod hold_client;
 mod host;
 mod links;
-mod members;
-mod names;
+mod membership;
+mod monitor;
 mod net;
 mod operator;
-mod outcast;
-mod put_back;
+mod revocation_probe;
+mod rollback;
 mod run;
-mod sites;
-mod stage;
+mod topology;
 mod verdict;
 mod websocket;
 mod world;
 
-pub use callers::CallerChange;
+pub use access::AccessChangeKind;
 pub(crate) use clock::elapsed;
 pub use faults::SimFault;
-pub use members::MemberChange;
-pub use run::{Hit, Role, SimOptions, SimOutcome, run};
+pub use membership::MembershipChange;
+pub use run::{InjectedFault, SimOptions, SimOutcome, TargetRole, run};
 pub use websocket::WebSocketEvent;

@@ -13,18 +13,18 @@ use leasehold_platform::names::AddressCache;
 use leasehold_platform::net::{Accept, ByteStream, Dial, Dialer, Listener};
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::names::SimResolver;
-use super::{callers, operator};
+use super::dns::SimResolver;
+use super::{access, operator};
 
 /// The pause before a kernel sends the first message of a connection again. Each further one is twice as long.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// Where processes listen now, by the address that others dial. All hosts of a simulation run on one thread.
-    static OPEN: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+    static LISTENING_ADDRESSES: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-struct Port {
+struct SimListener {
     listener: TcpListener,
     address: String,
 }
@@ -33,17 +33,17 @@ struct Port {
 pub(super) async fn listen(host: &str, port: u16) -> io::Result<Listener> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     let address = format!("{host}:{port}");
-    OPEN.with_borrow_mut(|open| open.insert(address.clone()));
-    Ok(Listener::new(Box::new(Port { listener, address })))
+    LISTENING_ADDRESSES.with_borrow_mut(|open| open.insert(address.clone()));
+    Ok(Listener::new(Box::new(SimListener { listener, address })))
 }
 
-impl Drop for Port {
+impl Drop for SimListener {
     fn drop(&mut self) {
-        OPEN.with_borrow_mut(|open| open.remove(&self.address));
+        LISTENING_ADDRESSES.with_borrow_mut(|open| open.remove(&self.address));
     }
 }
 
-impl Accept for Port {
+impl Accept for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
         async {
             let (stream, address) = self.listener.accept().await?;
@@ -56,17 +56,18 @@ impl Accept for Port {
         self.listener.local_addr()
     }
 
-    fn proves_secret(&self, client: SocketAddr) -> bool {
-        turmoil::reverse_lookup(client.ip()).is_some_and(|host| [callers::NAME, operator::NAME].contains(&&*host))
+    fn has_cluster_secret(&self, client: SocketAddr) -> bool {
+        turmoil::reverse_lookup(client.ip())
+            .is_some_and(|host| [access::HOST_NAME, operator::HOST_NAME].contains(&&*host))
     }
 }
 
 /// The round trip from this process to an address.
-type RoundTrip = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
+type RoundTripFn = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
-pub(super) struct Network(AddressCache, RoundTrip);
+pub(super) struct SimNetwork(AddressCache, RoundTripFn);
 
-impl Network {
+impl SimNetwork {
     /// For a client that needs plain byte streams, at the same site as the nodes.
     pub(super) fn local() -> Self {
         Self(AddressCache::new(Arc::new(SimResolver)), Arc::new(|_| Duration::ZERO))
@@ -75,17 +76,17 @@ impl Network {
 
 /// Dials hosts by their name, and remembers their addresses as one process does.
 pub(super) fn dialer() -> Dialer {
-    distant_dialer(Arc::new(|_| Duration::ZERO))
+    dialer_with_latency(Arc::new(|_| Duration::ZERO))
 }
 
 /// The same, and setting up a connection takes three round trips, as TCP and TLS 1.2 do.
-pub(super) fn distant_dialer(round_trip: RoundTrip) -> Dialer {
+pub(super) fn dialer_with_latency(round_trip: RoundTripFn) -> Dialer {
     let hosts = AddressCache::new(Arc::new(SimResolver));
-    Dialer::new(Arc::new(Network(hosts.clone(), round_trip))).with_hosts(hosts)
+    Dialer::new(Arc::new(SimNetwork(hosts.clone(), round_trip))).with_hosts(hosts)
 }
 
-async fn open(to: SocketAddr, address: &str, round_trip: Duration) -> io::Result<Box<dyn ByteStream>> {
-    let mut pause = ASK_AGAIN;
+async fn connect_with_retry(to: SocketAddr, address: &str, round_trip: Duration) -> io::Result<Box<dyn ByteStream>> {
+    let mut backoff = SYN_RETRY_DELAY;
     loop {
         let connected = TcpStream::connect(to).await;
         if !round_trip.is_zero() {
@@ -98,18 +99,18 @@ async fn open(to: SocketAddr, address: &str, round_trip: Duration) -> io::Result
         };
         // The simulated network says so, too, of a message that it has lost. Nobody refuses where somebody listens, so
         // this one hears nothing, and its kernel asks again.
-        if !OPEN.with_borrow(|open| open.contains(address)) {
+        if !LISTENING_ADDRESSES.with_borrow(|open| open.contains(address)) {
             return Err(refused);
         }
-        tokio::time::sleep(pause).await;
-        pause *= 2;
+        tokio::time::sleep(backoff).await;
+        backoff *= 2;
     }
 }
 
-impl Dial for Network {
+impl Dial for SimNetwork {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let (hosts, round_trip) = (self.0.clone(), self.1(&address));
-        async move { hosts.connect(&address, |to| open(to, &address, round_trip)).await }.boxed()
+        async move { hosts.connect(&address, |to| connect_with_retry(to, &address, round_trip)).await }.boxed()
     }
 
     /// Nobody reads or writes between simulated hosts.

@@ -8,70 +8,71 @@ use leasehold_client::{ClientOptions, Error, remove_node, transfer_leader};
 
 use super::clock::HostClock;
 use super::host::endpoint;
+use super::monitor::Monitor;
 use super::net;
-use super::stage::Stage;
-use super::world::NODES;
+use super::world::INITIAL_NODES;
 
 /// Between two looks for an order, and before a call is made again.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Name of the host.
-pub(super) const NAME: &str = "operator";
+pub(super) const HOST_NAME: &str = "operator";
 
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum OperatorCommand {
     /// Until it is done, whatever hinders it.
-    Remove(u64),
+    RemoveNode(u64),
     /// Once. Without a node, to the best follower.
-    Transfer(Option<u64>),
+    TransferLeadership(Option<u64>),
 }
 
 /// Takes one order after the other. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Operator(Arc<Mutex<Option<Order>>>);
+pub(super) struct Operator(Arc<Mutex<Option<OperatorCommand>>>);
 
 impl Operator {
-    fn order(&self) -> MutexGuard<'_, Option<Order>> {
+    fn pending_command(&self) -> MutexGuard<'_, Option<OperatorCommand>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn give(&self, order: Order) {
-        *self.order() = Some(order);
+    pub(super) fn submit(&self, command: OperatorCommand) {
+        *self.pending_command() = Some(command);
     }
 
     /// Whether the last order is done.
-    pub(super) fn is_done(&self) -> bool {
-        self.order().is_none()
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending_command().is_none()
     }
 
-    pub(super) async fn run(self, clock: HostClock, stage: Stage) -> turmoil::Result {
-        let mut options = ClientOptions::new((1..=NODES).map(endpoint));
-        options.clock = clock.of_client();
+    pub(super) async fn run(self, clock: HostClock, monitor: Monitor) -> turmoil::Result {
+        let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
+        options.clock = clock.into_client_clock();
         options.dialer = net::dialer();
         options.connect_timeout = Duration::from_secs(1);
         options.call_timeout = Duration::from_secs(5);
         let mut in_doubt = false;
         loop {
-            tokio::time::sleep(PAUSE).await;
-            let order = *self.order();
-            let is_done = match order {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let command = *self.pending_command();
+            let is_done = match command {
                 None => continue,
-                Some(Order::Transfer(node)) => {
+                Some(OperatorCommand::TransferLeadership(node)) => {
                     let transferred = transfer_leader(&options, node).await;
-                    stage.note(format_args!("operator: transfer to {node:?}: {transferred:?}"));
+                    monitor.log(format_args!("operator: transfer to {node:?}: {transferred:?}"));
                     true
                 }
-                Some(Order::Remove(node)) => {
+                Some(OperatorCommand::RemoveNode(node)) => {
                     let removed = remove_node(&options, node).await;
-                    stage.note(format_args!("operator: remove {node}: {removed:?}"));
-                    let refused = match &removed {
+                    monitor.log(format_args!("operator: remove {node}: {removed:?}"));
+                    let rejection = match &removed {
                         Err(Error::Refused { message, .. }) => message.as_str(),
                         _ => "",
                     };
-                    let is_unknown = refused.contains("has no node");
-                    if is_unknown && !in_doubt && !refused.contains("an earlier attempt got no response") {
-                        stage.violation(format!("node {node} is a member, and the cluster says that it is none"));
+                    let is_unknown = rejection.contains("has no node");
+                    if is_unknown && !in_doubt && !rejection.contains("an earlier attempt got no response") {
+                        monitor
+                            .record_violation(format!("node {node} is a member, and the cluster says that it is none"));
                     }
                     in_doubt |= matches!(removed, Err(Error::FateUnknown { .. } | Error::Unavailable { .. }));
                     removed.is_ok() || is_unknown
@@ -79,7 +80,7 @@ impl Operator {
             };
             if is_done {
                 in_doubt = false;
-                *self.order() = None;
+                *self.pending_command() = None;
             }
         }
     }

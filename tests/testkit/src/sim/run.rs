@@ -12,18 +12,18 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use super::callers::{Admin, CallerChange};
+use super::access::{AccessAdmin, AccessChangeKind};
 use super::clock;
-use super::disk::Loss;
+use super::disk::CrashKind;
+use super::dns::DnsFaults;
 use super::faults::SimFault;
 use super::host::{client_name, node_name};
-use super::links::{Link, Pair, ordered};
-use super::members::{MemberChange, Members};
-use super::names::NameServers;
+use super::links::{HostPair, LinkFault, normalize_pair};
+use super::membership::{MembershipChange, MembershipDriver};
 use super::websocket::{self, HoldChecker, WebSocketEvent};
 use super::world::World;
 use crate::chaos::phase::Phase;
-use crate::checker::{Ending, Report, check_progress};
+use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
 
 /// After the faults everything has to work again within so long: clients get grants, let go of what they hold, and the
@@ -33,14 +33,14 @@ const HEAL_MS_MAX: u64 = 30_000;
 const GRANTS_AFTER_HEAL: u64 = 20;
 /// Steps between two faults, on average: drawn for each seed, so that some are calm enough for long queues and others
 /// are not.
-const FAULT_EVERY_STEPS: std::ops::Range<u64> = 300..2_500;
+const FAULT_INTERVAL_STEPS: std::ops::Range<u64> = 300..2_500;
 /// Longest way of a message while the network is slow, in ms: drawn below this.
-const SLOW_MS_MAX: u64 = 200;
+const SLOW_NETWORK_LATENCY_MS_MAX: u64 = 200;
 /// How many times as long a sync of a slow disk takes.
-const SLOW_DISK_TIMES: std::ops::Range<u32> = 10..100;
+const SLOW_DISK_FACTOR: std::ops::Range<u32> = 10..100;
 /// So long before half of all crashes the same disks become slow: a crash between syncs of a few ms finds hardly
 /// anything unsynced.
-const SLOW_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
+const SLOW_DISK_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
 
 /// What is simulated.
 #[derive(Debug, Clone)]
@@ -58,9 +58,9 @@ pub struct SimOptions {
     pub lying_disks: bool,
     /// Faults that do not come about where they are drawn: until then all is as with them. What is found with a fault
     /// and not without it is what the fault is there for.
-    pub without: BTreeSet<SimFault>,
+    pub without_faults: BTreeSet<SimFault>,
     /// Each fault that is drawn is this one.
-    pub only: Option<SimFault>,
+    pub only_fault: Option<SimFault>,
     /// The members stay as they are. Otherwise nodes lose their data and join again, a fourth one joins and is removed,
     /// and the leadership is transferred. These changes are drawn apart from the faults.
     pub fixed_members: bool,
@@ -74,12 +74,12 @@ pub struct SimOptions {
 
 impl SimOptions {
     /// Whether older copies of data folders are put back at the end.
-    pub(super) fn puts_back(&self) -> bool {
+    pub(super) fn includes_rollback(&self) -> bool {
         self.seed.is_multiple_of(3)
     }
 
     /// Half of the product's `drift_max`, so that two clocks are never further apart than that.
-    pub const CLOCK_PPM: u32 = 500;
+    pub const CLOCK_PPM_DEFAULT: u32 = 500;
 
     /// The usual clients, clocks and disks.
     #[must_use]
@@ -88,10 +88,10 @@ impl SimOptions {
             seed,
             steps,
             clients: 6,
-            clock_ppm: Self::CLOCK_PPM,
+            clock_ppm: Self::CLOCK_PPM_DEFAULT,
             lying_disks: false,
-            without: BTreeSet::new(),
-            only: None,
+            without_faults: BTreeSet::new(),
+            only_fault: None,
             fixed_members: false,
             level: None,
             round_trip_ms: None,
@@ -103,7 +103,7 @@ impl SimOptions {
 /// What a node was when it was hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Role {
+pub enum TargetRole {
     /// It led.
     Leader,
     /// It followed, or stood for election.
@@ -116,17 +116,19 @@ pub enum Role {
 
 /// One fault that was brought about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Hit {
+pub struct InjectedFault {
     /// What.
     pub fault: SimFault,
     /// Whom it hit.
-    pub role: Role,
+    pub role: TargetRole,
 }
 
-impl Hit {
+impl InjectedFault {
     /// All that can be.
     pub fn all() -> impl Iterator<Item = Self> {
-        SimFault::ALL.into_iter().flat_map(|fault| fault.roles().iter().map(move |role| Self { fault, role: *role }))
+        SimFault::ALL
+            .into_iter()
+            .flat_map(|fault| fault.target_roles().iter().map(move |role| Self { fault, role: *role }))
     }
 }
 
@@ -140,15 +142,15 @@ pub struct SimOutcome {
     /// Digest of everything that happened: equal for two runs of one seed.
     pub digest: u64,
     /// Faults that were brought about.
-    pub hits: Vec<Hit>,
+    pub injected_faults: Vec<InjectedFault>,
     /// Changes of the members that were made.
-    pub member_changes: BTreeMap<MemberChange, u64>,
+    pub membership_changes: BTreeMap<MembershipChange, u64>,
     /// Changes of who may use the cluster. None where it takes all.
-    pub caller_changes: BTreeMap<CallerChange, u64>,
+    pub access_changes: BTreeMap<AccessChangeKind, u64>,
     /// What happened to WebSocket clients. Empty if the run had none.
     pub websocket_events: BTreeMap<WebSocketEvent, u64>,
     /// What locks were in the middle of when the faults were brought about.
-    pub cells: Vec<(Hit, Phase)>,
+    pub coverage_cells: Vec<(InjectedFault, Phase)>,
     /// Steps in all.
     pub steps: u64,
     /// Calls that clients made.
@@ -165,143 +167,144 @@ pub struct SimOutcome {
 
 /// A fault that was drawn and has yet to come about.
 #[derive(Debug, Clone, Copy)]
-struct Drawn {
-    at: u64,
+struct ScheduledFault {
+    start_step: u64,
     fault: SimFault,
     node: u64,
     client: u32,
-    wide: bool,
-    steps: u64,
+    is_severe: bool,
+    duration_steps: u64,
 }
 
 /// A fault in force.
-struct Active {
+struct ActiveFault {
     fault: SimFault,
     node: u64,
     client: u32,
     /// For a client: all nodes, not only `node`. For links: whether messages are lost, not held.
-    wide: bool,
-    until: u64,
-    record: usize,
+    is_severe: bool,
+    end_step: u64,
+    record_index: usize,
 }
 
-pub(super) struct Run<'a> {
+pub(super) struct SimRun<'a> {
     pub(super) world: World<'a>,
-    without: BTreeSet<SimFault>,
-    only: Option<SimFault>,
+    without_faults: BTreeSet<SimFault>,
+    only_fault: Option<SimFault>,
     random: StdRng,
     pub(super) step: u64,
     /// Longer between distant sites, where a node that rejoins needs dozens of round trips.
-    pub(super) heal_max: Duration,
-    fault_every: u64,
-    next_fault: u64,
-    drawn: Vec<Drawn>,
-    active: Vec<Active>,
-    pub(super) members: Option<Members>,
-    names: NameServers,
-    pub(super) hits: Vec<Hit>,
+    pub(super) heal_timeout: Duration,
+    mean_fault_interval: u64,
+    next_fault_step: u64,
+    scheduled: Vec<ScheduledFault>,
+    active: Vec<ActiveFault>,
+    pub(super) membership: Option<MembershipDriver>,
+    dns_faults: DnsFaults,
+    pub(super) injected_faults: Vec<InjectedFault>,
 }
 
 /// Simulates one seed. Everything that happened is written to `trace`, where one is given.
 pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
-    let _simulation = Simulation::begin(options.seed);
-    clock::set(Duration::ZERO);
-    let folder = temporary_folder()?;
+    let _simulation = Simulation::start(options.seed);
+    clock::set_elapsed(Duration::ZERO);
+    let dir = temp_dir()?;
     let mut random = StdRng::seed_from_u64(options.seed);
-    let mut world = World::new(options, folder.path(), &mut random);
-    let fault_every = world.sites.stretch(random.random_range(FAULT_EVERY_STEPS));
-    let next_fault = world.sites.stretch(random.random_range(300..1_500));
-    let steps = world.sites.stretch(options.steps);
-    let members = (!options.fixed_members).then(|| Members::new(options.seed, &mut world));
-    let mut run = Run {
-        heal_max: Duration::from_millis(world.sites.stretch(HEAL_MS_MAX)),
+    let mut world = World::new(options, dir.path(), &mut random);
+    let mean_fault_interval = world.topology.scale_steps(random.random_range(FAULT_INTERVAL_STEPS));
+    let next_fault_step = world.topology.scale_steps(random.random_range(300..1_500));
+    let steps = world.topology.scale_steps(options.steps);
+    let membership = (!options.fixed_members).then(|| MembershipDriver::new(options.seed, &mut world));
+    let mut run = SimRun {
+        heal_timeout: Duration::from_millis(world.topology.scale_steps(HEAL_MS_MAX)),
         world,
-        without: options.without.clone(),
-        only: options.only,
+        without_faults: options.without_faults.clone(),
+        only_fault: options.only_fault,
         random,
         step: 0,
-        fault_every,
-        next_fault,
-        drawn: Vec::new(),
+        mean_fault_interval,
+        next_fault_step,
+        scheduled: Vec::new(),
         active: Vec::new(),
-        members,
-        names: NameServers::new(options.seed),
-        hits: Vec::new(),
+        membership,
+        dns_faults: DnsFaults::new(options.seed),
+        injected_faults: Vec::new(),
     };
-    run.faults(steps)?;
-    let ending = run.heal()?;
-    let (history, nodes) = run.finish(folder.path())?;
+    run.run_fault_phase(steps)?;
+    let recovery = run.heal()?;
+    let (history, nodes) = run.collect_history_and_logs(dir.path())?;
     let calls = history.records.len();
-    let cells = run.cells(&history);
-    run.judge(history, nodes, &ending);
-    run.check_wrong_clock();
-    run.put_back(options.seed)?;
-    let all = run.world.stage.trace();
+    let coverage_cells = run.coverage_cells(&history);
+    run.check_invariants(history, nodes, &recovery);
+    run.check_skewed_clock();
+    run.run_rollback_scenario(options.seed)?;
+    let trace_text = run.world.monitor.trace();
     if let Some(path) = trace {
-        std::fs::write(path, &all).with_context(|| path.display().to_string())?;
+        std::fs::write(path, &trace_text).with_context(|| path.display().to_string())?;
     }
     let mut digest = DefaultHasher::new();
-    all.hash(&mut digest);
-    let last = run.world.nodes.keys().filter_map(|id| run.world.stage.node(*id)).map(|node| *node.applied().borrow());
+    trace_text.hash(&mut digest);
+    let last = run.world.nodes.keys().filter_map(|id| run.world.monitor.node(*id)).map(|node| *node.applied().borrow());
     Ok(SimOutcome {
         seed: options.seed,
-        violations: run.world.stage.violations(),
+        violations: run.world.monitor.violations(),
         digest: digest.finish(),
-        hits: std::mem::take(&mut run.hits),
-        member_changes: run.members.as_ref().map(Members::made).unwrap_or_default(),
-        caller_changes: run.world.admin.as_ref().map(Admin::made).unwrap_or_default(),
-        websocket_events: run.world.websocket.as_ref().map(HoldChecker::events).unwrap_or_default(),
-        cells,
+        injected_faults: std::mem::take(&mut run.injected_faults),
+        membership_changes: run.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default(),
+        access_changes: run.world.admin.as_ref().map(AccessAdmin::change_counts).unwrap_or_default(),
+        websocket_events: run.world.websocket_checker.as_ref().map(HoldChecker::events).unwrap_or_default(),
+        coverage_cells,
         steps: run.step,
         calls,
-        grants: run.world.granted(),
+        grants: run.world.grant_count(),
         entries: last.max().unwrap_or(0),
-        syncs: run.world.nodes.values().map(|place| place.disk.syncs()).sum(),
-        terms: run.world.stage.terms(),
+        syncs: run.world.nodes.values().map(|host_state| host_state.disk.sync_count()).sum(),
+        terms: run.world.monitor.terms(),
     })
 }
 
 /// In memory where the machine has such a folder: a sync of a real disk would be the slowest thing in a simulation.
-fn temporary_folder() -> Result<tempfile::TempDir> {
+fn temp_dir() -> Result<tempfile::TempDir> {
     let memory = Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();
     builder.prefix("leasehold-sim-");
     Ok(if memory.is_dir() { builder.tempdir_in(memory).or_else(|_| builder.tempdir())? } else { builder.tempdir()? })
 }
 
-impl Run<'_> {
+impl SimRun<'_> {
     pub(super) fn step(&mut self) -> Result<()> {
         self.world.sim.step().map_err(|error| anyhow::anyhow!("the simulation ended: {error}"))?;
         self.step += 1;
-        clock::set(self.world.sim.elapsed());
-        for id in self.world.ended_nodes() {
+        clock::set_elapsed(self.world.sim.elapsed());
+        for id in self.world.unexpectedly_stopped_nodes() {
             // Its disk failed, or (and then that was told already) it could not run.
             let until = self.step + self.random.random_range(50..1_000);
-            self.world.crash_node(id, Loss::Power, until);
+            self.world.crash_node(id, CrashKind::PowerLoss, until);
         }
-        self.world.revive(self.step);
-        self.names.follow(&self.world.stage, self.step);
-        if let Some(members) = &mut self.members {
-            members.follow(&mut self.world, self.step);
+        self.world.restart_due_hosts(self.step);
+        self.dns_faults.change_if_due(&self.world.monitor, self.step);
+        if let Some(membership) = &mut self.membership {
+            membership.poll_change(&mut self.world, self.step);
         }
         Ok(())
     }
 
-    fn faults(&mut self, steps: u64) -> Result<()> {
+    fn run_fault_phase(&mut self, steps: u64) -> Result<()> {
         while self.step < steps {
-            if self.active.iter().any(|active| active.until <= self.step) {
-                self.end_faults(|active, step| active.until <= step);
+            if self.active.iter().any(|active| active.end_step <= self.step) {
+                self.end_faults(|active, step| active.end_step <= step);
             }
-            if self.step >= self.next_fault {
-                self.draw_fault();
-                self.next_fault = self.step + self.random.random_range(1..self.fault_every * 2);
+            if self.step >= self.next_fault_step {
+                self.schedule_fault();
+                self.next_fault_step = self.step + self.random.random_range(1..self.mean_fault_interval * 2);
             }
-            let drawn = std::mem::take(&mut self.drawn);
-            let (due, later): (Vec<_>, Vec<_>) = drawn.into_iter().partition(|drawn| drawn.at <= self.step);
-            self.drawn = later;
-            due.into_iter().for_each(|drawn| self.bring_about(drawn));
-            if let Some(members) = &mut self.members {
-                members.begin(&mut self.world, self.step);
+            let scheduled = std::mem::take(&mut self.scheduled);
+            let (due, later): (Vec<_>, Vec<_>) =
+                scheduled.into_iter().partition(|scheduled| scheduled.start_step <= self.step);
+            self.scheduled = later;
+            due.into_iter().for_each(|scheduled| self.inject_unless_excluded(scheduled));
+            if let Some(membership) = &mut self.membership {
+                membership.begin_change_if_due(&mut self.world, self.step);
             }
             self.step()?;
         }
@@ -309,17 +312,17 @@ impl Run<'_> {
     }
 
     /// Those that belong to the cluster now.
-    fn nodes(&self) -> Vec<u64> {
+    fn member_nodes(&self) -> Vec<u64> {
         self.world.nodes.keys().copied().collect()
     }
 
     /// A leader half of the time, where there is one.
     fn pick_node(&mut self) -> u64 {
-        let leader = self.world.stage.leaders().first().copied();
+        let leader = self.world.monitor.leaders().first().copied();
         match leader.filter(|_| self.random.random()) {
             Some(leader) => leader,
             None => {
-                let nodes = self.nodes();
+                let nodes = self.member_nodes();
                 let at = self.random.random_range(1..=nodes.len() as u64);
                 nodes[at as usize - 1]
             }
@@ -327,113 +330,126 @@ impl Run<'_> {
     }
 
     /// Draws a fault. It comes about at once, or after a time in which disks are slow.
-    fn draw_fault(&mut self) {
-        let drawn = SimFault::draw(&mut self.random);
-        let fault = self.only.unwrap_or(drawn);
+    fn schedule_fault(&mut self) {
+        let drawn = SimFault::random_weighted(&mut self.random);
+        let fault = self.only_fault.unwrap_or(drawn);
         let node = self.pick_node();
-        let steps = fault.steps(&mut self.random);
+        let duration_steps = fault.random_duration_steps(&mut self.random);
         let client = self.world.clients.keys().copied().choose(&mut self.random).unwrap_or(0);
-        let wide = self.random.random();
-        let mut drawn = Drawn { at: self.step, fault, node, client, wide, steps };
+        let is_severe = self.random.random();
+        let mut drawn = ScheduledFault { start_step: self.step, fault, node, client, is_severe, duration_steps };
         if fault.is_crash() && self.random.random() {
-            drawn.at += self.random.random_range(SLOW_BEFORE_CRASH_STEPS);
-            let steps = drawn.at - self.step;
-            for node in if fault.roles() == [Role::Cluster] { self.nodes() } else { vec![node] } {
-                self.bring_about(Drawn { at: self.step, fault: SimFault::SlowDisk, node, steps, ..drawn });
+            drawn.start_step += self.random.random_range(SLOW_DISK_BEFORE_CRASH_STEPS);
+            let duration_steps = drawn.start_step - self.step;
+            for node in if fault.target_roles() == [TargetRole::Cluster] { self.member_nodes() } else { vec![node] } {
+                self.inject_unless_excluded(ScheduledFault {
+                    start_step: self.step,
+                    fault: SimFault::SlowDisk,
+                    node,
+                    duration_steps,
+                    ..drawn
+                });
             }
         }
-        self.drawn.push(drawn);
+        self.scheduled.push(drawn);
     }
 
-    fn bring_about(&mut self, drawn: Drawn) {
-        if self.without.contains(&drawn.fault) {
-            self.world.stage.note(format_args!("{} of node {} is left out", drawn.fault, drawn.node));
+    fn inject_unless_excluded(&mut self, scheduled: ScheduledFault) {
+        if self.without_faults.contains(&scheduled.fault) {
+            self.world.monitor.log(format_args!("{} of node {} is left out", scheduled.fault, scheduled.node));
         } else {
-            self.begin_fault(drawn);
+            self.inject_fault(scheduled);
         }
     }
 
-    fn begin_fault(&mut self, Drawn { fault, node, client, wide, steps, .. }: Drawn) {
-        let until = self.step + steps;
-        let role = if self.world.stage.leaders().first() == Some(&node) { Role::Leader } else { Role::Follower };
-        let role = if fault.roles().contains(&role) { role } else { fault.roles()[0] };
-        self.world.stage.note(format_args!("{fault} begins: node {node}, client {client}, wide {wide}, until {until}"));
-        let record = self.world.recorder.fault_begins(&fault.to_string(), (role != Role::Cluster).then_some(node));
-        self.active.push(Active { fault, node, client, wide, until, record });
-        self.hits.push(Hit { fault, role });
-        let all = self.nodes();
+    fn inject_fault(&mut self, ScheduledFault { fault, node, client, is_severe, duration_steps, .. }: ScheduledFault) {
+        let end_step = self.step + duration_steps;
+        let role =
+            if self.world.monitor.leaders().first() == Some(&node) { TargetRole::Leader } else { TargetRole::Follower };
+        let role = if fault.target_roles().contains(&role) { role } else { fault.target_roles()[0] };
+        self.world
+            .monitor
+            .log(format_args!("{fault} begins: node {node}, client {client}, wide {is_severe}, until {end_step}"));
+        let record_index =
+            self.world.recorder.begin_fault(&fault.to_string(), (role != TargetRole::Cluster).then_some(node));
+        self.active.push(ActiveFault { fault, node, client, is_severe, end_step, record_index });
+        self.injected_faults.push(InjectedFault { fault, role });
+        let all = self.member_nodes();
         match fault {
-            SimFault::Kill => self.world.crash_node(node, Loss::Process, until),
+            SimFault::Kill => self.world.crash_node(node, CrashKind::ProcessKill, end_step),
             SimFault::PowerCut => {
-                self.apply_links();
-                self.world.crash_node(node, Loss::Power, until);
+                self.apply_link_faults();
+                self.world.crash_node(node, CrashKind::PowerLoss, end_step);
             }
-            SimFault::KillAll => all.into_iter().for_each(|id| self.world.crash_node(id, Loss::Process, until)),
+            SimFault::KillAll => {
+                all.into_iter().for_each(|id| self.world.crash_node(id, CrashKind::ProcessKill, end_step))
+            }
             SimFault::PowerCutAll => {
-                self.apply_links();
+                self.apply_link_faults();
                 for id in all {
                     // They come back one after the other.
-                    let until = until + self.random.random_range(0..300);
-                    self.world.crash_node(id, Loss::Power, until);
+                    let end_step = end_step + self.random.random_range(0..300);
+                    self.world.crash_node(id, CrashKind::PowerLoss, end_step);
                 }
             }
             SimFault::Loss => self.world.sim.set_fail_rate(self.random.random_range(0.001..0.03)),
             SimFault::Slow => {
-                let longest = Duration::from_millis(self.random.random_range(20..SLOW_MS_MAX));
+                let longest = Duration::from_millis(self.random.random_range(20..SLOW_NETWORK_LATENCY_MS_MAX));
                 self.world.set_latency(longest);
             }
             SimFault::SlowDisk => {
-                let times = self.random.random_range(SLOW_DISK_TIMES);
-                self.world.on_disk(node, |disk| disk.slow_down(times));
+                let factor = self.random.random_range(SLOW_DISK_FACTOR);
+                self.world.with_disk(node, |disk| disk.set_slowdown(factor));
             }
-            SimFault::DiskPause => self.world.on_disk(node, |disk| disk.pause(true)),
-            SimFault::FailingDisk => self.world.on_disk(node, |disk| disk.fail(true)),
-            SimFault::ClientKill => self.world.crash_client(client, until),
+            SimFault::DiskPause => self.world.with_disk(node, |disk| disk.set_paused(true)),
+            SimFault::FailingDisk => self.world.with_disk(node, |disk| disk.set_failing(true)),
+            SimFault::ClientKill => self.world.crash_client(client, end_step),
             SimFault::Isolate
             | SimFault::Delay
             | SimFault::Deaf
             | SimFault::Mute
             | SimFault::Bridge
-            | SimFault::ClientCut => self.apply_links(),
+            | SimFault::ClientCut => self.apply_link_faults(),
         }
     }
 
-    fn end_faults(&mut self, over: impl Fn(&Active, u64) -> bool) {
+    fn end_faults(&mut self, is_over: impl Fn(&ActiveFault, u64) -> bool) {
         let step = self.step;
-        let (ended, active): (Vec<Active>, Vec<Active>) =
-            std::mem::take(&mut self.active).into_iter().partition(|active| over(active, step));
+        let (ended, active): (Vec<ActiveFault>, Vec<ActiveFault>) =
+            std::mem::take(&mut self.active).into_iter().partition(|active| is_over(active, step));
         self.active = active;
-        let goes_on: BTreeSet<SimFault> = self.active.iter().map(|active| active.fault).collect();
+        let still_active: BTreeSet<SimFault> = self.active.iter().map(|active| active.fault).collect();
         for active in ended {
-            self.world.stage.note(format_args!("{} ends: node {}", active.fault, active.node));
-            self.world.recorder.fault_ends(active.record);
+            self.world.monitor.log(format_args!("{} ends: node {}", active.fault, active.node));
+            self.world.recorder.end_fault(active.record_index);
             match active.fault {
-                SimFault::Loss if !goes_on.contains(&SimFault::Loss) => self.world.sim.set_fail_rate(0.0),
-                SimFault::Slow if !goes_on.contains(&SimFault::Slow) => {
+                SimFault::Loss if !still_active.contains(&SimFault::Loss) => self.world.sim.set_fail_rate(0.0),
+                SimFault::Slow if !still_active.contains(&SimFault::Slow) => {
                     self.world.set_latency(self.world.latency);
                 }
-                SimFault::SlowDisk => self.world.on_disk(active.node, |disk| disk.slow_down(1)),
-                SimFault::DiskPause => self.world.on_disk(active.node, |disk| disk.pause(false)),
-                SimFault::FailingDisk => self.world.on_disk(active.node, |disk| disk.fail(false)),
+                SimFault::SlowDisk => self.world.with_disk(active.node, |disk| disk.set_slowdown(1)),
+                SimFault::DiskPause => self.world.with_disk(active.node, |disk| disk.set_paused(false)),
+                SimFault::FailingDisk => self.world.with_disk(active.node, |disk| disk.set_failing(false)),
                 _ => {}
             }
         }
-        self.apply_links();
+        self.apply_link_faults();
     }
 
     /// Makes the links what the faults in force say; the worst counts.
-    fn apply_links(&mut self) {
-        let mut wanted: BTreeMap<Pair, Link> = BTreeMap::new();
-        let nodes = self.nodes();
-        let websocket_hosts: &[&str] = if self.world.websocket.is_some() { &websocket::HOSTS } else { &[] };
+    fn apply_link_faults(&mut self) {
+        let mut desired: BTreeMap<HostPair, LinkFault> = BTreeMap::new();
+        let nodes = self.member_nodes();
+        let websocket_hosts: &[&str] = if self.world.websocket_checker.is_some() { &websocket::HOSTS } else { &[] };
         let mut clients: Vec<String> = self.world.clients.keys().map(|number| client_name(*number)).collect();
         clients.extend(websocket_hosts.iter().map(|host| (*host).to_owned()));
-        let mut want = |a: &str, b: &str, link: Link| {
-            let (pair, link) = ordered(a, b, link);
-            let known = wanted.entry(pair).or_insert(link);
-            *known = match (*known, link) {
-                (Link::OneWay, Link::OtherWay) | (Link::OtherWay, Link::OneWay) => Link::Cut,
-                (known, link) => known.max(link),
+        let mut add_fault = |a: &str, b: &str, link: LinkFault| {
+            let (pair, link) = normalize_pair(a, b, link);
+            let existing = desired.entry(pair).or_insert(link);
+            *existing = match (*existing, link) {
+                (LinkFault::DropForward, LinkFault::DropBackward)
+                | (LinkFault::DropBackward, LinkFault::DropForward) => LinkFault::Partitioned,
+                (existing, link) => existing.max(link),
             };
         };
         for active in &self.active {
@@ -441,85 +457,90 @@ impl Run<'_> {
             let others: Vec<String> = nodes.iter().copied().filter(|id| *id != active.node).map(node_name).collect();
             match active.fault {
                 // Its peers do not hear that it is gone.
-                SimFault::PowerCut => others.iter().chain(&clients).for_each(|other| want(&node, other, Link::Cut)),
+                SimFault::PowerCut => {
+                    others.iter().chain(&clients).for_each(|other| add_fault(&node, other, LinkFault::Partitioned))
+                }
                 SimFault::PowerCutAll => {
                     for (at, id) in nodes.iter().enumerate() {
                         let others = nodes[at + 1..].iter().copied().map(node_name);
                         others
                             .chain(clients.iter().cloned())
-                            .for_each(|other| want(&node_name(*id), &other, Link::Cut));
+                            .for_each(|other| add_fault(&node_name(*id), &other, LinkFault::Partitioned));
                     }
                 }
-                SimFault::Isolate => others.iter().for_each(|other| want(&node, other, Link::Cut)),
+                SimFault::Isolate => others.iter().for_each(|other| add_fault(&node, other, LinkFault::Partitioned)),
                 SimFault::Delay => {
                     // As if it stood still: the clients, too, wait for it, in half of the cases.
-                    let clients = clients.iter().filter(|_| active.wide);
-                    others.iter().chain(clients).for_each(|other| want(&node, other, Link::Held));
+                    let clients = clients.iter().filter(|_| active.is_severe);
+                    others.iter().chain(clients).for_each(|other| add_fault(&node, other, LinkFault::Delayed));
                 }
-                SimFault::Deaf => others.iter().for_each(|other| want(other, &node, Link::OneWay)),
-                SimFault::Mute => others.iter().for_each(|other| want(&node, other, Link::OneWay)),
+                SimFault::Deaf => others.iter().for_each(|other| add_fault(other, &node, LinkFault::DropForward)),
+                SimFault::Mute => others.iter().for_each(|other| add_fault(&node, other, LinkFault::DropForward)),
                 SimFault::Bridge => {
                     if let [a, b, ..] = &others[..] {
-                        want(a, b, if active.wide { Link::Cut } else { Link::Held });
+                        add_fault(a, b, if active.is_severe { LinkFault::Partitioned } else { LinkFault::Delayed });
                     }
                 }
                 SimFault::ClientCut => {
                     let client = client_name(active.client);
-                    for id in nodes.iter().filter(|id| active.wide || **id == active.node) {
-                        want(&client, &node_name(*id), Link::Held);
+                    for id in nodes.iter().filter(|id| active.is_severe || **id == active.node) {
+                        add_fault(&client, &node_name(*id), LinkFault::Delayed);
                         if let Some(host) = websocket_hosts.get(active.client as usize % websocket::HOSTS.len()) {
-                            want(host, &node_name(*id), Link::Held);
+                            add_fault(host, &node_name(*id), LinkFault::Delayed);
                         }
                     }
                 }
                 _ => {}
             }
         }
-        self.world.set_links(wanted);
+        self.world.set_link_faults(desired);
     }
 
-    /// Ends all faults; then clients get grants again, let go, and the nodes agree, or `heal_max` is over (C13).
-    fn heal(&mut self) -> Result<Ending> {
-        self.world.stage.note(format_args!("the faults end"));
+    /// Ends all faults; then clients get grants again, let go, and the nodes agree, or `heal_timeout` is over (C13).
+    fn heal(&mut self) -> Result<Recovery> {
+        self.world.monitor.log(format_args!("the faults end"));
         self.end_faults(|_, _| true);
-        self.names.settle(&self.world.stage);
-        for drawn in std::mem::take(&mut self.drawn) {
-            self.world.stage.note(format_args!("{} comes too late", drawn.fault));
+        self.dns_faults.stop_changing(&self.world.monitor);
+        for scheduled in std::mem::take(&mut self.scheduled) {
+            self.world.monitor.log(format_args!("{} comes too late", scheduled.fault));
         }
-        for place in self.world.nodes.values_mut() {
-            place.down_until = place.down_until.map(|until| until.min(self.step + 1));
+        for host_state in self.world.nodes.values_mut() {
+            host_state.down_until_step = host_state.down_until_step.map(|until| until.min(self.step + 1));
         }
-        for place in self.world.clients.values_mut() {
-            place.down_until = place.down_until.map(|until| until.min(self.step + 1));
+        for host_state in self.world.clients.values_mut() {
+            host_state.down_until_step = host_state.down_until_step.map(|until| until.min(self.step + 1));
         }
-        let (healed, granted) = (Moment::now(), self.world.granted());
-        self.until(healed, "clients get grants again", |world| world.granted() >= granted + GRANTS_AFTER_HEAL)?;
-        self.until_settled(healed)?;
-        let within = self.heal_max;
-        let ending = |world: &World<'_>| Ending {
-            healed,
-            settled: Moment::now(),
-            within,
-            fresh_grants: world.granted() - granted,
-            nodes: world.node_ends(),
+        let (healed_at, granted) = (Moment::now(), self.world.grant_count());
+        self.step_until(healed_at, "clients get grants again", |world| {
+            world.grant_count() >= granted + GRANTS_AFTER_HEAL
+        })?;
+        self.wait_for_membership_change(healed_at)?;
+        let time_limit = self.heal_timeout;
+        let recovery = |world: &World<'_>| Recovery {
+            healed_at,
+            converged_at: Moment::now(),
+            time_limit,
+            new_grants: world.grant_count() - granted,
+            nodes: world.final_node_states(),
         };
         self.world.stop.cancel();
-        self.until(healed, "clients let go", |world| world.clients_done())?;
-        self.until(healed, "one leads and all agree", |world| {
+        self.step_until(healed_at, "clients let go", |world| world.all_clients_done())?;
+        self.step_until(healed_at, "one leads and all agree", |world| {
             let mut report = Report::default();
-            check_progress(&ending(world), &mut report);
+            check_progress(&recovery(world), &mut report);
             report.violations().is_empty()
         })?;
-        Ok(ending(&self.world))
+        Ok(recovery(&self.world))
     }
 
     /// Goes on until the last change of the members is done.
-    fn until_settled(&mut self, healed: Moment) -> Result<()> {
-        while self.members.as_ref().is_some_and(|members| !members.are_settled()) {
-            if healed.elapsed() > self.heal_max {
-                self.world
-                    .stage
-                    .violation(format!("the members did not settle within {:?} of the faults' end", self.heal_max));
+    fn wait_for_membership_change(&mut self, healed: Moment) -> Result<()> {
+        while self.membership.as_ref().is_some_and(|membership| !membership.is_idle()) {
+            if healed.elapsed() > self.heal_timeout {
+                self.world.monitor.record_violation(format!(
+                    "the members did not settle within {:?} of the faults' end",
+                    self.heal_timeout
+                ));
                 return Ok(());
             }
             self.step()?;
@@ -528,10 +549,17 @@ impl Run<'_> {
     }
 
     /// Goes on until this is done; when the time for healing is over, a little longer than it, so that this is seen.
-    fn until(&mut self, healed: Moment, what: &str, mut done: impl FnMut(&mut World<'_>) -> bool) -> Result<()> {
+    fn step_until(
+        &mut self,
+        healed: Moment,
+        description: &str,
+        mut done: impl FnMut(&mut World<'_>) -> bool,
+    ) -> Result<()> {
         while !done(&mut self.world) {
-            if healed.elapsed() > self.heal_max {
-                self.world.stage.note(format_args!("not within {:?} of the faults' end: {what}", self.heal_max));
+            if healed.elapsed() > self.heal_timeout {
+                self.world
+                    .monitor
+                    .log(format_args!("not within {:?} of the faults' end: {description}", self.heal_timeout));
                 return Ok(());
             }
             self.step()?;

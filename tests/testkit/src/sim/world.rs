@@ -9,86 +9,86 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_HOLD_ORDER, LEVEL_HOLDS, LEVEL_REPEATS};
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_HOLD_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_RESEND_TRACKING};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use super::callers::Admin;
-use super::clock::{HostClock, WrongClock};
-use super::disk::{Contents, DiskOptions, Loss, SimDisk};
-use super::holder::{self, Holder};
+use super::access::AccessAdmin;
+use super::clock::{HostClock, SkewedClock};
+use super::disk::{CrashKind, DiskContents, DiskOptions, SimDisk};
+use super::hold_client::{self, HoldClient};
 use super::host::{ClientHost, NodeHost, client_name, data_dir, endpoint, node_name};
-use super::links::{Link, Links, Pair};
+use super::links::{HostPair, LinkFault, LinkFaults};
+use super::monitor::Monitor;
 use super::net;
 use super::operator::{self, Operator};
 use super::run::SimOptions;
-use super::sites::Sites;
-use super::stage::Stage;
+use super::topology::Topology;
 use super::websocket::{self, HoldChecker};
-use crate::checker::NodeEnd;
+use crate::checker::FinalNodeState;
 use crate::history::Recorder;
-use crate::workload::{Wire, WorkloadOptions};
+use crate::workload::{WireRecorder, WorkloadOptions};
 
 /// The nodes that found the cluster.
-pub(super) const NODES: u64 = 3;
+pub(super) const INITIAL_NODES: u64 = 3;
 const TICK: Duration = Duration::from_millis(1);
 /// No stream fills up: turmoil does not slow a sender down.
 const TCP_CAPACITY: usize = 1 << 20;
 /// Longest way of a message, in ms, while nothing is wrong: drawn below this.
 const LATENCY_MS_MAX: u64 = 12;
 /// How many locks clients compete for: in some seeds they mostly wait, in others they mostly hold.
-const LOCKS: RangeInclusive<u32> = 3..=10;
+const LOCK_COUNT: RangeInclusive<u32> = 3..=10;
 
 /// One node as its world sees it.
-pub(super) struct NodePlace {
+pub(super) struct SimNode {
     pub(super) disk: SimDisk,
     /// Down until this step.
-    pub(super) down_until: Option<u64>,
+    pub(super) down_until_step: Option<u64>,
 }
 
 /// One client as its world sees it.
-pub(super) struct ClientPlace {
+pub(super) struct SimClient {
     /// Worker number and record of the process that runs now.
-    now: Arc<Mutex<(u32, Arc<Wire>)>>,
-    lives: u32,
-    pub(super) down_until: Option<u64>,
+    current_process: Arc<Mutex<(u32, Arc<WireRecorder>)>>,
+    incarnations: u32,
+    pub(super) down_until_step: Option<u64>,
 }
 
 /// The simulation and everything in it.
 pub(super) struct World<'a> {
     pub(super) sim: Sim<'a>,
-    pub(super) stage: Stage,
+    pub(super) monitor: Monitor,
     pub(super) recorder: Recorder,
     /// Those that belong to the cluster.
-    pub(super) nodes: BTreeMap<u64, NodePlace>,
+    pub(super) nodes: BTreeMap<u64, SimNode>,
     /// Those that were removed.
-    pub(super) away: BTreeMap<u64, NodePlace>,
+    pub(super) removed_nodes: BTreeMap<u64, SimNode>,
     /// The data that nodes have lost last.
-    lost: BTreeMap<u64, Contents>,
+    wiped_disks: BTreeMap<u64, DiskContents>,
     /// Older copies of data.
-    copies: BTreeMap<u64, Contents>,
-    pub(super) clients: BTreeMap<u32, ClientPlace>,
-    pub(super) wires: Vec<Arc<Wire>>,
+    disk_backups: BTreeMap<u64, DiskContents>,
+    pub(super) clients: BTreeMap<u32, SimClient>,
+    pub(super) wire_recorders: Vec<Arc<WireRecorder>>,
     pub(super) stop: CancellationToken,
     /// Who says which clients may use the cluster. None: it takes all.
-    pub(super) admin: Option<Admin>,
+    pub(super) admin: Option<AccessAdmin>,
     /// None if the run has no WebSocket clients.
-    pub(super) websocket: Option<HoldChecker>,
+    pub(super) websocket_checker: Option<HoldChecker>,
     /// All nodes are of this build.
-    is_new: bool,
-    links: Links,
+    all_nodes_at_max_level: bool,
+    link_faults: LinkFaults,
     pub(super) latency: Duration,
-    pub(super) sites: Sites,
-    pub(super) wrong_clock: Option<WrongClock>,
+    pub(super) topology: Topology,
+    pub(super) skewed_clock: Option<SkewedClock>,
     options: SimOptions,
-    folder: PathBuf,
+    root_dir: PathBuf,
     tuning: Tuning,
 }
 
 impl World<'_> {
     /// Three nodes and their clients, all drawn from the seed.
-    pub(super) fn new(options: &SimOptions, folder: &Path, random: &mut StdRng) -> Self {
+    pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
         let latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
         let mut builder = turmoil::Builder::new();
         builder
@@ -99,63 +99,68 @@ impl World<'_> {
             .tcp_capacity(TCP_CAPACITY)
             .max_message_latency(latency)
             .enable_random_order();
-        let mut sites = Sites::draw(options.seed, options.round_trip_ms);
-        sites.preferred = sites.preferred.filter(|_| !options.fixed_members);
+        let mut topology = Topology::from_seed(options.seed, options.round_trip_ms);
+        topology.preferred_leader = topology.preferred_leader.filter(|_| !options.fixed_members);
         let mut world = World {
             sim: builder.build(),
-            stage: Stage::default(),
+            monitor: Monitor::default(),
             recorder: Recorder::new(),
             nodes: BTreeMap::new(),
-            away: BTreeMap::new(),
-            lost: BTreeMap::new(),
-            copies: BTreeMap::new(),
+            removed_nodes: BTreeMap::new(),
+            wiped_disks: BTreeMap::new(),
+            disk_backups: BTreeMap::new(),
             clients: BTreeMap::new(),
-            wires: Vec::new(),
+            wire_recorders: Vec::new(),
             stop: CancellationToken::new(),
             admin: None,
-            websocket: None,
-            is_new: true,
-            links: Links::default(),
+            websocket_checker: None,
+            all_nodes_at_max_level: true,
+            link_faults: LinkFaults::default(),
             latency,
-            sites,
-            wrong_clock: WrongClock::draw(options.seed),
+            topology,
+            skewed_clock: SkewedClock::from_seed(options.seed),
             options: options.clone(),
-            folder: folder.to_owned(),
-            tuning: tuning(random),
+            root_dir: root_dir.to_owned(),
+            tuning: random_tuning(random),
         };
         // In some seeds one node is of an older build: the level of the cluster is that of the oldest.
-        let oldest = if random.random_ratio(1, 4) { random.random_range(LEVEL_FIRST..=LEVEL_MAX) } else { LEVEL_MAX };
-        let oldest = options.level.unwrap_or(if options.websocket { LEVEL_MAX } else { oldest });
-        world.is_new = oldest == LEVEL_MAX;
-        world.stage.note(format_args!("latency {latency:?} level {oldest} {:?}", world.tuning));
-        world.stage.note(format_args!("{:?} {:?}", world.sites, world.wrong_clock));
-        for id in 1..=NODES {
-            let level_max = if id == NODES { oldest } else { LEVEL_MAX };
+        let cluster_level =
+            if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
+        let cluster_level = options.level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
+        world.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
+        world.monitor.log(format_args!("latency {latency:?} level {cluster_level} {:?}", world.tuning));
+        world.monitor.log(format_args!("{:?} {:?}", world.topology, world.skewed_clock));
+        for id in 1..=INITIAL_NODES {
+            let level_max = if id == INITIAL_NODES { cluster_level } else { LEVEL_MAX };
             world.add_node(id, level_max, random);
         }
         // Drawn apart, so that the other half of the seeds does not depend on it.
-        let mut of_callers = StdRng::seed_from_u64(options.seed.reverse_bits());
-        if of_callers.random() && oldest >= LEVEL_ACCESS && !options.websocket {
-            let (stage, stop) = (world.stage.clone(), world.stop.clone());
-            let admin = Admin::new(of_callers, options.clients, folder, stage, stop);
-            admin.move_in(&mut world.sim);
+        let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
+        if access_random.random() && cluster_level >= LEVEL_ACCESS && !options.websocket {
+            let (monitor, stop) = (world.monitor.clone(), world.stop.clone());
+            let admin = AccessAdmin::new(access_random, options.clients, root_dir, monitor, stop);
+            admin.add_hosts(&mut world.sim);
             world.admin = Some(admin);
         }
         // It has no token, and lower levels do not keep all promises of `Hold`.
-        if world.admin.is_none() && options.level.map_or(oldest >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS) {
-            world.add_holder(StdRng::seed_from_u64(!options.seed));
+        if world.admin.is_none()
+            && options.level.map_or(cluster_level >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS)
+        {
+            world.add_hold_client(StdRng::seed_from_u64(!options.seed));
         }
         // These have no tokens either. Odd seeds go without them, because they slow a run down.
-        if world.admin.is_none() && oldest >= LEVEL_HOLD_ORDER && (options.websocket || options.seed.is_multiple_of(2))
+        if world.admin.is_none()
+            && cluster_level >= LEVEL_HOLD_ORDER
+            && (options.websocket || options.seed.is_multiple_of(2))
         {
-            let checker = HoldChecker::new(world.stage.clone());
+            let checker = HoldChecker::new(world.monitor.clone());
             let random = StdRng::seed_from_u64(options.seed.swap_bytes());
             websocket::add_hosts(&mut world.sim, random, &checker, &world.stop);
-            world.websocket = Some(checker);
+            world.websocket_checker = Some(checker);
         }
         let mut workload = WorkloadOptions::new(options.seed);
-        workload.locks = random.random_range(LOCKS);
-        workload.copies = oldest >= LEVEL_REPEATS;
+        workload.locks = random.random_range(LOCK_COUNT);
+        workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
         for number in 0..options.clients {
             world.add_client(number, options, &workload, random);
         }
@@ -165,103 +170,103 @@ impl World<'_> {
     fn add_node(&mut self, id: u64, level_max: u32, random: &mut StdRng) {
         let longest = Duration::from_micros(random.random_range(300..8_000));
         let disk = SimDisk::new(
-            DiskOptions { sync: (Duration::from_micros(200), longest), lies: self.options.lying_disks },
+            DiskOptions { sync_latency: (Duration::from_micros(200), longest), drops_syncs: self.options.lying_disks },
             random.random(),
         );
         let host = NodeHost {
             id,
-            nodes: id.max(NODES),
-            folder: self.folder.clone(),
+            highest_node: id.max(INITIAL_NODES),
+            root_dir: self.root_dir.clone(),
             disk: disk.clone(),
             clock: HostClock {
-                is_right: self.options.puts_back() || self.wrong_clock.is_some(),
-                wall_error_s: self.wrong_clock.filter(|wrong| wrong.node == id).map_or(0, |wrong| wrong.error_s),
-                ..clock(self.options.clock_ppm, random)
+                starts_synchronized: self.options.includes_rollback() || self.skewed_clock.is_some(),
+                wall_skew_s: self.skewed_clock.filter(|skewed| skewed.node == id).map_or(0, |skewed| skewed.skew_s),
+                ..random_clock(self.options.clock_ppm, random)
             },
             tuning: self.tuning.clone(),
             level_max,
-            sites: self.sites.clone(),
-            stage: self.stage.clone(),
+            topology: self.topology.clone(),
+            monitor: self.monitor.clone(),
         };
         self.sim.host(node_name(id), move || host.clone().run());
-        self.nodes.insert(id, NodePlace { disk, down_until: None });
+        self.nodes.insert(id, SimNode { disk, down_until_step: None });
         self.set_latency(self.latency);
     }
 
     /// Sets the longest delay of a message within a site. Between sites, the distance is added.
     pub(super) fn set_latency(&self, longest: Duration) {
         self.sim.set_max_message_latency(longest);
-        let nodes: Vec<u64> = self.nodes.keys().chain(self.away.keys()).copied().collect();
-        self.sites.apply(&self.sim, &nodes, longest);
+        let nodes: Vec<u64> = self.nodes.keys().chain(self.removed_nodes.keys()).copied().collect();
+        self.topology.apply_latencies(&self.sim, &nodes, longest);
     }
 
     /// Starts a node that is new to the cluster.
-    pub(super) fn add_guest(&mut self, id: u64, random: &mut StdRng) {
-        self.stage.forget(id);
-        match self.away.remove(&id) {
+    pub(super) fn add_extra_node(&mut self, id: u64, random: &mut StdRng) {
+        self.monitor.clear_expected_exit(id);
+        match self.removed_nodes.remove(&id) {
             None => self.add_node(id, LEVEL_MAX, random),
-            Some(place) => {
-                self.nodes.insert(id, place);
-                self.empty(id);
+            Some(node) => {
+                self.nodes.insert(id, node);
+                self.wipe_node(id);
                 self.sim.bounce(node_name(id));
             }
         }
     }
 
     /// A node that was removed has ended, and does not come back.
-    pub(super) fn take_away(&mut self, id: u64) {
-        if let Some(mut place) = self.nodes.remove(&id) {
-            place.down_until = None;
-            self.away.insert(id, place);
+    pub(super) fn mark_removed(&mut self, id: u64) {
+        if let Some(mut node) = self.nodes.remove(&id) {
+            node.down_until_step = None;
+            self.removed_nodes.insert(id, node);
         }
     }
 
     /// A node that is down loses its data.
-    pub(super) fn empty(&mut self, id: u64) {
-        let lost = self.nodes[&id].disk.empty();
-        let (data, aside) = (data_dir(&self.folder, id), self.aside(id));
+    pub(super) fn wipe_node(&mut self, id: u64) {
+        let wiped = self.nodes[&id].disk.wipe();
+        let (current_dir, wiped_dir) = (data_dir(&self.root_dir, id), self.wiped_dir(id));
         // A node that was never started has none.
-        let _missing = std::fs::remove_dir_all(&aside);
-        let _missing = std::fs::rename(data, &aside);
-        self.lost.remove(&id);
-        if lost.has_log() && aside.is_dir() {
-            self.lost.insert(id, lost);
+        let _missing = std::fs::remove_dir_all(&wiped_dir);
+        let _missing = std::fs::rename(current_dir, &wiped_dir);
+        self.wiped_disks.remove(&id);
+        if wiped.has_log() && wiped_dir.is_dir() {
+            self.wiped_disks.insert(id, wiped);
         }
     }
 
-    fn aside(&self, id: u64) -> PathBuf {
-        self.folder.join(format!("lost-{id}"))
+    fn wiped_dir(&self, id: u64) -> PathBuf {
+        self.root_dir.join(format!("lost-{id}"))
     }
 
     /// Keeps a copy of what a node has that is down.
-    pub(super) fn keep_copy(&mut self, id: u64) -> Result<()> {
-        self.copies.insert(id, self.nodes[&id].disk.contents());
-        copy_folder(&data_dir(&self.folder, id), &self.folder.join(format!("copy-{id}")))
+    pub(super) fn back_up_node(&mut self, id: u64) -> Result<()> {
+        self.disk_backups.insert(id, self.nodes[&id].disk.contents());
+        copy_dir(&data_dir(&self.root_dir, id), &self.root_dir.join(format!("copy-{id}")))
     }
 
     /// A node that is down gets the older copy in the place of what it has.
-    pub(super) fn put_back(&mut self, id: u64) -> Result<()> {
-        let Some(copy) = self.copies.remove(&id) else { return Ok(()) };
-        self.nodes[&id].disk.exchange(copy);
-        let data = data_dir(&self.folder, id);
-        std::fs::remove_dir_all(&data)?;
-        Ok(std::fs::rename(self.folder.join(format!("copy-{id}")), data)?)
+    pub(super) fn roll_back_node(&mut self, id: u64) -> Result<()> {
+        let Some(copy) = self.disk_backups.remove(&id) else { return Ok(()) };
+        self.nodes[&id].disk.replace_contents(copy);
+        let current_dir = data_dir(&self.root_dir, id);
+        std::fs::remove_dir_all(&current_dir)?;
+        Ok(std::fs::rename(self.root_dir.join(format!("copy-{id}")), current_dir)?)
     }
 
     /// Whether older copies can be put back, with anything to be expected then: everybody may take locks, wall clocks are
     /// right, and no node is of an older build.
-    pub(super) fn can_go_back(&self) -> bool {
-        self.options.puts_back() && self.admin.is_none() && self.is_new
+    pub(super) fn can_roll_back(&self) -> bool {
+        self.options.includes_rollback() && self.admin.is_none() && self.all_nodes_at_max_level
     }
 
     /// What another client needs.
-    pub(super) fn options_of_client(
+    pub(super) fn client_options(
         &self,
         random: &mut StdRng,
         endpoints: impl IntoIterator<Item = String>,
     ) -> ClientOptions {
         let mut options = ClientOptions::new(endpoints).without_discovery();
-        options.clock = clock(self.options.clock_ppm, random).of_client();
+        options.clock = random_clock(self.options.clock_ppm, random).into_client_clock();
         options.dialer = net::dialer();
         options.connect_timeout = Duration::from_secs(1);
         options.call_timeout = Duration::from_secs(5);
@@ -269,35 +274,37 @@ impl World<'_> {
     }
 
     /// Members whose lost data could turn up again.
-    pub(super) fn have_lost(&self) -> Vec<u64> {
-        self.lost.keys().copied().filter(|id| self.nodes.contains_key(id)).collect()
+    pub(super) fn nodes_with_wiped_data(&self) -> Vec<u64> {
+        self.wiped_disks.keys().copied().filter(|id| self.nodes.contains_key(id)).collect()
     }
 
     /// A node that is down gets the data back that it has lost, and loses those that it has.
-    pub(super) fn swap(&mut self, id: u64) {
-        let Some(lost) = self.lost.remove(&id) else { return };
-        self.lost.insert(id, self.nodes[&id].disk.exchange(lost));
-        let (data, aside, between) = (data_dir(&self.folder, id), self.aside(id), self.folder.join("between"));
-        let swapped = [(&data, &between), (&aside, &data), (&between, &aside)]
+    pub(super) fn swap_with_wiped_data(&mut self, id: u64) {
+        let Some(wiped) = self.wiped_disks.remove(&id) else { return };
+        self.wiped_disks.insert(id, self.nodes[&id].disk.replace_contents(wiped));
+        let (current_dir, wiped_dir, temp_dir) =
+            (data_dir(&self.root_dir, id), self.wiped_dir(id), self.root_dir.join("between"));
+        let swapped = [(&current_dir, &temp_dir), (&wiped_dir, &current_dir), (&temp_dir, &wiped_dir)]
             .into_iter()
             .try_for_each(|(from, to)| std::fs::rename(from, to));
         if let Err(error) = swapped {
-            self.stage.violation(format!("the folders of node {id} cannot be swapped: {error}"));
+            self.monitor.record_violation(format!("the folders of node {id} cannot be swapped: {error}"));
         }
     }
 
     pub(super) fn add_operator(&mut self, operator: &Operator, random: &mut StdRng) {
-        let (operator, clock, stage) = (operator.clone(), clock(self.options.clock_ppm, random), self.stage.clone());
-        self.sim.host(operator::NAME, move || operator.clone().run(clock, stage.clone()));
+        let (operator, clock, monitor) =
+            (operator.clone(), random_clock(self.options.clock_ppm, random), self.monitor.clone());
+        self.sim.host(operator::HOST_NAME, move || operator.clone().run(clock, monitor.clone()));
     }
 
-    fn add_holder(&mut self, mut random: StdRng) {
-        let options = self.options_of_client(&mut random, (1..=NODES).map(endpoint));
-        let (stage, stop) = (self.stage.clone(), self.stop.clone());
-        self.sim.host(holder::NAME, move || {
-            let (holder, stop) = (Holder::new(&options, random.clone(), stage.clone()), stop.clone());
+    fn add_hold_client(&mut self, mut random: StdRng) {
+        let options = self.client_options(&mut random, (1..=INITIAL_NODES).map(endpoint));
+        let (monitor, stop) = (self.monitor.clone(), self.stop.clone());
+        self.sim.host(hold_client::HOST_NAME, move || {
+            let (hold_client, stop) = (HoldClient::new(&options, random.clone(), monitor.clone()), stop.clone());
             async move {
-                stop.run_until_cancelled(Box::pin(holder.run())).await;
+                stop.run_until_cancelled(Box::pin(hold_client.run())).await;
                 Ok(())
             }
         });
@@ -306,45 +313,45 @@ impl World<'_> {
     fn add_client(&mut self, number: u32, options: &SimOptions, workload: &WorkloadOptions, random: &mut StdRng) {
         let host = ClientHost {
             number,
-            endpoints: (1..=NODES).map(endpoint).collect(),
-            token: self.admin.as_ref().and_then(|admin| admin.token_file(number)),
-            clock: clock(options.clock_ppm, random),
+            endpoints: (1..=INITIAL_NODES).map(endpoint).collect(),
+            token_file: self.admin.as_ref().and_then(|admin| admin.token_file(number)),
+            clock: random_clock(options.clock_ppm, random),
             workload: workload.clone(),
             recorder: self.recorder.clone(),
             stop: self.stop.clone(),
-            stage: self.stage.clone(),
+            monitor: self.monitor.clone(),
         };
-        let wire = Arc::new(Wire::new(number));
-        self.wires.push(Arc::clone(&wire));
-        let now = Arc::new(Mutex::new((number, wire)));
-        let place = ClientPlace { now: Arc::clone(&now), lives: 1, down_until: None };
+        let wire_recorder = Arc::new(WireRecorder::new(number));
+        self.wire_recorders.push(Arc::clone(&wire_recorder));
+        let now = Arc::new(Mutex::new((number, wire_recorder)));
+        let client = SimClient { current_process: Arc::clone(&now), incarnations: 1, down_until_step: None };
         self.sim.host(client_name(number), move || {
-            let (worker, wire) = now.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            host.clone().run(worker, wire)
+            let (worker, wire_recorder) = now.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            host.clone().run(worker, wire_recorder)
         });
-        self.clients.insert(number, place);
+        self.clients.insert(number, client);
     }
 
     /// A node's process ends, as the kind of loss says.
-    pub(super) fn crash_node(&mut self, id: u64, loss: Loss, until: u64) {
-        let Some(place) = self.nodes.get_mut(&id) else { return };
-        place.down_until = Some(place.down_until.map_or(until, |known| known.max(until)));
-        self.stage.ended(id);
+    pub(super) fn crash_node(&mut self, id: u64, kind: CrashKind, until: u64) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        node.down_until_step = Some(node.down_until_step.map_or(until, |current| current.max(until)));
+        self.monitor.record_node_stopped(id);
         self.sim.crash(node_name(id));
-        place.disk.crash(loss);
+        node.disk.crash(kind);
     }
 
     /// Nodes and clients whose time has come are started again.
-    pub(super) fn revive(&mut self, step: u64) {
-        for (id, place) in &mut self.nodes {
-            if place.down_until.is_some_and(|until| until <= step) {
-                place.down_until = None;
+    pub(super) fn restart_due_hosts(&mut self, step: u64) {
+        for (id, host) in &mut self.nodes {
+            if host.down_until_step.is_some_and(|until| until <= step) {
+                host.down_until_step = None;
                 self.sim.bounce(node_name(*id));
             }
         }
-        for (number, place) in &mut self.clients {
-            if place.down_until.is_some_and(|until| until <= step) {
-                place.down_until = None;
+        for (number, host) in &mut self.clients {
+            if host.down_until_step.is_some_and(|until| until <= step) {
+                host.down_until_step = None;
                 self.sim.bounce(client_name(*number));
             }
         }
@@ -353,62 +360,62 @@ impl World<'_> {
     /// A client's process ends; another one takes its place.
     pub(super) fn crash_client(&mut self, number: u32, until: u64) {
         let clients = u32::try_from(self.clients.len()).unwrap_or(u32::MAX);
-        let Some(place) = self.clients.get_mut(&number) else { return };
-        place.down_until = Some(until);
+        let Some(client) = self.clients.get_mut(&number) else { return };
+        client.down_until_step = Some(until);
         self.sim.crash(client_name(number));
-        let worker = number + clients * place.lives;
-        place.lives += 1;
-        let wire = Arc::new(Wire::new(worker));
-        self.wires.push(Arc::clone(&wire));
-        *place.now.lock().unwrap_or_else(PoisonError::into_inner) = (worker, wire);
+        let worker = number + clients * client.incarnations;
+        client.incarnations += 1;
+        let wire_recorder = Arc::new(WireRecorder::new(worker));
+        self.wire_recorders.push(Arc::clone(&wire_recorder));
+        *client.current_process.lock().unwrap_or_else(PoisonError::into_inner) = (worker, wire_recorder);
     }
 
     /// Nodes that are not down on purpose and have ended all the same.
-    pub(super) fn ended_nodes(&mut self) -> Vec<u64> {
+    pub(super) fn unexpectedly_stopped_nodes(&mut self) -> Vec<u64> {
         let up: Vec<u64> =
-            self.nodes.iter().filter(|(_, place)| place.down_until.is_none()).map(|(id, _)| *id).collect();
-        let ended = |id: &u64| !self.stage.has_left(*id) && !self.sim.is_host_running(node_name(*id));
+            self.nodes.iter().filter(|(_, node)| node.down_until_step.is_none()).map(|(id, _)| *id).collect();
+        let ended = |id: &u64| !self.monitor.has_exited(*id) && !self.sim.is_host_running(node_name(*id));
         up.into_iter().filter(ended).collect()
     }
 
     /// Does something to the disk of a node, if that still belongs to the cluster.
-    pub(super) fn on_disk(&self, id: u64, what: impl FnOnce(&SimDisk)) {
-        if let Some(place) = self.nodes.get(&id) {
-            what(&place.disk);
+    pub(super) fn with_disk(&self, id: u64, action: impl FnOnce(&SimDisk)) {
+        if let Some(node) = self.nodes.get(&id) {
+            action(&node.disk);
         }
     }
 
-    pub(super) fn clients_done(&mut self) -> bool {
+    pub(super) fn all_clients_done(&mut self) -> bool {
         let numbers: Vec<u32> = self.clients.keys().copied().collect();
         numbers.into_iter().all(|number| !self.sim.is_host_running(client_name(number)))
     }
 
-    pub(super) fn set_links(&mut self, wanted: BTreeMap<Pair, Link>) {
-        self.links.set(&self.sim, wanted);
+    pub(super) fn set_link_faults(&mut self, desired: BTreeMap<HostPair, LinkFault>) {
+        self.link_faults.set(&self.sim, desired);
     }
 
     /// Grants that clients were told of so far.
-    pub(super) fn granted(&self) -> u64 {
-        self.wires.iter().map(|wire| wire.granted()).sum()
+    pub(super) fn grant_count(&self) -> u64 {
+        self.wire_recorders.iter().map(|wire_recorder| wire_recorder.grant_count()).sum()
     }
 
     /// What every node says of itself now; one that is down knows no leader.
-    pub(super) fn node_ends(&self) -> BTreeMap<u64, NodeEnd> {
+    pub(super) fn final_node_states(&self) -> BTreeMap<u64, FinalNodeState> {
         self.nodes
             .keys()
-            .map(|id| (*id, self.stage.node(*id).map(|node| node_end(&node)).unwrap_or_default()))
+            .map(|id| (*id, self.monitor.node(*id).map(|node| final_node_state(&node)).unwrap_or_default()))
             .collect()
     }
 }
 
 /// With everything in it.
-fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target)?;
         } else {
             std::fs::copy(entry.path(), target)?;
         }
@@ -416,24 +423,24 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-fn node_end(node: &Node) -> NodeEnd {
+fn final_node_state(node: &Node) -> FinalNodeState {
     let leader = *node.leader().borrow();
     let state = node.state();
-    NodeEnd {
+    FinalNodeState {
         leader,
         applied: state.applied().map_or(0, |entry| entry.index),
-        hash: Some(format!("{:032x}", state.look_at_hash())),
+        hash: Some(format!("{:032x}", state.peek_state_hash())),
     }
 }
 
-fn clock(ppm: u32, random: &mut StdRng) -> HostClock {
+fn random_clock(ppm: u32, random: &mut StdRng) -> HostClock {
     let ppm = i32::try_from(ppm).unwrap_or(i32::MAX);
     let offset = Duration::from_millis(random.random_range(0..1_000_000_000));
-    HostClock { offset, fast_ppm: random.random_range(-ppm..=ppm), is_right: false, wall_error_s: 0 }
+    HostClock { offset, drift_ppm: random.random_range(-ppm..=ppm), starts_synchronized: false, wall_skew_s: 0 }
 }
 
 /// Small enough that checkpoints, snapshots and purges come often.
-fn tuning(random: &mut StdRng) -> Tuning {
+fn random_tuning(random: &mut StdRng) -> Tuning {
     Tuning {
         snapshot_entries: random.random_range(100..2_000),
         keep_entries: random.random_range(10..300),

@@ -6,43 +6,43 @@ use leasehold_proto::v1::acquire_response::Result as Acquired;
 use leasehold_proto::v1::{self, answer::Answer};
 use leasehold_state_machine::RequestId;
 
-use super::wire::{failed, lock_of, mode};
+use super::wire_recorder::{failure_response, mode_from_proto, qualified_lock_name};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
 /// Reason of the error of a node that stops.
-const STOPPING: &str = "STOPPING";
+const REASON_STOPPING: &str = "STOPPING";
 /// What a lease of its own lasts if nothing is said, as the .proto has it.
 const TTL_MS_DEFAULT: u64 = 30_000;
 
 /// One send.
 #[derive(Clone, Copy)]
-pub(super) struct Sent<'a> {
+pub(super) struct AcquireSend<'a> {
     pub(super) request: &'a v1::AcquireRequest,
-    pub(super) at: Moment,
+    pub(super) sent_at: Moment,
     pub(super) answer: Option<&'a (Moment, Answer)>,
 }
 
 /// What one send was told of one of its locks.
-struct Told {
+struct SendOutcome {
     attempt: u32,
-    done: Option<Moment>,
+    completed_at: Option<Moment>,
     response: Response,
 }
 
 /// A record for each lock of the acquire that was sent so often, in the order of its sends.
-pub(super) fn records(worker: u32, sends: &[Sent<'_>]) -> Vec<Record> {
-    let Some(Sent { request, at, .. }) = sends.first().copied() else { return Vec::new() };
+pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> {
+    let Some(AcquireSend { request, sent_at, .. }) = sends.first().copied() else { return Vec::new() };
     let record = |lock: &v1::LockRequest| {
-        let told = sends.iter().map(|send| told(send, &lock.name)).collect();
-        let (complete, response) = came_to(told);
+        let outcomes = sends.iter().map(|send| send_outcome(send, &lock.name)).collect();
+        let (complete, response) = combine_outcomes(outcomes);
         Record {
             worker,
-            lock: lock_of(&request.namespace, &lock.name),
-            invoke: at,
-            first_send: Some(at),
-            complete: complete.filter(|_| response != Response::Unknown),
-            call: Call::Acquire(call(sends, request, lock)),
+            lock: qualified_lock_name(&request.namespace, &lock.name),
+            invoked_at: sent_at,
+            first_sent_at: Some(sent_at),
+            completed_at: complete.filter(|_| response != Response::Unknown),
+            call: Call::Acquire(to_acquire_call(sends, request, lock)),
             response,
         }
     };
@@ -50,91 +50,91 @@ pub(super) fn records(worker: u32, sends: &[Sent<'_>]) -> Vec<Record> {
 }
 
 /// How long one send was listened to, if it may wait and has a request id. Not known where the client ended with it.
-pub(super) fn wait(worker: u32, send: &Sent<'_>, given_up: Option<Moment>) -> Option<Record> {
-    let Sent { request, at, answer } = *send;
+pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
+    let AcquireSend { request, sent_at, answer } = *send;
     let id = request.request_id.filter(|_| request.wait_ms.is_some())?;
     let name = &request.locks.first()?.name;
     let (complete, response) = match answer {
-        Some((done, answer)) => (*done, acquired(answer, name)),
-        None => (given_up?, Response::Unknown),
+        Some((completed_at, answer)) => (*completed_at, response_for_lock(answer, name)),
+        None => (abandoned_at?, Response::Unknown),
     };
     let request = RequestId { client: id.client, counter: id.counter };
     Some(Record {
         worker,
         lock: "".into(),
-        invoke: at,
-        first_send: Some(at),
-        complete: Some(complete),
-        call: Call::Wait { request, attempt: attempt(send.request) },
+        invoked_at: sent_at,
+        first_sent_at: Some(sent_at),
+        completed_at: Some(complete),
+        call: Call::Wait { request, attempt: attempt_of(send.request) },
         response,
     })
 }
 
-fn call(sends: &[Sent<'_>], request: &v1::AcquireRequest, lock: &v1::LockRequest) -> Acquire {
-    let own = request.session.is_empty() && request.replaces == 0;
+fn to_acquire_call(sends: &[AcquireSend<'_>], request: &v1::AcquireRequest, lock: &v1::LockRequest) -> Acquire {
+    let has_own_lease = request.session.is_empty() && request.replaces == 0;
     Acquire {
         request: request.request_id.map(|id| RequestId { client: id.client, counter: id.counter }),
-        attempts: sends.iter().map(|send| attempt(send.request)).max().unwrap_or(0),
-        ttl_ms: if own && request.ttl_ms == 0 { TTL_MS_DEFAULT } else { request.ttl_ms },
+        attempts: sends.iter().map(|send| attempt_of(send.request)).max().unwrap_or(0),
+        ttl_ms: if has_own_lease && request.ttl_ms == 0 { TTL_MS_DEFAULT } else { request.ttl_ms },
         wait_ms: sends.iter().rev().find_map(|send| send.request.wait_ms),
-        mode: mode(lock.mode(), lock.permits, lock.limit),
+        mode: mode_from_proto(lock.mode(), lock.permits, lock.limit),
         session: (!request.session.is_empty()).then(|| Arc::from(request.session.as_str())),
         replaces: (request.replaces != 0).then_some(request.replaces),
         lock_delay_ms: request.lock_delay_ms,
-        locks: u32::try_from(request.locks.len()).unwrap_or(u32::MAX),
+        lock_count: u32::try_from(request.locks.len()).unwrap_or(u32::MAX),
     }
 }
 
 /// 0 means 1.
-fn attempt(request: &v1::AcquireRequest) -> u32 {
+fn attempt_of(request: &v1::AcquireRequest) -> u32 {
     request.attempt.max(1)
 }
 
-fn told(send: &Sent<'_>, lock: &str) -> Told {
-    let (done, response) = match send.answer {
-        Some((done, answer)) => (Some(*done), acquired(answer, lock)),
+fn send_outcome(send: &AcquireSend<'_>, lock: &str) -> SendOutcome {
+    let (completed_at, response) = match send.answer {
+        Some((completed_at, answer)) => (Some(*completed_at), response_for_lock(answer, lock)),
         None => (None, Response::Unknown),
     };
-    Told { attempt: attempt(send.request), done, response }
+    SendOutcome { attempt: attempt_of(send.request), completed_at, response }
 }
 
 /// A grant is what it came to, whatever other sends were told: the first one that was heard of. Otherwise what the last
 /// attempt was told counts; and of one that was told nothing nobody knows, also where a later one did nothing.
-fn came_to(mut told: Vec<Told>) -> (Option<Moment>, Response) {
-    let grants = told.iter().filter(|told| matches!(told.response, Response::Granted { .. }));
-    if let Some(first) = grants.min_by_key(|told| told.done) {
-        return (first.done, first.response.clone());
+fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response) {
+    let grants = outcomes.iter().filter(|outcomes| matches!(outcomes.response, Response::Granted { .. }));
+    if let Some(first) = grants.min_by_key(|outcomes| outcomes.completed_at) {
+        return (first.completed_at, first.response.clone());
     }
-    told.sort_by_key(|told| told.attempt);
-    let mut all: Option<(Option<Moment>, Response)> = None;
-    for copies in told.chunk_by(|one, other| one.attempt == other.attempt) {
-        let last = of_copies(copies);
-        let is_known = !matches!((&all, &last.response), (Some((_, Response::Unknown)), Response::Failed { .. }));
+    outcomes.sort_by_key(|outcomes| outcomes.attempt);
+    let mut combined: Option<(Option<Moment>, Response)> = None;
+    for duplicates in outcomes.chunk_by(|one, other| one.attempt == other.attempt) {
+        let last = combine_duplicates(duplicates);
+        let is_known = !matches!((&combined, &last.response), (Some((_, Response::Unknown)), Response::Failed { .. }));
         if is_known {
-            all = Some((last.done, last.response.clone()));
+            combined = Some((last.completed_at, last.response.clone()));
         }
     }
-    all.unwrap_or((None, Response::Unknown))
+    combined.unwrap_or((None, Response::Unknown))
 }
 
 /// Of the same attempt, sent more than once. A refusal that needed no log entry is not remembered, so another copy may
 /// yet be granted: of one that was told nothing nobody knows.
-fn of_copies(copies: &[Told]) -> &Told {
-    let weight = |told: &&Told| match told.response {
-        Response::Failed { .. } => (0, told.done),
+fn combine_duplicates(duplicates: &[SendOutcome]) -> &SendOutcome {
+    let weight = |outcome: &&SendOutcome| match outcome.response {
+        Response::Failed { .. } => (0, outcome.completed_at),
         Response::Unknown => (2, None),
-        _ => (1, told.done),
+        _ => (1, outcome.completed_at),
     };
-    copies.iter().max_by_key(weight).expect("a chunk is not empty")
+    duplicates.iter().max_by_key(weight).expect("a chunk is not empty")
 }
 
 /// What an acquire came to for one of its locks.
-fn acquired(answer: &Answer, name: &str) -> Response {
+fn response_for_lock(answer: &Answer, name: &str) -> Response {
     let result = match answer {
         Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
         // What the node had sent on, or put into a queue, goes on without it.
-        Answer::Error(error) if error.reason == STOPPING => return Response::Unknown,
-        other => return failed(Some(other)),
+        Answer::Error(error) if error.reason == REASON_STOPPING => return Response::Unknown,
+        other => return failure_response(Some(other)),
     };
     match result {
         Acquired::Granted(granted) => match granted.grants.iter().find(|grant| grant.name == name) {
@@ -142,7 +142,7 @@ fn acquired(answer: &Answer, name: &str) -> Response {
                 token: grant.token,
                 lease: granted.lease.as_str().into(),
                 left_ms: granted.ttl_ms,
-                confirm: granted.confirm,
+                needs_confirmation: granted.confirm,
             },
             // A duplicate was answered after this one of its locks had been released.
             None => Response::Ended { reason: "no longer among the grants".into() },
@@ -162,7 +162,7 @@ mod tests {
         Answer::Error(v1::Error { code: code.into(), reason: reason.into(), ..Default::default() })
     }
 
-    fn refused() -> Answer {
+    fn rejected() -> Answer {
         error(tonic::Code::ResourceExhausted, "LIMIT")
     }
 
@@ -176,11 +176,11 @@ mod tests {
         Answer::Acquire(v1::AcquireResponse { result: Some(Acquired::Granted(granted)) })
     }
 
-    type Told = Option<(Moment, Answer)>;
+    type TimedResponse = Option<(Moment, Answer)>;
 
     /// Of sends with these attempts, each 10 after the one before, and what each was told when.
-    fn came_to(sends: &[(u32, Option<(u64, Answer)>)]) -> (Option<Moment>, Response) {
-        let made: Vec<(v1::AcquireRequest, Moment, Told)> = (1..)
+    fn outcome_of(sends: &[(u32, Option<(u64, Answer)>)]) -> (Option<Moment>, Response) {
+        let requests: Vec<(v1::AcquireRequest, Moment, TimedResponse)> = (1..)
             .zip(sends)
             .map(|(number, (attempt, answer))| {
                 let request = v1::AcquireRequest {
@@ -189,43 +189,52 @@ mod tests {
                     attempt: *attempt,
                     ..Default::default()
                 };
-                (request, Moment(number * 10), answer.clone().map(|(done, answer)| (Moment(done), answer)))
+                (
+                    request,
+                    Moment(number * 10),
+                    answer.clone().map(|(completed_at, answer)| (Moment(completed_at), answer)),
+                )
             })
             .collect();
-        let sends: Vec<Sent<'_>> =
-            made.iter().map(|(request, at, answer)| Sent { request, at: *at, answer: answer.as_ref() }).collect();
-        let [record] = <[Record; 1]>::try_from(records(1, &sends)).unwrap();
-        assert_eq!(record.invoke, Moment(10));
-        (record.complete, record.response)
+        let sends: Vec<AcquireSend<'_>> = requests
+            .iter()
+            .map(|(request, at, answer)| AcquireSend { request, sent_at: *at, answer: answer.as_ref() })
+            .collect();
+        let [record] = <[Record; 1]>::try_from(to_records(1, &sends)).unwrap();
+        assert_eq!(record.invoked_at, Moment(10));
+        (record.completed_at, record.response)
     }
 
     #[test]
-    fn of_an_acquire_whose_last_send_was_told_nothing_nobody_knows() {
-        assert!(matches!(came_to(&[(1, Some((15, refused())))]), (Some(Moment(15)), Response::Failed { .. })));
-        assert_eq!(came_to(&[(1, Some((15, refused()))), (2, None)]), (None, Response::Unknown));
-        let refused_later = came_to(&[(1, None), (2, Some((25, refused())))]);
-        assert_eq!(refused_later, (None, Response::Unknown), "the first one may have done it");
-        assert_eq!(came_to(&[(1, None), (2, Some((25, held())))]), (Some(Moment(25)), Response::Held));
+    fn outcome_is_unknown_if_unanswered_send_may_have_taken_effect() {
+        assert!(matches!(outcome_of(&[(1, Some((15, rejected())))]), (Some(Moment(15)), Response::Failed { .. })));
+        assert_eq!(outcome_of(&[(1, Some((15, rejected()))), (2, None)]), (None, Response::Unknown));
+        let rejected_later = outcome_of(&[(1, None), (2, Some((25, rejected())))]);
+        assert_eq!(rejected_later, (None, Response::Unknown), "the first one may have done it");
+        assert_eq!(outcome_of(&[(1, None), (2, Some((25, held())))]), (Some(Moment(25)), Response::Held));
     }
 
     #[test]
-    fn a_wait_goes_on_without_the_node_that_stops() {
-        let stopping = error(tonic::Code::Unavailable, STOPPING);
-        assert_eq!(came_to(&[(1, Some((15, stopping)))]), (None, Response::Unknown));
+    fn stopping_error_leaves_outcome_unknown() {
+        let stopping = error(tonic::Code::Unavailable, REASON_STOPPING);
+        assert_eq!(outcome_of(&[(1, Some((15, stopping)))]), (None, Response::Unknown));
     }
 
     #[test]
-    fn the_first_grant_that_is_heard_of_counts_whichever_send_it_answers() {
-        let both = came_to(&[(1, Some((40, granted(7)))), (2, Some((25, granted(7))))]);
+    fn earliest_grant_response_wins_across_attempts() {
+        let both = outcome_of(&[(1, Some((40, granted(7)))), (2, Some((25, granted(7))))]);
         assert!(matches!(both, (Some(Moment(25)), Response::Granted { token: 7, .. })), "{both:?}");
-        let one = came_to(&[(1, Some((40, granted(7)))), (2, Some((25, held()))), (3, None)]);
+        let one = outcome_of(&[(1, Some((40, granted(7)))), (2, Some((25, held()))), (3, None)]);
         assert!(matches!(one, (Some(Moment(40)), Response::Granted { .. })), "{one:?}");
     }
 
     #[test]
-    fn a_copy_that_was_told_nothing_may_be_granted_after_another_one_was_refused() {
-        assert_eq!(came_to(&[(0, Some((15, held()))), (1, None)]), (None, Response::Unknown));
-        assert_eq!(came_to(&[(1, Some((15, held()))), (1, Some((25, refused())))]), (Some(Moment(15)), Response::Held));
-        assert_eq!(came_to(&[(1, None), (1, None), (2, Some((35, held())))]), (Some(Moment(35)), Response::Held));
+    fn unanswered_duplicate_of_denied_attempt_leaves_outcome_unknown() {
+        assert_eq!(outcome_of(&[(0, Some((15, held()))), (1, None)]), (None, Response::Unknown));
+        assert_eq!(
+            outcome_of(&[(1, Some((15, held()))), (1, Some((25, rejected())))]),
+            (Some(Moment(15)), Response::Held)
+        );
+        assert_eq!(outcome_of(&[(1, None), (1, None), (2, Some((35, held())))]), (Some(Moment(35)), Response::Held));
     }
 }

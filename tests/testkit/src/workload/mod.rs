@@ -2,13 +2,13 @@
 //! are unlike it.
 
 mod acquires;
-mod foreign;
-mod wire;
+mod raw_grpc;
+mod wire_recorder;
 mod worker;
 
-pub(crate) use foreign::Connections;
-pub use foreign::drive_foreign;
-pub use wire::Wire;
+pub(crate) use raw_grpc::ConnectionPool;
+pub use raw_grpc::run_raw_grpc_client;
+pub use wire_recorder::WireRecorder;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,26 +18,26 @@ use anyhow::Result;
 use leasehold_client::{CancellationToken, Client, ClientOptions};
 use tokio::task::JoinSet;
 
-use crate::cluster::{PATIENCE, eventually};
-use crate::history::{History, Recorder, Sink};
+use crate::cluster::{CLUSTER_TIMEOUT, eventually};
+use crate::history::{History, RecordSink, Recorder};
 use worker::Worker;
 
 /// Resources outside of the cluster, one for each lock, that clients change while they hold it: they read, and write
 /// back what they made of it.
-pub trait Outside: fmt::Debug + Send + Sync + 'static {
+pub trait ExternalResources: fmt::Debug + Send + Sync + 'static {
     /// What is there.
-    fn read(&self, worker: u32, lock: &str, token: u64) -> Version;
+    fn read(&self, worker: u32, lock: &str, token: u64) -> ResourceVersions;
     /// Writes back what was made of that.
-    fn write(&self, lock: &str, token: u64, read: Version);
+    fn write(&self, lock: &str, token: u64, read: ResourceVersions);
 }
 
 /// What a client read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Version {
+pub struct ResourceVersions {
     /// Of the resource that is guarded by tokens; None: it was refused there.
-    pub guarded: Option<u64>,
+    pub fenced: Option<u64>,
     /// Of the one that is not.
-    pub unguarded: u64,
+    pub unfenced: u64,
 }
 
 /// How many clients do what.
@@ -53,15 +53,15 @@ pub struct WorkloadOptions {
     pub session_ttl: Duration,
     /// Whether there is one client more for every endpoint that knows no other: the rest gather at nodes that have not
     /// failed them.
-    pub one_for_each_endpoint: bool,
+    pub pinned_client_per_endpoint: bool,
     /// What all random choices follow from.
     pub seed: u64,
     /// Whether foreign clients send the very same bytes again, attempt number and all. Below format level 3 the log
     /// does not tell such copies apart, and the node of one that is dropped takes the lock from whom another one
     /// brought it.
-    pub copies: bool,
+    pub sends_duplicates: bool,
     /// What clients change under the locks that they hold alone.
-    pub outside: Option<Arc<dyn Outside>>,
+    pub external_resources: Option<Arc<dyn ExternalResources>>,
 }
 
 impl WorkloadOptions {
@@ -70,17 +70,26 @@ impl WorkloadOptions {
     pub fn new(seed: u64) -> Self {
         let session_ttl = Duration::from_millis(1_500);
         let (clients, locks, ttl_ms) = (8, 4, (1_000, 2_000));
-        Self { clients, locks, ttl_ms, session_ttl, one_for_each_endpoint: false, seed, copies: true, outside: None }
+        Self {
+            clients,
+            locks,
+            ttl_ms,
+            session_ttl,
+            pinned_client_per_endpoint: false,
+            seed,
+            sends_duplicates: true,
+            external_resources: None,
+        }
     }
 }
 
 /// One client in so many is written from the .proto alone.
-const FOREIGN_ONE_IN: u32 = 3;
+const RAW_GRPC_CLIENT_ONE_IN: u32 = 3;
 
 /// Whether the client in this place, from 0, is one that is written from the .proto alone: 2 of the usual 8.
 #[must_use]
-pub fn is_foreign(place: u32) -> bool {
-    place % FOREIGN_ONE_IN == FOREIGN_ONE_IN - 1
+pub fn is_raw_grpc_client(index: u32) -> bool {
+    index % RAW_GRPC_CLIENT_ONE_IN == RAW_GRPC_CLIENT_ONE_IN - 1
 }
 
 /// Lets every second client stay on a random node, so that followers serve sessions and waits, too.
@@ -90,11 +99,11 @@ pub(crate) fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOp
 
 /// One client at work until `stop`, on whatever runtime and network its options name; what it sends and hears is in
 /// `wire`.
-pub async fn work(
+pub async fn connect_and_run_worker(
     number: u32,
     mut client_options: ClientOptions,
     options: &WorkloadOptions,
-    (wire, recorder): (Arc<Wire>, Recorder),
+    (wire, recorder): (Arc<WireRecorder>, Recorder),
     stop: CancellationToken,
 ) -> Result<()> {
     client_options.owner = format!("worker-{number}");
@@ -102,7 +111,7 @@ pub async fn work(
     client_options.observer = Some(wire);
     let client = Client::connect(client_options).await?;
     Worker::new(number, client.clone(), options, Arc::new(recorder)).run(stop).await;
-    client.settle(SETTLE_MAX).await;
+    client.settle(SETTLE_TIMEOUT).await;
     client.close();
     Ok(())
 }
@@ -111,7 +120,7 @@ pub async fn work(
 #[derive(Debug)]
 pub struct Workload {
     recorder: Recorder,
-    wires: Vec<Arc<Wire>>,
+    wire_recorders: Vec<Arc<WireRecorder>>,
     clients: Vec<Client>,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -119,37 +128,44 @@ pub struct Workload {
 
 /// One client at work until it is told to stop. What it sends and hears is its client's observer's to record; what it
 /// believes goes to `sink`.
-pub async fn drive(
+pub async fn run_worker(
     number: u32,
     client: Client,
     options: &WorkloadOptions,
-    sink: Arc<dyn Sink>,
+    sink: Arc<dyn RecordSink>,
     stop: CancellationToken,
 ) {
     Worker::new(number, client, options, sink).run(stop).await;
 }
 
 /// How long clients that were told to stop may take to release and cancel what they have under way.
-const SETTLE_MAX: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Workload {
     /// Connects the clients and lets them go.
     pub async fn start(endpoints: &[String], options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
         let stop = CancellationToken::new();
-        let mut workload =
-            Self { recorder: recorder.clone(), wires: Vec::new(), clients: Vec::new(), tasks: JoinSet::new(), stop };
-        let of_one = endpoints.chunks(1).filter(|_| options.one_for_each_endpoint);
-        let of_all = (0..options.clients).map(|_| endpoints);
-        for (number, endpoints) in (0..).zip(of_all.chain(of_one)) {
-            let wire = Arc::new(Wire::new(number));
+        let mut workload = Self {
+            recorder: recorder.clone(),
+            wire_recorders: Vec::new(),
+            clients: Vec::new(),
+            tasks: JoinSet::new(),
+            stop,
+        };
+        let pinned = endpoints.chunks(1).filter(|_| options.pinned_client_per_endpoint);
+        let unpinned = (0..options.clients).map(|_| endpoints);
+        for (number, endpoints) in (0..).zip(unpinned.chain(pinned)) {
+            let wire = Arc::new(WireRecorder::new(number));
             let mut client_options = spread_over_nodes(ClientOptions::new(endpoints.iter().cloned()), number);
             client_options.owner = format!("worker-{number}");
             client_options.session_ttl = options.session_ttl;
             client_options.observer = Some(wire.clone());
-            workload.wires.push(wire);
-            if number < options.clients && is_foreign(number) {
+            workload.wire_recorders.push(wire);
+            if number < options.clients && is_raw_grpc_client(number) {
                 let (options, sink, stop) = (options.clone(), Arc::new(recorder.clone()), workload.stop.clone());
-                workload.tasks.spawn(async move { drive_foreign(number, &client_options, &options, sink, stop).await });
+                workload
+                    .tasks
+                    .spawn(async move { run_raw_grpc_client(number, &client_options, &options, sink, stop).await });
                 continue;
             }
             let client = Client::connect(client_options).await?;
@@ -163,23 +179,23 @@ impl Workload {
 
     /// How many acquires were granted so far.
     #[must_use]
-    pub fn granted(&self) -> u64 {
-        self.wires.iter().map(|wire| wire.granted()).sum()
+    pub fn grant_count(&self) -> u64 {
+        self.wire_recorders.iter().map(|wire| wire.grant_count()).sum()
     }
 
     /// Waits for so many more grants: the cluster serves.
-    pub async fn progress(&self, more: u64) -> Result<()> {
-        let enough = self.granted() + more;
+    pub async fn wait_for_grants(&self, more: u64) -> Result<()> {
+        let target = self.grant_count() + more;
         let condition = format!("{more} more grants");
-        eventually(PATIENCE, &condition, || async { (self.granted() >= enough).then_some(()) }).await
+        eventually(CLUSTER_TIMEOUT, &condition, || async { (self.grant_count() >= target).then_some(()) }).await
     }
 
     /// The kinds of calls and outcomes that have not occurred yet.
     #[must_use]
     pub fn missing_kinds(&self) -> Vec<&'static str> {
-        let mut history = self.recorder.so_far();
-        history.records.extend(self.wires.iter().flat_map(|wire| wire.records()));
-        history.counts().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()
+        let mut history = self.recorder.snapshot();
+        history.records.extend(self.wire_recorders.iter().flat_map(|wire| wire.records()));
+        history.counts_by_kind().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()
     }
 
     /// Ends the clients and takes the history of the run.
@@ -187,10 +203,10 @@ impl Workload {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
         for client in &self.clients {
-            client.settle(SETTLE_MAX).await;
+            client.settle(SETTLE_TIMEOUT).await;
             client.close();
         }
-        for wire in self.wires.drain(..) {
+        for wire in self.wire_recorders.drain(..) {
             for record in wire.records() {
                 self.recorder.push(record);
             }

@@ -12,24 +12,24 @@ use tokio::time::{sleep, timeout};
 
 use super::WorkloadOptions;
 use crate::clock::Moment;
-use crate::history::{Call, Record, Response, Sink};
+use crate::history::{Call, Record, RecordSink, Response};
 
 /// After an error there is no point in asking again at once.
-const AFTER_ERROR: Duration = Duration::from_millis(50);
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 /// Permits of every pool.
-const PERMITS: u32 = 3;
+const PERMITS_PER_POOL: u32 = 3;
 
 pub(super) struct Worker {
     number: u32,
     client: Client,
     options: WorkloadOptions,
-    sink: Arc<dyn Sink>,
+    sink: Arc<dyn RecordSink>,
     random: StdRng,
     actor: Actor,
 }
 
 impl Worker {
-    pub(super) fn new(number: u32, client: Client, options: &WorkloadOptions, sink: Arc<dyn Sink>) -> Self {
+    pub(super) fn new(number: u32, client: Client, options: &WorkloadOptions, sink: Arc<dyn RecordSink>) -> Self {
         let random = StdRng::seed_from_u64(options.seed ^ (u64::from(number) << 48));
         let actor = client.actor(format!("task-{number}"));
         Self { number, client, options: options.clone(), sink, random, actor }
@@ -40,66 +40,66 @@ impl Worker {
             let choice = self.random.random_range(0..100);
             tokio::select! {
                 () = stop.cancelled() => {}
-                done = self.step(choice) => if done.is_err() { sleep(AFTER_ERROR).await },
+                done = self.step(choice) => if done.is_err() { sleep(ERROR_BACKOFF).await },
             }
         }
     }
 
-    fn name(&mut self) -> String {
+    fn random_lock_name(&mut self) -> String {
         format!("lock-{}", self.random.random_range(0..self.options.locks))
     }
 
-    fn two_names(&mut self) -> (String, String) {
+    fn random_lock_pair(&mut self) -> (String, String) {
         let first = self.random.random_range(0..self.options.locks);
         let step = self.random.random_range(1..self.options.locks.max(2));
         (format!("lock-{first}"), format!("lock-{}", (first + step) % self.options.locks.max(2)))
     }
 
-    fn ttl(&mut self) -> Duration {
+    fn random_ttl(&mut self) -> Duration {
         Duration::from_millis(self.random.random_range(self.options.ttl_ms.0..=self.options.ttl_ms.1))
     }
 
-    fn wait(&mut self) -> Duration {
+    fn random_wait(&mut self) -> Duration {
         Duration::from_millis(self.random.random_range(200..4_000))
     }
 
     async fn step(&mut self, choice: u32) -> Result<(), Error> {
         match choice {
-            0..30 => self.with_a_lease_of_its_own(choice).await,
-            30..45 => self.exclusive().await,
-            45..58 => self.shared().await,
-            58..68 => self.permits().await,
-            68..80 => self.several().await,
-            80..87 => self.one_after_another().await,
-            87..91 => self.force().await,
-            91..94 => self.own_session().await,
+            0..30 => self.acquire_with_own_lease(choice).await,
+            30..45 => self.acquire_exclusive().await,
+            45..58 => self.acquire_shared().await,
+            58..68 => self.acquire_permits().await,
+            68..80 => self.acquire_multiple().await,
+            80..87 => self.acquire_nested().await,
+            87..91 => self.force_release().await,
+            91..94 => self.acquire_with_own_session().await,
             _ => {
-                let name = self.name();
+                let name = self.random_lock_name();
                 self.client.get(&name).await.map(drop)
             }
         }
     }
 
     /// Tries, waits, loses patience, or walks away, without a session.
-    async fn with_a_lease_of_its_own(&mut self, choice: u32) -> Result<(), Error> {
-        let (name, ttl, wait) = (self.name(), self.ttl(), self.wait());
+    async fn acquire_with_own_lease(&mut self, choice: u32) -> Result<(), Error> {
+        let (name, ttl, wait) = (self.random_lock_name(), self.random_ttl(), self.random_wait());
         let mut lock = self.client.lock(&name).own_lease().ttl(ttl);
         if self.random.random_ratio(1, 4) {
             lock = lock.lock_delay(Duration::from_millis(self.random.random_range(100..1_500)));
         }
         match choice {
             0..8 => match lock.try_acquire().await? {
-                TryAcquire::Acquired(guard) => self.hold_alone(guard, ttl).await,
+                TryAcquire::Acquired(guard) => self.hold_exclusive(guard, ttl).await,
                 TryAcquire::Held(_) => self.client.get(&name).await.map(drop),
             },
             8..20 => match lock.acquire_timeout(wait).await? {
-                Some(guard) => self.hold_alone(guard, ttl).await,
+                Some(guard) => self.hold_exclusive(guard, ttl).await,
                 None => Ok(()),
             },
             // The future is dropped, the client cancels.
             20..26 => {
-                let patience = Duration::from_millis(self.random.random_range(1..300));
-                match timeout(patience, lock.acquire()).await {
+                let time_limit = Duration::from_millis(self.random.random_range(1..300));
+                match timeout(time_limit, lock.acquire()).await {
                     Ok(guard) => self.hold(guard?, ttl).await,
                     Err(_) => Ok(()),
                 }
@@ -109,12 +109,12 @@ impl Worker {
         }
     }
 
-    async fn exclusive(&mut self) -> Result<(), Error> {
-        let (name, wait) = (self.name(), self.wait());
+    async fn acquire_exclusive(&mut self) -> Result<(), Error> {
+        let (name, wait) = (self.random_lock_name(), self.random_wait());
         let lock = self.client.lock(name);
         if self.random.random_ratio(1, 4) {
-            let patience = Duration::from_millis(self.random.random_range(1..300));
-            return match timeout(patience, lock.acquire()).await {
+            let time_limit = Duration::from_millis(self.random.random_range(1..300));
+            return match timeout(time_limit, lock.acquire()).await {
                 Ok(guard) => self.hold(guard?, self.options.session_ttl).await,
                 Err(_) => Ok(()),
             };
@@ -125,15 +125,15 @@ impl Worker {
             guard.set_value(0, format!("by {}", self.number)).await?;
             return match guard.downgrade().await {
                 Ok(guard) => self.hold(guard, self.options.session_ttl).await,
-                Err(not) => Err(not.error),
+                Err(failure) => Err(failure.error),
             };
         }
-        self.hold_alone(guard, self.options.session_ttl).await
+        self.hold_exclusive(guard, self.options.session_ttl).await
     }
 
     /// Shares, and sometimes wants to be alone then.
-    async fn shared(&mut self) -> Result<(), Error> {
-        let (name, wait) = (self.name(), self.wait());
+    async fn acquire_shared(&mut self) -> Result<(), Error> {
+        let (name, wait) = (self.random_lock_name(), self.random_wait());
         let Some(guard) = self.client.lock(name).shared().acquire_timeout(wait).await? else { return Ok(()) };
         match self.random.random_range(0..4) {
             0 => self.upgrade(guard).await,
@@ -146,8 +146,8 @@ impl Worker {
         if self.random.random_ratio(1, 3) {
             // Loses patience: it still shares then, if it was not lost.
             let mut upgrade = guard.begin_upgrade();
-            let patience = Duration::from_millis(self.random.random_range(1..200));
-            let attempt = timeout(patience, upgrade.attempt(Wait::Forever)).await;
+            let time_limit = Duration::from_millis(self.random.random_range(1..200));
+            let attempt = timeout(time_limit, upgrade.attempt(Wait::Forever)).await;
             return match attempt {
                 Ok(Ok(guard)) => self.hold(guard, ttl).await,
                 Ok(Err(_)) | Err(_) => match upgrade.give_up().await {
@@ -156,47 +156,47 @@ impl Worker {
                 },
             };
         }
-        match guard.upgrade_timeout(self.wait()).await {
+        match guard.upgrade_timeout(self.random_wait()).await {
             Ok(guard) => self.hold(guard, ttl).await,
-            Err(not) => self.hold(not.guard, ttl).await,
+            Err(failure) => self.hold(failure.guard, ttl).await,
         }
     }
 
-    async fn permits(&mut self) -> Result<(), Error> {
-        let (pool, wait) = (format!("pool-{}", self.random.random_range(0..2)), self.wait());
-        let permits = self.random.random_range(1..=PERMITS);
-        match self.client.lock(pool).permits(permits, PERMITS).acquire_timeout(wait).await? {
+    async fn acquire_permits(&mut self) -> Result<(), Error> {
+        let (pool, wait) = (format!("pool-{}", self.random.random_range(0..2)), self.random_wait());
+        let permits = self.random.random_range(1..=PERMITS_PER_POOL);
+        match self.client.lock(pool).permits(permits, PERMITS_PER_POOL).acquire_timeout(wait).await? {
             Some(guard) => self.hold(guard, self.options.session_ttl).await,
             None => Ok(()),
         }
     }
 
     /// Two locks at once, in mixed modes.
-    async fn several(&mut self) -> Result<(), Error> {
-        let (first, second) = self.two_names();
-        let wait = self.wait();
+    async fn acquire_multiple(&mut self) -> Result<(), Error> {
+        let (first, second) = self.random_lock_pair();
+        let wait = self.random_wait();
         let spec = |shared, name| if shared { LockSpec::shared(name) } else { LockSpec::exclusive(name) };
         let locks = [spec(self.random.random(), first), spec(self.random.random(), second)];
         let guard = if self.random.random_ratio(1, 3) {
-            let ttl = self.ttl();
+            let ttl = self.random_ttl();
             self.client.locks(locks).own_lease().ttl(ttl).acquire_timeout(wait).await?
         } else {
             self.client.locks(locks).acquire_timeout(wait).await?
         };
         match guard {
-            Some(guard) => self.hold_several(guard).await,
+            Some(guard) => self.hold_multiple(guard).await,
             None => Ok(()),
         }
     }
 
     /// Holds one lock and asks for another one: what deadlocks are made of. It names its actor, so it is told.
-    async fn one_after_another(&mut self) -> Result<(), Error> {
+    async fn acquire_nested(&mut self) -> Result<(), Error> {
         // Of the same two locks, so that they meet.
         let (first, second) = if self.random.random() { ("lock-0", "lock-1") } else { ("lock-1", "lock-0") };
-        let (wait, longer) = (self.wait(), self.wait());
+        let (wait, second_wait) = (self.random_wait(), self.random_wait());
         let first = self.client.lock(first).actor(&self.actor).acquire_timeout(wait).await?;
         let Some(first) = first else { return Ok(()) };
-        match self.client.lock(second).actor(&self.actor).acquire_timeout(longer).await {
+        match self.client.lock(second).actor(&self.actor).acquire_timeout(second_wait).await {
             Ok(Some(second)) => self.hold(second, self.options.session_ttl).await?,
             Ok(None) | Err(Error::Deadlock(_)) => {}
             Err(error) => return Err(error),
@@ -205,8 +205,8 @@ impl Worker {
     }
 
     /// Ends somebody's grant.
-    async fn force(&mut self) -> Result<(), Error> {
-        let name = self.name();
+    async fn force_release(&mut self) -> Result<(), Error> {
+        let name = self.random_lock_name();
         let lock = self.client.get(&name).await?;
         match lock.holders.first() {
             Some(holder) => {
@@ -218,13 +218,13 @@ impl Worker {
     }
 
     /// A session for two locks, closed with both held, or with the second one awaited.
-    async fn own_session(&mut self) -> Result<(), Error> {
-        let (first, second) = self.two_names();
-        let (wait, longer) = (self.wait(), self.wait());
+    async fn acquire_with_own_session(&mut self) -> Result<(), Error> {
+        let (first, second) = self.random_lock_pair();
+        let (wait, second_wait) = (self.random_wait(), self.random_wait());
         let session = self.client.session().ttl(self.options.session_ttl).open().await?;
         if let Some(first) = session.lock(first).acquire_timeout(wait).await? {
-            let second = session.lock(second).shared().acquire_timeout(longer).await?;
-            self.believe(&first);
+            let second = session.lock(second).shared().acquire_timeout(second_wait).await?;
+            self.record_if_held(&first);
             drop(second);
         }
         session.close().await.map(drop)
@@ -232,30 +232,30 @@ impl Worker {
 
     /// Holds for a while, sometimes for longer than the ttl, then lets go in one of several ways.
     async fn hold<M>(&mut self, guard: Guard<M>, ttl: Duration) -> Result<(), Error> {
-        self.stay(ttl).await;
-        self.believe(&guard);
-        self.let_go(guard).await
+        self.sleep_while_holding(ttl).await;
+        self.record_if_held(&guard);
+        self.release_or_drop(guard).await
     }
 
     /// The same, and changes what lies outside meanwhile. It does not ask whether it still holds the lock when it
     /// writes: it may be away between the look and the write all the same.
-    async fn hold_alone(&mut self, guard: Guard, ttl: Duration) -> Result<(), Error> {
-        let outside = self.options.outside.clone();
-        let read = outside.as_ref().map(|outside| outside.read(self.number, guard.name(), guard.token().0));
-        self.stay(ttl).await;
-        self.believe(&guard);
-        if let Some((outside, read)) = outside.zip(read) {
-            outside.write(guard.name(), guard.token().0, read);
+    async fn hold_exclusive(&mut self, guard: Guard, ttl: Duration) -> Result<(), Error> {
+        let resources = self.options.external_resources.clone();
+        let read = resources.as_ref().map(|resources| resources.read(self.number, guard.name(), guard.token().0));
+        self.sleep_while_holding(ttl).await;
+        self.record_if_held(&guard);
+        if let Some((resources, read)) = resources.zip(read) {
+            resources.write(guard.name(), guard.token().0, read);
         }
-        self.let_go(guard).await
+        self.release_or_drop(guard).await
     }
 
-    async fn stay(&mut self, ttl: Duration) {
+    async fn sleep_while_holding(&mut self, ttl: Duration) {
         let longest = if self.random.random_ratio(1, 10) { ttl * 3 / 2 } else { Duration::from_millis(60) };
         sleep(longest.mul_f64(self.random.random())).await;
     }
 
-    async fn let_go<M>(&mut self, guard: Guard<M>) -> Result<(), Error> {
+    async fn release_or_drop<M>(&mut self, guard: Guard<M>) -> Result<(), Error> {
         match self.random.random_range(0..10) {
             0..8 => guard.release().await.map(drop),
             _ => {
@@ -265,33 +265,33 @@ impl Worker {
         }
     }
 
-    async fn hold_several(&mut self, guard: MultiGuard) -> Result<(), Error> {
+    async fn hold_multiple(&mut self, guard: MultiGuard) -> Result<(), Error> {
         sleep(Duration::from_millis(self.random.random_range(0..60))).await;
         let moment = Moment::now();
         if guard.is_held() {
             for grant in guard.grants() {
-                self.believed(&grant.name, grant.token.0, moment);
+                self.record_assumed_held(&grant.name, grant.token.0, moment);
             }
         }
         guard.release().await.map(drop)
     }
 
-    fn believe<M>(&self, guard: &Guard<M>) {
+    fn record_if_held<M>(&self, guard: &Guard<M>) {
         // The moment before the look: what the guard says of later is true of it too.
         let moment = Moment::now();
         if guard.is_held() {
-            self.believed(guard.name(), guard.token().0, moment);
+            self.record_assumed_held(guard.name(), guard.token().0, moment);
         }
     }
 
-    fn believed(&self, name: &str, token: u64, moment: Moment) {
+    fn record_assumed_held(&self, name: &str, token: u64, moment: Moment) {
         self.sink.push(Record {
             worker: self.number,
             lock: format!("default/{name}").into(),
-            invoke: moment,
-            first_send: None,
-            complete: Some(moment),
-            call: Call::Believe { token },
+            invoked_at: moment,
+            first_sent_at: None,
+            completed_at: Some(moment),
+            call: Call::AssumeHeld { token },
             response: Response::Held,
         });
     }

@@ -4,221 +4,228 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::lines::{CONNECTION, WRONG};
-use super::scripts::{Args, FAILING, Keys, SCRIPTS, Script};
+use super::fixed_commands::{CONNECTION_COMMANDS, INVALID_COMMANDS};
+use super::scripts::{FAILING_SCRIPTS, KeyCount, SCRIPTS, Script, ScriptArgs};
 
 /// The words of one command.
-pub(crate) type Words = Vec<Vec<u8>>;
+pub(crate) type CommandArgs = Vec<Vec<u8>>;
 
 /// One thing to do on both sides.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     /// Commands in one write, on one connection.
-    Ask { connection: usize, commands: Vec<Command> },
+    Send { connection: usize, commands: Vec<Command> },
     /// A key of its own is taken for so short that it runs out; then it is gone on both sides.
-    RunOut { connection: usize, key: String },
+    Expire { connection: usize, key: String },
 }
 
 /// A command and how its replies compare.
 #[derive(Debug, Clone)]
 pub(crate) struct Command {
-    pub(crate) words: Words,
+    pub(crate) args: CommandArgs,
     pub(crate) keys: Vec<String>,
     /// Numbers in its reply are times.
-    pub(crate) tells_time: bool,
+    pub(crate) returns_ttl: bool,
     /// What it does depends on the time left.
-    pub(crate) heeds_time: bool,
+    pub(crate) depends_on_ttl: bool,
     /// It is a script that ends in an error.
-    pub(crate) fails: bool,
+    pub(crate) is_failing_script: bool,
 }
 
-const KEYS: usize = 4;
+const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
 /// Far from one another: how long a run takes makes no difference between them.
-const TIMES_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
-const OTHER_TIMES_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
-const PIPELINE_MAX: usize = 6;
+const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
+const EXPIRE_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
+const PIPELINE_DEPTH_MAX: usize = 6;
 
 /// Where the next command comes from.
 pub(crate) struct Generator {
-    random: StdRng,
+    rng: StdRng,
     seed: u64,
     connections: usize,
     /// SHA-1 of each of [`SCRIPTS`].
-    names: Vec<String>,
-    ran_out: usize,
+    script_shas: Vec<String>,
+    expired_keys: usize,
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64, connections: usize, names: Vec<String>) -> Self {
-        Self { random: StdRng::seed_from_u64(seed), seed, connections, names, ran_out: 0 }
+    pub(crate) fn new(seed: u64, connections: usize, script_shas: Vec<String>) -> Self {
+        Self { rng: StdRng::seed_from_u64(seed), seed, connections, script_shas, expired_keys: 0 }
     }
 
-    pub(crate) fn step(&mut self) -> Step {
-        let connection = self.random.random_range(0..self.connections);
-        if self.random.random_ratio(1, 150) {
-            self.ran_out += 1;
-            return Step::RunOut { connection, key: format!("d{}-short-{}", self.seed, self.ran_out) };
+    pub(crate) fn next_step(&mut self) -> Step {
+        let connection = self.rng.random_range(0..self.connections);
+        if self.rng.random_ratio(1, 150) {
+            self.expired_keys += 1;
+            return Step::Expire { connection, key: format!("d{}-short-{}", self.seed, self.expired_keys) };
         }
-        if self.random.random_ratio(1, 15) {
-            return Step::Ask { connection, commands: self.by_name() };
+        if self.rng.random_ratio(1, 15) {
+            return Step::Send { connection, commands: self.load_and_evalsha() };
         }
-        if self.random.random_ratio(1, 12) {
-            return Step::Ask { connection, commands: self.transaction() };
+        if self.rng.random_ratio(1, 12) {
+            return Step::Send { connection, commands: self.transaction() };
         }
-        if self.random.random_ratio(1, 100) {
-            return Step::Ask { connection, commands: self.in_another_database() };
+        if self.rng.random_ratio(1, 100) {
+            return Step::Send { connection, commands: self.set_in_other_database() };
         }
-        let commands = if self.random.random_ratio(1, 8) { self.random.random_range(2..=PIPELINE_MAX) } else { 1 };
-        Step::Ask { connection, commands: (0..commands).map(|_| self.command()).collect() }
+        let commands = if self.rng.random_ratio(1, 8) { self.rng.random_range(2..=PIPELINE_DEPTH_MAX) } else { 1 };
+        Step::Send { connection, commands: (0..commands).map(|_| self.command()).collect() }
     }
 
     /// Every key of the run.
-    pub(crate) fn keys(&self) -> Vec<String> {
-        (0..KEYS).map(|number| format!("d{}-{number}", self.seed)).collect()
+    pub(crate) fn all_keys(&self) -> Vec<String> {
+        (0..KEY_COUNT).map(|number| format!("d{}-{number}", self.seed)).collect()
     }
 
     fn command(&mut self) -> Command {
-        match self.random.random_range(0..100) {
-            0..45 => self.plain(),
+        match self.rng.random_range(0..100) {
+            0..45 => self.key_command(),
             45..85 => self.script(),
-            85..92 => self.wrong(),
-            _ => self.about_the_connection(),
+            85..92 => self.invalid_command(),
+            _ => self.connection_command(),
         }
     }
 
     /// Commands between `MULTI` and `EXEC`, or `DISCARD`.
     fn transaction(&mut self) -> Vec<Command> {
-        let mut commands = vec![self.word("multi")];
-        for _ in 0..self.random.random_range(0..4) {
-            let command = match self.random.random_range(0..20) {
+        let mut commands = vec![self.bare_command("multi")];
+        for _ in 0..self.rng.random_range(0..4) {
+            let command = match self.rng.random_range(0..20) {
                 0..10 => self.set(),
                 10..13 => {
-                    let (word, key) = (self.any_case("get"), self.key());
+                    let (word, key) = (self.random_case("get"), self.key());
                     Command::new(vec![word, key.clone()], vec![key], false)
                 }
-                13..18 => self.timeless_script(),
-                18 => self.word("ping"),
-                _ => self.wrong(),
+                13..18 => self.script_without_ttl(),
+                18 => self.bare_command("ping"),
+                _ => self.invalid_command(),
             };
             commands.push(command);
         }
-        let ends = if self.random.random_ratio(1, 5) { "discard" } else { "exec" };
-        commands.push(self.word(ends));
-        if self.random.random_ratio(1, 4) {
+        let terminator = if self.rng.random_ratio(1, 5) { "discard" } else { "exec" };
+        commands.push(self.bare_command(terminator));
+        if self.rng.random_ratio(1, 4) {
             // As a lock is released without a script.
             let key = self.key();
-            let one = |word: &str| Command::new(vec![word.into(), key.clone()], vec![key.clone()], false);
-            let (multi, exec) = (self.word("multi"), self.word("exec"));
-            commands.extend([one("WATCH"), one("GET"), multi, one("DEL"), exec]);
+            let single_key_command =
+                |word: &str| Command::new(vec![word.into(), key.clone()], vec![key.clone()], false);
+            let (multi, exec) = (self.bare_command("multi"), self.bare_command("exec"));
+            commands.extend([
+                single_key_command("WATCH"),
+                single_key_command("GET"),
+                multi,
+                single_key_command("DEL"),
+                exec,
+            ]);
         }
         commands
     }
 
     /// A client that does not notice that it was refused its database.
-    fn in_another_database(&mut self) -> Vec<Command> {
+    fn set_in_other_database(&mut self) -> Vec<Command> {
         let select = |number: &str| Command::new(vec!["SELECT".into(), number.into()], Vec::new(), false);
         vec![select("99"), self.set(), select("0")]
     }
 
-    fn word(&mut self, word: &str) -> Command {
-        Command::new(vec![self.any_case(word)], Vec::new(), false)
+    fn bare_command(&mut self, word: &str) -> Command {
+        Command::new(vec![self.random_case(word)], Vec::new(), false)
     }
 
-    fn timeless_script(&mut self) -> Command {
+    fn script_without_ttl(&mut self) -> Command {
         loop {
-            let script = SCRIPTS[self.random.random_range(0..SCRIPTS.len())];
+            let script = SCRIPTS[self.rng.random_range(0..SCRIPTS.len())];
             if !script.body.contains("ttl") {
-                return self.call(script);
+                return self.eval(script);
             }
         }
     }
 
     fn key(&mut self) -> String {
-        format!("d{}-{}", self.seed, self.random.random_range(0..KEYS))
+        format!("d{}-{}", self.seed, self.rng.random_range(0..KEY_COUNT))
     }
 
     fn distinct_keys(&mut self, count: usize) -> Vec<String> {
-        self.keys().choose_multiple(&mut self.random, count).cloned().collect()
+        self.all_keys().choose_multiple(&mut self.rng, count).cloned().collect()
     }
 
     fn owner(&mut self) -> String {
         // The first ones most often, so that owners match.
-        let among = if self.random.random_ratio(4, 5) { 2 } else { OWNERS.len() };
-        OWNERS[self.random.random_range(0..among)].to_owned()
+        let candidates = if self.rng.random_ratio(4, 5) { 2 } else { OWNERS.len() };
+        OWNERS[self.rng.random_range(0..candidates)].to_owned()
     }
 
-    fn any_case(&mut self, word: &str) -> String {
-        if self.random.random() { word.to_ascii_uppercase() } else { word.to_ascii_lowercase() }
+    fn random_case(&mut self, word: &str) -> String {
+        if self.rng.random() { word.to_ascii_uppercase() } else { word.to_ascii_lowercase() }
     }
 
-    fn time_option(&mut self) -> Vec<String> {
-        let ms = *TIMES_MS.choose(&mut self.random).unwrap_or(&60_000);
-        if self.random.random() {
-            vec![self.any_case("px"), ms.to_string()]
+    fn ttl_option(&mut self) -> Vec<String> {
+        let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
+        if self.rng.random() {
+            vec![self.random_case("px"), ms.to_string()]
         } else {
-            vec![self.any_case("ex"), (ms / 1000).to_string()]
+            vec![self.random_case("ex"), (ms / 1000).to_string()]
         }
     }
 
     /// `SET … NX` with a time to live.
     fn set(&mut self) -> Command {
         let key = self.key();
-        let mut words = vec![self.any_case("set"), key.clone(), self.owner()];
-        let (condition, time) = (self.any_case("nx"), self.time_option());
-        if self.random.random() {
-            words.push(condition);
-            words.extend(time);
+        let mut args = vec![self.random_case("set"), key.clone(), self.owner()];
+        let (condition, time) = (self.random_case("nx"), self.ttl_option());
+        if self.rng.random() {
+            args.push(condition);
+            args.extend(time);
         } else {
-            words.extend(time);
-            words.push(condition);
+            args.extend(time);
+            args.push(condition);
         }
-        if self.random.random_ratio(1, 5) {
-            words.push(self.any_case("get"));
+        if self.rng.random_ratio(1, 5) {
+            args.push(self.random_case("get"));
         }
-        Command::new(words, vec![key], false)
+        Command::new(args, vec![key], false)
     }
 
-    fn plain(&mut self) -> Command {
+    fn key_command(&mut self) -> Command {
         let key = self.key();
-        let one = |words: Vec<String>| Command::new(words, vec![key.clone()], false);
-        match self.random.random_range(0..19) {
+        let single_key_command = |args: Vec<String>| Command::new(args, vec![key.clone()], false);
+        match self.rng.random_range(0..19) {
             0..4 => self.set(),
             4 => {
-                let (set, owner, condition) = (self.any_case("set"), self.owner(), self.any_case("xx"));
-                one([vec![set, key.clone(), owner, condition], self.time_option()].concat())
+                let (set, owner, condition) = (self.random_case("set"), self.owner(), self.random_case("xx"));
+                single_key_command([vec![set, key.clone(), owner, condition], self.ttl_option()].concat())
             }
-            5 => one(vec![self.any_case("setnx"), key.clone(), self.owner()]),
-            6 | 7 => one(vec![self.any_case("get"), key.clone()]),
-            8 => one(vec![self.any_case("strlen"), key.clone()]),
+            5 => single_key_command(vec![self.random_case("setnx"), key.clone(), self.owner()]),
+            6 | 7 => single_key_command(vec![self.random_case("get"), key.clone()]),
+            8 => single_key_command(vec![self.random_case("strlen"), key.clone()]),
             9 => {
-                let range = (self.random.random_range(-5..5), self.random.random_range(-5..5));
-                one(vec!["GETRANGE".into(), key.clone(), range.0.to_string(), range.1.to_string()])
+                let range = (self.rng.random_range(-5..5), self.rng.random_range(-5..5));
+                single_key_command(vec!["GETRANGE".into(), key.clone(), range.0.to_string(), range.1.to_string()])
             }
             10 | 11 => {
-                let word = if self.random.random() { "ttl" } else { "pttl" };
-                Command::new(vec![self.any_case(word), key.clone()], vec![key.clone()], true)
+                let word = if self.rng.random() { "ttl" } else { "pttl" };
+                Command::new(vec![self.random_case(word), key.clone()], vec![key.clone()], true)
             }
             12 | 13 => self.expire(key),
             14 => {
-                let word = if self.random.random() { "exists" } else { "mget" };
-                let keys: Vec<String> = (0..self.random.random_range(1..4)).map(|_| self.key()).collect();
-                Command::new([vec![self.any_case(word)], keys.clone()].concat(), keys, false)
+                let word = if self.rng.random() { "exists" } else { "mget" };
+                let keys: Vec<String> = (0..self.rng.random_range(1..4)).map(|_| self.key()).collect();
+                Command::new([vec![self.random_case(word)], keys.clone()].concat(), keys, false)
             }
             15 => {
-                let word = if self.random.random() { "del" } else { "unlink" };
-                let count = self.random.random_range(1..3);
+                let word = if self.rng.random() { "del" } else { "unlink" };
+                let count = self.rng.random_range(1..3);
                 let keys = self.distinct_keys(count);
-                Command::new([vec![self.any_case(word)], keys.clone()].concat(), keys, false)
+                Command::new([vec![self.random_case(word)], keys.clone()].concat(), keys, false)
             }
             16 => {
-                let ms = *TIMES_MS.choose(&mut self.random).unwrap_or(&60_000);
-                let (word, time) = if self.random.random() { ("psetex", ms) } else { ("setex", ms / 1000) };
-                one(vec![self.any_case(word), key.clone(), time.to_string(), self.owner()])
+                let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
+                let (word, time) = if self.rng.random() { ("psetex", ms) } else { ("setex", ms / 1000) };
+                single_key_command(vec![self.random_case(word), key.clone(), time.to_string(), self.owner()])
             }
             17 => {
-                let words = vec![self.any_case("persist"), key.clone()];
-                Command { heeds_time: true, ..Command::new(words, vec![key], false) }
+                let args = vec![self.random_case("persist"), key.clone()];
+                Command { depends_on_ttl: true, ..Command::new(args, vec![key], false) }
             }
             _ => {
                 let keys = self.distinct_keys(2);
@@ -230,83 +237,83 @@ impl Generator {
     }
 
     fn expire(&mut self, key: String) -> Command {
-        let ms = *OTHER_TIMES_MS.choose(&mut self.random).unwrap_or(&120_000);
-        let mut words = if self.random.random() {
-            vec![self.any_case("pexpire"), key.clone(), ms.to_string()]
+        let ms = *EXPIRE_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000);
+        let mut args = if self.rng.random() {
+            vec![self.random_case("pexpire"), key.clone(), ms.to_string()]
         } else {
-            vec![self.any_case("expire"), key.clone(), (ms / 1000).to_string()]
+            vec![self.random_case("expire"), key.clone(), (ms / 1000).to_string()]
         };
-        match self.random.random_range(0..8) {
-            0 => words.push(self.any_case("xx")),
-            1 => words.push(self.any_case("gt")),
-            2 => words.push(self.any_case("lt")),
-            3 => words[2] = "-1".into(),
-            4 => words[2] = "0".into(),
+        match self.rng.random_range(0..8) {
+            0 => args.push(self.random_case("xx")),
+            1 => args.push(self.random_case("gt")),
+            2 => args.push(self.random_case("lt")),
+            3 => args[2] = "-1".into(),
+            4 => args[2] = "0".into(),
             _ => {}
         }
-        let conditional = words.len() > 3;
-        Command { heeds_time: conditional, ..Command::new(words, vec![key], false) }
+        let conditional = args.len() > 3;
+        Command { depends_on_ttl: conditional, ..Command::new(args, vec![key], false) }
     }
 
     fn script(&mut self) -> Command {
-        let fails = self.random.random_ratio(1, 12);
-        let among = if fails { FAILING } else { SCRIPTS };
-        let script = among[self.random.random_range(0..among.len())];
-        Command { fails, ..self.call(script) }
+        let is_failing_script = self.rng.random_ratio(1, 12);
+        let candidates = if is_failing_script { FAILING_SCRIPTS } else { SCRIPTS };
+        let script = candidates[self.rng.random_range(0..candidates.len())];
+        Command { is_failing_script, ..self.eval(script) }
     }
 
-    fn call(&mut self, script: Script) -> Command {
+    fn eval(&mut self, script: Script) -> Command {
         let count = match script.keys {
-            Keys::None => 0,
-            Keys::One => 1,
-            Keys::OneToThree => self.random.random_range(1..=3),
+            KeyCount::None => 0,
+            KeyCount::One => 1,
+            KeyCount::OneToThree => self.rng.random_range(1..=3),
         };
         let keys = self.distinct_keys(count);
-        let mut words = vec!["EVAL".to_owned(), script.body.to_owned(), count.to_string()];
-        words.extend(keys.iter().cloned());
-        if script.args != Args::None {
-            words.push(self.owner());
+        let mut args = vec!["EVAL".to_owned(), script.body.to_owned(), count.to_string()];
+        args.extend(keys.iter().cloned());
+        if script.args != ScriptArgs::None {
+            args.push(self.owner());
         }
-        if script.args == Args::OwnerAndTime {
-            words.push(TIMES_MS.choose(&mut self.random).unwrap_or(&60_000).to_string());
+        if script.args == ScriptArgs::OwnerAndTtl {
+            args.push(TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000).to_string());
         }
-        let heeds_time = script.body.contains("ttl");
-        Command { heeds_time, ..Command::new(words, keys, script.tells_time) }
+        let depends_on_ttl = script.body.contains("ttl");
+        Command { depends_on_ttl, ..Command::new(args, keys, script.returns_ttl) }
     }
 
     /// A script that is loaded, is there then, and is run by its name.
-    fn by_name(&mut self) -> Vec<Command> {
-        let number = self.random.random_range(0..SCRIPTS.len());
-        let (script, name) = (SCRIPTS[number], self.names[number].clone());
-        let plain = |words: [&str; 3]| Command::new(words.map(str::to_owned).to_vec(), Vec::new(), false);
-        let mut call = self.call(script);
-        call.words[0] = b"EVALSHA".to_vec();
-        call.words[1] = name.clone().into_bytes();
+    fn load_and_evalsha(&mut self) -> Vec<Command> {
+        let number = self.rng.random_range(0..SCRIPTS.len());
+        let (script, name) = (SCRIPTS[number], self.script_shas[number].clone());
+        let plain = |args: [&str; 3]| Command::new(args.map(str::to_owned).to_vec(), Vec::new(), false);
+        let mut call = self.eval(script);
+        call.args[0] = b"EVALSHA".to_vec();
+        call.args[1] = name.clone().into_bytes();
         vec![plain(["SCRIPT", "LOAD", script.body]), plain(["SCRIPT", "EXISTS", &name]), call]
     }
 
     /// Commands that get an error, most of them.
-    fn wrong(&mut self) -> Command {
+    fn invalid_command(&mut self) -> Command {
         let key = self.key();
-        let line = *WRONG.choose(&mut self.random).unwrap_or(&"");
-        let words = line.split(' ').map(|word| if word == "KEY" { key.clone() } else { word.to_owned() }).collect();
-        Command::new(words, vec![key], false)
+        let line = *INVALID_COMMANDS.choose(&mut self.rng).unwrap_or(&"");
+        let args = line.split(' ').map(|word| if word == "KEY" { key.clone() } else { word.to_owned() }).collect();
+        Command::new(args, vec![key], false)
     }
 
-    fn about_the_connection(&mut self) -> Command {
-        let line = *CONNECTION.choose(&mut self.random).unwrap_or(&"PING");
+    fn connection_command(&mut self) -> Command {
+        let line = *CONNECTION_COMMANDS.choose(&mut self.rng).unwrap_or(&"PING");
         Command::new(line.split(' ').map(str::to_owned).collect(), Vec::new(), false)
     }
 }
 
 impl Command {
-    fn new(words: Vec<String>, keys: Vec<String>, tells_time: bool) -> Self {
+    fn new(args: Vec<String>, keys: Vec<String>, returns_ttl: bool) -> Self {
         Self {
-            words: words.into_iter().map(String::into_bytes).collect(),
+            args: args.into_iter().map(String::into_bytes).collect(),
             keys,
-            tells_time,
-            heeds_time: tells_time,
-            fails: false,
+            returns_ttl,
+            depends_on_ttl: returns_ttl,
+            is_failing_script: false,
         }
     }
 }

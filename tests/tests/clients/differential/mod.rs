@@ -1,6 +1,6 @@
 //! What the differential test of the Redis door is made of.
 
+pub(crate) mod fixed_commands;
 pub(crate) mod generate;
-pub(crate) mod intended;
-pub(crate) mod lines;
+pub(crate) mod known_differences;
 pub(crate) mod scripts;

@@ -4,15 +4,15 @@
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Script {
     pub(crate) body: &'static str,
-    pub(crate) keys: Keys,
-    pub(crate) args: Args,
+    pub(crate) keys: KeyCount,
+    pub(crate) args: ScriptArgs,
     /// What it answers depends on the time left.
-    pub(crate) tells_time: bool,
+    pub(crate) returns_ttl: bool,
 }
 
 /// How many keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keys {
+pub(crate) enum KeyCount {
     None,
     One,
     OneToThree,
@@ -20,148 +20,148 @@ pub(crate) enum Keys {
 
 /// Which arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Args {
+pub(crate) enum ScriptArgs {
     None,
     Owner,
-    OwnerAndTime,
+    OwnerAndTtl,
 }
 
-const fn one(body: &'static str, args: Args) -> Script {
-    Script { body, keys: Keys::One, args, tells_time: false }
+const fn single_key(body: &'static str, args: ScriptArgs) -> Script {
+    Script { body, keys: KeyCount::One, args, returns_ttl: false }
 }
 
-const fn several(body: &'static str, args: Args) -> Script {
-    Script { body, keys: Keys::OneToThree, args, tells_time: false }
+const fn multi_key(body: &'static str, args: ScriptArgs) -> Script {
+    Script { body, keys: KeyCount::OneToThree, args, returns_ttl: false }
 }
 
-const fn pure(body: &'static str) -> Script {
-    Script { body, keys: Keys::None, args: Args::None, tells_time: false }
+const fn keyless(body: &'static str) -> Script {
+    Script { body, keys: KeyCount::None, args: ScriptArgs::None, returns_ttl: false }
 }
 
 pub(crate) const SCRIPTS: &[Script] = &[
     // Release.
-    one("if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0", Args::Owner),
-    one(
+    single_key("if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0", ScriptArgs::Owner),
+    single_key(
         "local who = redis.call('get', KEYS[1])
          if who == false then return -1 end
          if who ~= ARGV[1] then return -2 end
          return redis.call('unlink', KEYS[1])",
-        Args::Owner,
+        ScriptArgs::Owner,
     ),
-    one(
+    single_key(
         "-- nobody's, or somebody else's
          if redis.call('exists', KEYS[1]) == 0 then return nil
          elseif redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) return true
          else return false end",
-        Args::Owner,
+        ScriptArgs::Owner,
     ),
     // Extend.
-    one(
+    single_key(
         "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) else return 0 end",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    one(
+    single_key(
         "local who = redis.call('get', KEYS[1])
          if not who or who ~= ARGV[1] then return 0 end
          local left = redis.call('pttl', KEYS[1])
          if left < 0 then return 0 end
          redis.call('pexpire', KEYS[1], left + ARGV[2])
          return 1",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    one(
+    single_key(
         "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('set', KEYS[1], ARGV[1], 'XX', 'PX', ARGV[2]) end
          return false",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
     // Acquire.
-    one("return redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])", Args::OwnerAndTime),
-    one(
+    single_key("return redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])", ScriptArgs::OwnerAndTtl),
+    single_key(
         "if redis.call('set', KEYS[1], ARGV[1], 'PX', ARGV[2], 'NX') then return 1 else return 0 end",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    one(
+    single_key(
         "local who = redis.call('GET', KEYS[1])
          if who == ARGV[1] then redis.call('PEXPIRE', KEYS[1], ARGV[2]) return true
          elseif not who then redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2]) return true
          end
          return false",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    one("return redis.call('exists', KEYS[1]) < 1 and redis.call('psetex', KEYS[1], ARGV[2], ARGV[1])", Args::OwnerAndTime),
-    one(
+    single_key("return redis.call('exists', KEYS[1]) < 1 and redis.call('psetex', KEYS[1], ARGV[2], ARGV[1])", ScriptArgs::OwnerAndTtl),
+    single_key(
         "if redis.call('setnx', KEYS[1], ARGV[1]) == 1 then redis.call('pexpire', KEYS[1], ARGV[2]) return 1 end return 0",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
     // Several keys.
-    several(
+    multi_key(
         "for i, key in ipairs(KEYS) do if redis.call('exists', key) == 1 then return 0 end end
          for i, key in ipairs(KEYS) do redis.call('set', key, ARGV[1], 'PX', ARGV[2]) end
          return #KEYS",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    several(
+    multi_key(
         "for i, key in ipairs(KEYS) do if redis.call('get', key) ~= ARGV[1] then return 0 end end
          for i, key in ipairs(KEYS) do redis.call('pexpire', key, ARGV[2]) end
          return #KEYS",
-        Args::OwnerAndTime,
+        ScriptArgs::OwnerAndTtl,
     ),
-    several(
+    multi_key(
         "local freed = 0
          for i, key in ipairs(KEYS) do
            if redis.call('get', key) == ARGV[1] then redis.pcall('del', key) freed = freed + 1 end
          end
          return freed",
-        Args::Owner,
+        ScriptArgs::Owner,
     ),
-    several(
+    multi_key(
         "local n = 0
          for i = 1, #KEYS do if redis.call('get', KEYS[i]) == ARGV[1] then n = n + redis.call('del', KEYS[i]) end end
          return n",
-        Args::Owner,
+        ScriptArgs::Owner,
     ),
     // Reads.
-    one("return {redis.call('get', KEYS[1]), redis.call('exists', KEYS[1]), ARGV[1]}", Args::Owner),
-    one("return redis.call('get', KEYS[1])", Args::None),
+    single_key("return {redis.call('get', KEYS[1]), redis.call('exists', KEYS[1]), ARGV[1]}", ScriptArgs::Owner),
+    single_key("return redis.call('get', KEYS[1])", ScriptArgs::None),
     Script {
         body: "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pttl', KEYS[1]) end return -3",
-        keys: Keys::One,
-        args: Args::Owner,
-        tells_time: true,
+        keys: KeyCount::One,
+        args: ScriptArgs::Owner,
+        returns_ttl: true,
     },
-    Script { body: "return redis.call('ttl', KEYS[1])", keys: Keys::One, args: Args::None, tells_time: true },
+    Script { body: "return redis.call('ttl', KEYS[1])", keys: KeyCount::One, args: ScriptArgs::None, returns_ttl: true },
     // How values become replies.
-    pure("return 3.99"),
-    pure("return -3.99"),
-    pure("return 'text'"),
-    pure("return nil"),
-    pure("return true"),
-    pure("return false"),
-    pure("return {1, 'two', {3, '4'}, 5}"),
-    pure("return {1, nil, 3}"),
-    pure("return {}"),
-    pure("return"),
-    pure("local unused = 1"),
-    pure("return redis.status_reply('FINE')"),
-    pure("return redis.error_reply('MINE it is')"),
-    pure("return 1 + 2 * 3 - 4 / 2"),
-    pure("return 'a' .. 1 .. 'b'"),
-    pure("return #'four'"),
-    pure("if 'a' < 'b' and not (1 > 2) or false then return 'yes' end return 'no'"),
-    pure("return tonumber('12') + tonumber('0.5')"),
-    pure("local a, b = 1, 2 return a + b"),
-    pure("return '10' + 5"),
-    pure("return #KEYS + #ARGV"),
-    pure("return KEYS[1]"),
+    keyless("return 3.99"),
+    keyless("return -3.99"),
+    keyless("return 'text'"),
+    keyless("return nil"),
+    keyless("return true"),
+    keyless("return false"),
+    keyless("return {1, 'two', {3, '4'}, 5}"),
+    keyless("return {1, nil, 3}"),
+    keyless("return {}"),
+    keyless("return"),
+    keyless("local unused = 1"),
+    keyless("return redis.status_reply('FINE')"),
+    keyless("return redis.error_reply('MINE it is')"),
+    keyless("return 1 + 2 * 3 - 4 / 2"),
+    keyless("return 'a' .. 1 .. 'b'"),
+    keyless("return #'four'"),
+    keyless("if 'a' < 'b' and not (1 > 2) or false then return 'yes' end return 'no'"),
+    keyless("return tonumber('12') + tonumber('0.5')"),
+    keyless("local a, b = 1, 2 return a + b"),
+    keyless("return '10' + 5"),
+    keyless("return #KEYS + #ARGV"),
+    keyless("return KEYS[1]"),
 ];
 
 /// These end in an error: at Redis possibly after some of their effects, at a node without any.
-pub(crate) const FAILING: &[Script] = &[
-    one("return redis.call('get')", Args::None),
-    one("return redis.call('get', KEYS[1], 'too', 'many')", Args::None),
-    one("return redis.call('pexpire', KEYS[1], 'soon')", Args::None),
-    one("return redis.call('nosuch', KEYS[1])", Args::None),
-    pure("return 1 +"),
-    pure("return nobody + 1"),
-    pure("return 'a' < 1"),
+pub(crate) const FAILING_SCRIPTS: &[Script] = &[
+    single_key("return redis.call('get')", ScriptArgs::None),
+    single_key("return redis.call('get', KEYS[1], 'too', 'many')", ScriptArgs::None),
+    single_key("return redis.call('pexpire', KEYS[1], 'soon')", ScriptArgs::None),
+    single_key("return redis.call('nosuch', KEYS[1])", ScriptArgs::None),
+    keyless("return 1 +"),
+    keyless("return nobody + 1"),
+    keyless("return 'a' < 1"),
 ];

@@ -5,110 +5,123 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::cluster::{PATIENCE, eventually, leasehold_binary};
-use leasehold_tests::Dev;
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually, leasehold_binary};
+use leasehold_tests::DevNode;
 
-use super::host::{Host, first_to_say};
-use super::page::{CRON, Recipe};
+use super::host::{Host, wait_for_first_to_print};
+use super::page::{CRON_HEADING, Recipe};
 
 /// Where the page has its programs.
-const PROGRAMS: &str = "/usr/local/bin";
-const NOT_ACQUIRED: i32 = 75;
-const LOST: i32 = 76;
+const BIN_DIR: &str = "/usr/local/bin";
+const EXIT_NOT_ACQUIRED: i32 = 75;
+const EXIT_LOCK_LOST: i32 = 76;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_host_runs_the_job_and_late_ones_do_not() -> Result<()> {
-    let line = Recipe::read(CRON)?.next("text")?;
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    symlink(leasehold_binary()?, folder.path().join("leasehold"))?;
-    let job = folder.path().join("backup");
+async fn cron_job_runs_on_one_host_only() -> Result<()> {
+    let line = Recipe::read(CRON_HEADING)?.next_block("text")?;
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    symlink(leasehold_binary()?, dir.path().join("leasehold"))?;
+    let job = dir.path().join("backup");
     fs::write(&job, "#!/bin/sh\necho made a backup\n")?;
     fs::set_permissions(&job, fs::Permissions::from_mode(0o755))?;
     // The first five say when.
     let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
-    let command = command.replace(PROGRAMS, &folder.path().display().to_string());
-    let hosts = ["anna", "ben"].map(|name| Host::shell(name, folder.path(), &dev, &command));
+    let command = command.replace(BIN_DIR, &dir.path().display().to_string());
+    let hosts = ["anna", "ben"].map(|name| Host::start_shell(name, dir.path(), &dev, &command));
     let mut hosts = hosts.into_iter().collect::<Result<Vec<_>>>()?;
-    let first = first_to_say(&hosts, "made a backup").await?;
+    let first = wait_for_first_to_print(&hosts, "made a backup").await?;
     // By its clock it is time only now, and the backup has been made.
-    hosts.push(Host::shell("carla", folder.path(), &dev, &command)?);
+    hosts.push(Host::start_shell("carla", dir.path(), &dev, &command)?);
     let _first = hosts.swap_remove(first);
     for host in &mut hosts {
-        let status = host.ended().await?;
-        ensure!(status.code() == Some(NOT_ACQUIRED) && host.said().is_empty(), "{status}: {}", host.said());
+        let status = host.wait_for_exit().await?;
+        ensure!(status.code() == Some(EXIT_NOT_ACQUIRED) && host.output().is_empty(), "{status}: {}", host.output());
     }
     Ok(())
 }
 
 /// Commands that print their process id.
-const STAYS: &str = "echo $$; exec sleep 1000";
-const LEAVES_ANOTHER: &str = "sleep 1000 >/dev/null 2>&1 & echo $!";
+const LONG_RUNNING_COMMAND: &str = "echo $$; exec sleep 1000";
+const FORKING_COMMAND: &str = "sleep 1000 >/dev/null 2>&1 & echo $!";
 
 /// A tool of the table, with a lock of its own.
-struct Tool<'a> {
-    dev: &'a Dev,
-    folder: &'a Path,
+struct LockTool<'a> {
+    dev: &'a DevNode,
+    dir: &'a Path,
     /// What stands before the command, and the same for one who does not wait.
-    under: String,
-    trying: String,
+    lock_prefix: String,
+    try_lock_prefix: String,
 }
 
-impl Tool<'_> {
+impl LockTool<'_> {
     fn start(&self, host: &str, command: &str) -> Result<Host> {
-        let lines = format!("exec {} sh -c '{command}'", self.under);
-        Host::shell(host, self.folder, self.dev, &lines)
+        let lines = format!("exec {} sh -c '{command}'", self.lock_prefix);
+        Host::start_shell(host, self.dir, self.dev, &lines)
     }
 
     fn is_free(&self) -> bool {
-        self.dev.shell(&format!("{} true", self.trying)).is_ok()
+        self.dev.run_shell(&format!("{} true", self.try_lock_prefix)).is_ok()
     }
 }
 
 /// The process id that was printed.
-async fn pid(host: &Host) -> Result<u32> {
-    host.says("\n").await?;
-    host.said().lines().next().and_then(|line| line.parse().ok()).with_context(|| host.said())
+async fn read_pid(host: &Host) -> Result<u32> {
+    host.wait_for_output("\n").await?;
+    host.output().lines().next().and_then(|line| line.parse().ok()).with_context(|| host.output())
 }
 
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     !status.is_empty() && !status.contains(") Z ")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_table_says_what_becomes_of_a_command() -> Result<()> {
-    let _line = Recipe::read(CRON)?.next("text")?;
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let (dev, folder) = (&dev, folder.path());
-    for (number, command) in [STAYS, LEAVES_ANOTHER].into_iter().enumerate() {
+async fn leasehold_lock_kills_orphaned_command_unlike_flock() -> Result<()> {
+    let _line = Recipe::read(CRON_HEADING)?.next_block("text")?;
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let (dev, dir) = (&dev, dir.path());
+    for (number, command) in [LONG_RUNNING_COMMAND, FORKING_COMMAND].into_iter().enumerate() {
         let lock = format!("leasehold lock script-{number} --ttl 1h");
-        let leasehold = Tool { dev, folder, under: format!("{lock} --"), trying: format!("{lock} --try --") };
-        let file = folder.join(format!("file-{number}"));
-        let (under, trying) = (format!("flock {}", file.display()), format!("flock -n {}", file.display()));
-        let flock = Tool { dev, folder, under, trying };
-        for (tool, keeps) in [(leasehold, false), (flock, true)] {
-            let mut host = tool.start(&format!("host-{number}-{keeps}"), command)?;
-            let command_pid = pid(&host).await?;
-            if command == STAYS {
+        let leasehold =
+            LockTool { dev, dir, lock_prefix: format!("{lock} --"), try_lock_prefix: format!("{lock} --try --") };
+        let file = dir.join(format!("file-{number}"));
+        let (lock_prefix, try_lock_prefix) =
+            (format!("flock {}", file.display()), format!("flock -n {}", file.display()));
+        let flock = LockTool { dev, dir, lock_prefix, try_lock_prefix };
+        for (tool, command_survives) in [(leasehold, false), (flock, true)] {
+            let mut host = tool.start(&format!("host-{number}-{command_survives}"), command)?;
+            let command_pid = read_pid(&host).await?;
+            if command == LONG_RUNNING_COMMAND {
                 host.kill()?;
             }
-            host.ended().await?;
-            let is_so = || async { (runs(command_pid) == keeps && tool.is_free() != keeps).then_some(()) };
-            eventually(PATIENCE, &format!("after {:?}: the command runs on: {keeps}", tool.under), is_so).await?;
+            host.wait_for_exit().await?;
+            let is_expected_state = || async {
+                (is_running(command_pid) == command_survives && tool.is_free() != command_survives).then_some(())
+            };
+            eventually(
+                CLUSTER_TIMEOUT,
+                &format!("after {:?}: the command runs on: {command_survives}", tool.lock_prefix),
+                is_expected_state,
+            )
+            .await?;
         }
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_that_is_cut_off_ends_before_its_lock_does() -> Result<()> {
-    let dev = Dev::start()?;
-    let folder = tempfile::tempdir()?;
-    let mut host =
-        Host::shell("anna", folder.path(), &dev, &format!("exec leasehold lock a --ttl 2s -- sh -c '{STAYS}'"))?;
-    let command = pid(&host).await?;
+async fn command_is_killed_when_node_becomes_unreachable() -> Result<()> {
+    let dev = DevNode::start()?;
+    let dir = tempfile::tempdir()?;
+    let mut host = Host::start_shell(
+        "anna",
+        dir.path(),
+        &dev,
+        &format!("exec leasehold lock a --ttl 2s -- sh -c '{LONG_RUNNING_COMMAND}'"),
+    )?;
+    let command = read_pid(&host).await?;
     drop(dev);
-    let status = host.ended().await?;
-    ensure!(status.code() == Some(LOST) && !runs(command), "{status}: {}", host.said());
+    let status = host.wait_for_exit().await?;
+    ensure!(status.code() == Some(EXIT_LOCK_LOST) && !is_running(command), "{status}: {}", host.output());
     Ok(())
 }

@@ -5,15 +5,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use leasehold_tests::Dev;
-use leasehold_tests::document::Ids;
+use leasehold_tests::DevNode;
+use leasehold_tests::transcript::IdMap;
 
 use super::host::Host;
-use super::page::{DEPLOY, Recipe};
+use super::page::{DEPLOY_HEADING, Recipe};
 
-const LOST: i32 = 76;
+const EXIT_LOCK_LOST: i32 = 76;
 /// Something to apply that needs no provider. It shows who has the lock meanwhile.
-const MAIN: &str = r#"
+const MAIN_TF: &str = r#"
 resource "terraform_data" "subnet" {
   provisioner "local-exec" {
     command = "leasehold get terraform/prod"
@@ -22,60 +22,71 @@ resource "terraform_data" "subnet" {
 "#;
 
 /// The blocks of the recipe.
-struct Page {
-    deploy: String,
-    refused: String,
-    take: String,
-    terraform: String,
-    freeze: String,
+struct DeployRecipe {
+    deploy_command: String,
+    denied_output: String,
+    force_release_command: String,
+    terraform_command: String,
+    freeze_command: String,
 }
 
-impl Page {
+impl DeployRecipe {
     fn read() -> Result<Self> {
-        let mut recipe = Recipe::read(DEPLOY)?;
-        let (deploy, refused, take) = (recipe.next("sh")?, recipe.next("text")?, recipe.next("sh")?);
-        Ok(Self { deploy, refused, take, terraform: recipe.next("sh")?, freeze: recipe.next("sh")? })
+        let mut recipe = Recipe::read(DEPLOY_HEADING)?;
+        let (deploy, denied_output, force_release_command) =
+            (recipe.next_block("sh")?, recipe.next_block("text")?, recipe.next_block("sh")?);
+        Ok(Self {
+            deploy_command: deploy,
+            denied_output: denied_output,
+            force_release_command: force_release_command,
+            terraform_command: recipe.next_block("sh")?,
+            freeze_command: recipe.next_block("sh")?,
+        })
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn others_see_who_deploys_and_can_take_the_lock_away() -> Result<()> {
-    let page = Page::read()?;
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let home = folder.path().join("laptop");
+async fn deploy_lock_shows_holder_and_can_be_force_released() -> Result<()> {
+    let page = DeployRecipe::read()?;
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let home = dir.path().join("laptop");
     fs::create_dir(&home)?;
     fs::write(home.join("deploy"), "#!/bin/sh\necho deploying\nexec sleep 1000\n")?;
     fs::set_permissions(home.join("deploy"), fs::Permissions::from_mode(0o755))?;
-    let mut alice = Host::shell("laptop", folder.path(), &dev, &format!("USER=alice\n{}", page.deploy))?;
-    alice.says("deploying").await?;
+    let mut alice = Host::start_shell("laptop", dir.path(), &dev, &format!("USER=alice\n{}", page.deploy_command))?;
+    alice.wait_for_output("deploying").await?;
 
-    let mut ids = Ids::default();
-    let told = dev.shell(&format!("USER=bob\nexec 2>&1\n{}[ $? = 75 ]", page.deploy))?;
-    ids.compare(&page.refused, &told)?;
-    dev.shell(&ids.for_run(&page.take))?;
-    let status = alice.ended().await?;
-    ensure!(status.code() == Some(LOST) && alice.said().contains("bob rolls back"), "{status}: {}", alice.said());
+    let mut ids = IdMap::default();
+    let output = dev.run_shell(&format!("USER=bob\nexec 2>&1\n{}[ $? = 75 ]", page.deploy_command))?;
+    ids.compare(&page.denied_output, &output)?;
+    dev.run_shell(&ids.to_run_ids(&page.force_release_command))?;
+    let status = alice.wait_for_exit().await?;
+    ensure!(
+        status.code() == Some(EXIT_LOCK_LOST) && alice.output().contains("bob rolls back"),
+        "{status}: {}",
+        alice.output()
+    );
 
-    dev.shell(&format!("USER=bob\n{}", page.freeze))?;
-    let holder = &dev.lock("shop/deploy")?["holders"][0];
+    dev.run_shell(&format!("USER=bob\n{}", page.freeze_command))?;
+    let holder = &dev.get_lock("shop/deploy")?["holders"][0];
     ensure!(holder["owner"] == "bob: incident", "{holder}");
     Ok(())
 }
 
 #[test]
-fn terraform_applies_under_the_lock() -> Result<()> {
-    let page = Page::read()?;
+fn terraform_apply_runs_under_lock() -> Result<()> {
+    let page = DeployRecipe::read()?;
     // It looks for newer versions of itself otherwise.
     if Command::new("terraform").arg("version").env("CHECKPOINT_DISABLE", "1").output().is_err() {
         leasehold_testkit::report_skipped("terraform is not installed; its recipe is not run");
         return Ok(());
     }
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    fs::write(folder.path().join("main.tf"), MAIN)?;
-    let lines = format!("USER=alice\nterraform init >&2 && echo yes | {}", page.terraform);
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    fs::write(dir.path().join("main.tf"), MAIN_TF)?;
+    let lines = format!("USER=alice\nterraform init >&2 && echo yes | {}", page.terraform_command);
     let mut shell = Command::new("sh");
-    shell.args(["-c", &lines]).current_dir(&folder).env("CHECKPOINT_DISABLE", "1");
-    let said = dev.run(&mut shell)?;
-    ensure!(said.contains("alice: new subnets") && said.contains("Apply complete! Resources: 1 added"), "{said}");
+    shell.args(["-c", &lines]).current_dir(&dir).env("CHECKPOINT_DISABLE", "1");
+    let output = dev.run(&mut shell)?;
+    ensure!(output.contains("alice: new subnets") && output.contains("Apply complete! Resources: 1 added"), "{output}");
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
-use leasehold_testkit::cluster::{PATIENCE, eventually};
-use leasehold_tests::Dev;
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
+use leasehold_tests::DevNode;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// Dropped, all of it is killed.
@@ -19,32 +19,32 @@ pub(crate) struct Host {
 
 impl Host {
     /// Starts a program in a folder of its own, with an empty input.
-    pub(crate) fn start(name: &str, folder: &Path, dev: &Dev, mut program: Command) -> Result<Self> {
-        let home = folder.join(name);
+    pub(crate) fn start(name: &str, dir: &Path, dev: &DevNode, mut program: Command) -> Result<Self> {
+        let home = dir.join(name);
         fs::create_dir_all(&home)?;
         let log = home.join("said");
         let output = File::create(&log)?;
-        dev.tell(&mut program)?.current_dir(&home).process_group(0);
+        dev.configure_env(&mut program)?.current_dir(&home).process_group(0);
         program.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         Ok(Self { name: name.to_owned(), child: program.spawn()?, log })
     }
 
     /// Starts lines of shell.
-    pub(crate) fn shell(name: &str, folder: &Path, dev: &Dev, lines: &str) -> Result<Self> {
+    pub(crate) fn start_shell(name: &str, dir: &Path, dev: &DevNode, script: &str) -> Result<Self> {
         let mut shell = Command::new("sh");
-        shell.args(["-c", lines]);
-        Self::start(name, folder, dev, shell)
+        shell.args(["-c", script]);
+        Self::start(name, dir, dev, shell)
     }
 
     /// What it has printed.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    pub(crate) async fn says(&self, words: &str) -> Result<()> {
-        let said = || async { self.said().contains(words).then_some(()) };
-        let outcome = eventually(PATIENCE, &format!("{} says {words:?}", self.name), said).await;
-        outcome.with_context(|| self.said())
+    pub(crate) async fn wait_for_output(&self, text: &str) -> Result<()> {
+        let has_printed = || async { self.output().contains(text).then_some(()) };
+        let outcome = eventually(CLUSTER_TIMEOUT, &format!("{} says {text:?}", self.name), has_printed).await;
+        outcome.with_context(|| self.output())
     }
 
     /// Sends a signal to all that was started here. A command under `leasehold lock` has a group of its own.
@@ -61,10 +61,10 @@ impl Host {
         Pid::from_raw(self.child.id().cast_signed()).context("a process")
     }
 
-    pub(crate) async fn ended(&mut self) -> Result<ExitStatus> {
+    pub(crate) async fn wait_for_exit(&mut self) -> Result<ExitStatus> {
         let Self { name, child, log } = self;
-        let ended = || std::future::ready(child.try_wait().ok().flatten());
-        let outcome = eventually(PATIENCE, &format!("{name} ends"), ended).await;
+        let exit_status = || std::future::ready(child.try_wait().ok().flatten());
+        let outcome = eventually(CLUSTER_TIMEOUT, &format!("{name} ends"), exit_status).await;
         outcome.with_context(|| fs::read_to_string(log).unwrap_or_default())
     }
 }
@@ -78,14 +78,14 @@ impl Drop for Host {
 }
 
 /// The first host that has said these words.
-pub(crate) async fn first_to_say(hosts: &[Host], words: &str) -> Result<usize> {
-    let look = || async { hosts.iter().position(|host| host.said().contains(words)) };
-    let outcome = eventually(PATIENCE, &format!("somebody says {words:?}"), look).await;
-    outcome.with_context(|| hosts.iter().map(|host| format!("{}: {}\n", host.name, host.said())).collect::<String>())
+pub(crate) async fn wait_for_first_to_print(hosts: &[Host], text: &str) -> Result<usize> {
+    let check = || async { hosts.iter().position(|host| host.output().contains(text)) };
+    let outcome = eventually(CLUSTER_TIMEOUT, &format!("somebody says {text:?}"), check).await;
+    outcome.with_context(|| hosts.iter().map(|host| format!("{}: {}\n", host.name, host.output())).collect::<String>())
 }
 
 /// Waits until so many wait for a lock.
-pub(crate) async fn wait_for_waiters(dev: &Dev, lock: &str, count: u64) -> Result<()> {
-    let look = || async { (dev.waiters(lock) == Some(count)).then_some(()) };
-    eventually(PATIENCE, &format!("{count} wait for {lock}"), look).await
+pub(crate) async fn wait_for_waiters(dev: &DevNode, lock: &str, count: u64) -> Result<()> {
+    let check = || async { (dev.waiter_count(lock) == Some(count)).then_some(()) };
+    eventually(CLUSTER_TIMEOUT, &format!("{count} wait for {lock}"), check).await
 }

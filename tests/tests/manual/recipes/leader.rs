@@ -7,64 +7,69 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools::{self, Runner};
-use leasehold_testkit::cluster::{PATIENCE, eventually};
-use leasehold_tests::{Dev, programs};
+use leasehold_testkit::clients::tools::{self, Launcher};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
+use leasehold_tests::{DevNode, programs};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::host::{Host, wait_for_waiters};
-use super::page::{LEADER, Recipe};
+use super::page::{LEADER_HEADING, Recipe};
 
 const LOCK: &str = "report";
-const LEADS: &str = "leading under token ";
+const LEADER_MESSAGE: &str = "leading under token ";
 /// Where the program in TypeScript has its storage.
-const STORAGE: &str = "127.0.0.1:8000";
+const STORAGE_ADDRESS: &str = "127.0.0.1:8000";
 
 /// What the replicas write to.
-trait Storage {
+trait FencedStorage {
     /// The token of the last write that was not refused.
-    fn token(&self) -> Option<u64>;
+    fn last_token(&self) -> Option<u64>;
     /// Writes under a token, as a leader would.
     fn write(&self, token: u64) -> Result<()>;
 }
 
 /// Waits until the holder of the lock has written, under a token above `before`. Returns that.
-async fn led(dev: &Dev, storage: &impl Storage, before: u64) -> Result<u64> {
-    let look = || async { storage.token().filter(|token| *token > before && dev.token(LOCK) == Some(*token)) };
-    eventually(PATIENCE, "a leader writes", look).await
+async fn wait_for_leader_write(dev: &DevNode, storage: &impl FencedStorage, before: u64) -> Result<u64> {
+    let check =
+        || async { storage.last_token().filter(|token| *token > before && dev.holder_token(LOCK) == Some(*token)) };
+    eventually(CLUSTER_TIMEOUT, "a leader writes", check).await
 }
 
 /// The place of the replica that leads under this token.
-fn leader(replicas: &[Host], token: u64) -> Result<usize> {
-    let leads = |replica: &Host| replica.said().contains(&format!("{LEADS}{token}"));
-    replicas.iter().position(leads).with_context(|| format!("nobody says that it leads under {token}"))
+fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
+    let is_leader = |replica: &Host| replica.output().contains(&format!("{LEADER_MESSAGE}{token}"));
+    replicas.iter().position(is_leader).with_context(|| format!("nobody says that it leads under {token}"))
 }
 
 /// The leader is paused, and wakes up under another one. Then somebody writes who leads later. Returns the last token.
-async fn lead(dev: &Dev, replicas: &[Host], storage: &impl Storage) -> Result<u64> {
-    let first = led(dev, storage, 0).await?;
+async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl FencedStorage) -> Result<u64> {
+    let first = wait_for_leader_write(dev, storage, 0).await?;
     wait_for_waiters(dev, LOCK, replicas.len() as u64 - 1).await?;
-    let paused = &replicas[leader(replicas, first)?];
+    let paused = &replicas[leader_index(replicas, first)?];
     paused.signal(Signal::STOP)?;
-    let second = led(dev, storage, first).await?;
+    let second = wait_for_leader_write(dev, storage, first).await?;
     paused.signal(Signal::CONT)?;
-    paused.says("no longer the leader: ").await?;
-    ensure!(storage.token() == Some(second), "who was paused has written");
+    paused.wait_for_output("no longer the leader: ").await?;
+    ensure!(storage.last_token() == Some(second), "who was paused has written");
     storage.write(second + 1)?;
-    led(dev, storage, second).await
+    wait_for_leader_write(dev, storage, second).await
 }
 
 /// The replicas, each with a program that `make` puts into its home. They begin in an outage, and live on.
-async fn start(dev: &Dev, folder: &Path, make: impl Fn(&Path) -> Result<Option<Command>>) -> Result<Option<Vec<Host>>> {
+async fn start_replicas(
+    dev: &DevNode,
+    dir: &Path,
+    make_command: impl Fn(&Path) -> Result<Option<Command>>,
+) -> Result<Option<Vec<Host>>> {
     let node = Pid::from_raw(dev.pid().cast_signed()).context("a process")?;
     kill_process(node, Signal::STOP)?;
     let mut replicas = Vec::new();
     for name in ["anna", "ben", "carla"] {
-        let Some(program) = make(&folder.join(name))? else { return Ok(None) };
-        replicas.push(Host::start(name, folder, dev, program)?);
+        let Some(program) = make_command(&dir.join(name))? else { return Ok(None) };
+        replicas.push(Host::start(name, dir, dev, program)?);
     }
     for replica in &replicas {
-        replica.says("cannot lead yet: ").await?;
+        replica.wait_for_output("cannot lead yet: ").await?;
     }
     kill_process(node, Signal::CONT)?;
     Ok(Some(replicas))
@@ -87,8 +92,8 @@ print(*database.execute('SELECT token FROM report').fetchone())";
     }
 }
 
-impl Storage for Database<'_> {
-    fn token(&self) -> Option<u64> {
+impl FencedStorage for Database<'_> {
+    fn last_token(&self) -> Option<u64> {
         self.run("").ok()
     }
 
@@ -98,25 +103,25 @@ impl Storage for Database<'_> {
 }
 
 /// The service behind the program in TypeScript. It tells what it does with each write.
-struct Service {
+struct StorageService {
     host: Host,
     address: String,
 }
 
-impl Service {
-    async fn start(dev: &Dev, folder: &Path, node: &Runner) -> Result<Self> {
+impl StorageService {
+    async fn start(dev: &DevNode, dir: &Path, node: &Launcher) -> Result<Self> {
         let mut program = node.command();
-        program.arg(tools::programs().join("hold/storage.mjs"));
-        let host = Host::start("storage", folder, dev, program)?;
-        host.says("\n").await?;
-        let address = host.said().lines().next().context("an address")?.to_owned();
+        program.arg(tools::programs_dir().join("hold/storage.mjs"));
+        let host = Host::start("storage", dir, dev, program)?;
+        host.wait_for_output("\n").await?;
+        let address = host.output().lines().next().context("an address")?.to_owned();
         Ok(Self { host, address })
     }
 }
 
-impl Storage for Service {
-    fn token(&self) -> Option<u64> {
-        self.host.said().lines().rev().find_map(|line| line.strip_prefix("written under ")?.parse().ok())
+impl FencedStorage for StorageService {
+    fn last_token(&self) -> Option<u64> {
+        self.host.output().lines().rev().find_map(|line| line.strip_prefix("written under ")?.parse().ok())
     }
 
     fn write(&self, token: u64) -> Result<()> {
@@ -125,26 +130,26 @@ impl Storage for Service {
             "PUT / HTTP/1.1\r\nHost: a\r\nFencing-Token: {token}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
         );
         connection.write_all(request.as_bytes())?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer)?;
-        ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let mut response = String::new();
+        connection.read_to_string(&mut response)?;
+        ensure!(response.starts_with("HTTP/1.1 200"), "{response}");
         Ok(())
     }
 }
 
 /// The SQL and the programs of the recipe.
-fn page() -> Result<[String; 3]> {
-    let mut recipe = Recipe::read(LEADER)?;
-    Ok([recipe.next("sql")?, recipe.next("python")?, recipe.next("ts")?])
+fn recipe_blocks() -> Result<[String; 3]> {
+    let mut recipe = Recipe::read(LEADER_HEADING)?;
+    Ok([recipe.next_block("sql")?, recipe.next_block("python")?, recipe.next_block("ts")?])
 }
 
 /// Takes longer than 5 s: the outage, and the locks of replicas that are paused or killed run out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_in_python_leads_and_late_writes_are_refused() -> Result<()> {
-    let [table, program, _] = page()?;
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let database = Database(folder.path());
-    let make = |home: &Path| {
+async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
+    let [table, program, _] = recipe_blocks()?;
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let database = Database(dir.path());
+    let make_command = |home: &Path| {
         let program = programs::python(&program, &["sqlite3"], home)?;
         symlink("../report.db", home.join("report.db"))?;
         Ok(program)
@@ -153,22 +158,22 @@ async fn one_replica_in_python_leads_and_late_writes_are_refused() -> Result<()>
         return Ok(());
     }
     database.run(&table)?;
-    let Some(replicas) = start(&dev, folder.path(), make).await? else { return Ok(()) };
-    let last = lead(&dev, &replicas, &database).await?;
-    replicas[leader(&replicas, last)?].signal(Signal::KILL)?;
-    led(&dev, &database, last).await.map(drop)
+    let Some(replicas) = start_replicas(&dev, dir.path(), make_command).await? else { return Ok(()) };
+    let last = exercise_failover(&dev, &replicas, &database).await?;
+    replicas[leader_index(&replicas, last)?].signal(Signal::KILL)?;
+    wait_for_leader_write(&dev, &database, last).await.map(drop)
 }
 
 /// Takes longer than 5 s: the outage, and the lock of a replica that is paused runs out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_in_typescript_leads_and_late_writes_are_refused() -> Result<()> {
-    let [.., program] = page()?;
+async fn typescript_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
+    let [.., program] = recipe_blocks()?;
     let Some(node) = tools::typescript()? else { return Ok(()) };
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    let service = Service::start(&dev, folder.path(), &node).await?;
-    let program = program.replace(STORAGE, &service.address);
-    let Some(replicas) = start(&dev, folder.path(), |home| programs::typescript(&program, home)).await? else {
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let service = StorageService::start(&dev, dir.path(), &node).await?;
+    let program = program.replace(STORAGE_ADDRESS, &service.address);
+    let Some(replicas) = start_replicas(&dev, dir.path(), |home| programs::typescript(&program, home)).await? else {
         return Ok(());
     };
-    lead(&dev, &replicas, &service).await.map(drop)
+    exercise_failover(&dev, &replicas, &service).await.map(drop)
 }

@@ -1,10 +1,10 @@
 //! docs/recipes.md and docs/http.md: what they show is run as it stands, by real nodes and processes.
 
-mod client_page;
 mod cron;
 mod deploy;
 mod host;
 mod leader;
 mod migrations;
+mod minimal_clients;
 mod page;
 mod schedulers;

@@ -4,31 +4,31 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_tests::{Fence, fences};
+use leasehold_tests::{CodeBlock, code_blocks};
 
 /// Each has a test of its own.
-pub(crate) const SCHEDULER: &str = "One scheduler for several hosts";
-pub(crate) const MIGRATIONS: &str = "Migrations at pod startup";
-pub(crate) const CRON: &str = "Cron jobs and scripts";
-pub(crate) const DEPLOY: &str = "Deploys and Terraform";
-pub(crate) const LEADER: &str = "Leader election";
+pub(crate) const SCHEDULER_HEADING: &str = "One scheduler for several hosts";
+pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
+pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
+pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
+pub(crate) const LEADER_HEADING: &str = "Leader election";
 
 /// What a page shows.
-pub(crate) fn shown(page: &str) -> Result<Vec<Fence>> {
+pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
-    Ok(fences(&std::fs::read_to_string(file)?))
+    Ok(code_blocks(&std::fs::read_to_string(file)?))
 }
 
 /// The blocks of a recipe that were not used yet.
-pub(crate) struct Recipe(VecDeque<Fence>);
+pub(crate) struct Recipe(VecDeque<CodeBlock>);
 
 impl Recipe {
     pub(crate) fn read(heading: &str) -> Result<Self> {
-        Ok(Self(shown("recipes.md")?.into_iter().filter(|fence| fence.heading == heading).collect()))
+        Ok(Self(page_code_blocks("recipes.md")?.into_iter().filter(|block| block.heading == heading).collect()))
     }
 
     /// The next block, which has to be in this language.
-    pub(crate) fn next(&mut self, language: &str) -> Result<String> {
+    pub(crate) fn next_block(&mut self, language: &str) -> Result<String> {
         let next = self.0.pop_front().with_context(|| format!("docs/recipes.md has no {language} here any more"))?;
         ensure!(next.language == language, "not {language}, but {}:\n{}", next.language, next.text);
         Ok(next.text)
@@ -42,9 +42,11 @@ impl Drop for Recipe {
 }
 
 #[test]
-fn every_recipe_has_a_test() -> Result<()> {
-    let on_page: BTreeSet<String> = shown("recipes.md")?.into_iter().map(|fence| fence.heading).collect();
-    let tested = BTreeSet::from([SCHEDULER, MIGRATIONS, CRON, DEPLOY, LEADER].map(str::to_owned));
+fn every_recipe_is_tested() -> Result<()> {
+    let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
+    let tested = BTreeSet::from(
+        [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING].map(str::to_owned),
+    );
     ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
     Ok(())
 }

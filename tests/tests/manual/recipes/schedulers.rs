@@ -6,14 +6,14 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use leasehold_testkit::clients::tools;
-use leasehold_tests::{Dev, programs};
+use leasehold_tests::{DevNode, programs};
 use rustix::process::Signal;
 
-use super::host::{Host, first_to_say, wait_for_waiters};
-use super::page::{Recipe, SCHEDULER};
+use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
+use super::page::{Recipe, SCHEDULER_HEADING};
 
 /// A task that is due every second. It says when it is sent.
-const TASKS: &str = r#"
+const CELERY_TASKS: &str = r#"
 from celery import Celery, signals
 
 app = Celery("tasks", broker="memory://")
@@ -27,55 +27,55 @@ def sent(**_):
 "#;
 
 /// The hosts but the one that runs the jobs, which is killed.
-async fn without_the_first(mut hosts: Vec<Host>, dev: &Dev, lock: &str, words: &str) -> Result<Vec<Host>> {
-    let first = first_to_say(&hosts, words).await?;
+async fn kill_active_host(mut hosts: Vec<Host>, dev: &DevNode, lock: &str, marker: &str) -> Result<Vec<Host>> {
+    let first = wait_for_first_to_print(&hosts, marker).await?;
     wait_for_waiters(dev, lock, hosts.len() as u64 - 1).await?;
     let first = hosts.swap_remove(first);
-    ensure!(hosts.iter().all(|host| !host.said().contains(words)), "two hosts run the jobs");
+    ensure!(hosts.iter().all(|host| !host.output().contains(marker)), "two hosts run the jobs");
     first.signal(Signal::KILL)?;
     Ok(hosts)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_celery_beat_sends_the_tasks_and_another_one_when_it_dies() -> Result<()> {
-    let mut recipe = Recipe::read(SCHEDULER)?;
-    let (command, _) = (recipe.next("sh")?, recipe.next("python")?);
+async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
+    let mut recipe = Recipe::read(SCHEDULER_HEADING)?;
+    let (command, _) = (recipe.next_block("sh")?, recipe.next_block("python")?);
     let Some(python) = tools::python(&["celery"])? else { return Ok(()) };
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
-    fs::write(folder.path().join("tasks.py"), TASKS)?;
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    fs::write(dir.path().join("tasks.py"), CELERY_TASKS)?;
     // Its own script stands wherever the package was installed.
-    let celery = folder.path().join("celery");
+    let celery = dir.path().join("celery");
     fs::write(&celery, format!("#!/bin/sh\nexec '{}' -m celery \"$@\"\n", python.command().get_program().display()))?;
     fs::set_permissions(&celery, fs::Permissions::from_mode(0o755))?;
     let start = |name: &&str| {
         let mut host = Command::new("sh");
         host.args(["-c", &format!("PATH=$HOSTS:$PATH\n{command}")]);
-        host.env("HOSTS", folder.path()).env("PYTHONPATH", folder.path()).env("PYTHONUNBUFFERED", "1");
-        Host::start(name, folder.path(), &dev, host)
+        host.env("HOSTS", dir.path()).env("PYTHONPATH", dir.path()).env("PYTHONUNBUFFERED", "1");
+        Host::start(name, dir.path(), &dev, host)
     };
     let hosts = ["anna", "ben", "carla"].iter().map(start).collect::<Result<Vec<_>>>()?;
-    let hosts = without_the_first(hosts, &dev, "celery-beat", "the task is sent").await?;
-    first_to_say(&hosts, "the task is sent").await.map(drop)
+    let hosts = kill_active_host(hosts, &dev, "celery-beat", "the task is sent").await?;
+    wait_for_first_to_print(&hosts, "the task is sent").await.map(drop)
 }
 
 /// Takes longer than 5 s: the lock of a program that was killed runs out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_of_apscheduler_run_on_one_host_and_end_with_its_lock() -> Result<()> {
-    let mut recipe = Recipe::read(SCHEDULER)?;
-    let (_, program) = (recipe.next("sh")?, recipe.next("python")?);
-    let (dev, folder) = (Dev::start()?, tempfile::tempdir()?);
+async fn apscheduler_runs_on_one_host_and_stops_when_lock_is_lost() -> Result<()> {
+    let mut recipe = Recipe::read(SCHEDULER_HEADING)?;
+    let (_, program) = (recipe.next_block("sh")?, recipe.next_block("python")?);
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let mut hosts = Vec::new();
     for name in ["anna", "ben", "carla"] {
-        let Some(program) = programs::python(&program, &["apscheduler"], &folder.path().join(name))? else {
+        let Some(program) = programs::python(&program, &["apscheduler"], &dir.path().join(name))? else {
             return Ok(());
         };
-        hosts.push(Host::start(name, folder.path(), &dev, program)?);
+        hosts.push(Host::start(name, dir.path(), &dev, program)?);
     }
-    let mut hosts = without_the_first(hosts, &dev, "jobs", "cleaning up").await?;
-    let second = first_to_say(&hosts, "cleaning up").await?;
-    let token = dev.token("jobs").unwrap_or_default();
-    dev.shell(&format!("leasehold force-release jobs {token} --reason 'it has to move'"))?;
-    let status = hosts[second].ended().await?;
-    ensure!(!status.success() && hosts[second].said().contains("it has to move"), "{}", hosts[second].said());
-    first_to_say(&hosts[1 - second..=1 - second], "cleaning up").await.map(drop)
+    let mut hosts = kill_active_host(hosts, &dev, "jobs", "cleaning up").await?;
+    let second = wait_for_first_to_print(&hosts, "cleaning up").await?;
+    let token = dev.holder_token("jobs").unwrap_or_default();
+    dev.run_shell(&format!("leasehold force-release jobs {token} --reason 'it has to move'"))?;
+    let status = hosts[second].wait_for_exit().await?;
+    ensure!(!status.success() && hosts[second].output().contains("it has to move"), "{}", hosts[second].output());
+    wait_for_first_to_print(&hosts[1 - second..=1 - second], "cleaning up").await.map(drop)
 }

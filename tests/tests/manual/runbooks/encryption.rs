@@ -4,109 +4,110 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use leasehold_platform::net::Dialer;
-use leasehold_testkit::cluster::{PATIENCE, StatusClient, eventually, trusting};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, StatusClient, dialer_from_secret, eventually};
 
+use super::deployment::Deployment;
 use super::page::Runbook;
-use super::site::Site;
 
 /// Where the page's secret lies on each machine.
-const FOLDER: &str = "/etc/leasehold";
+const SECRET_DIR: &str = "/etc/leasehold";
 
-pub(crate) async fn make_secret(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
-    run_in_folder(site, &runbook.next("(umask 077; leasehold secret")?).await
+pub(crate) async fn create_secret(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    run_in_secret_dir(deployment, &runbook.expect_command("(umask 077; leasehold secret")?).await
 }
 
 /// Runs a command of the page where the secret of the first machine is, and copies that to the others.
-async fn run_in_folder(site: &Site, command: &str) -> Result<()> {
-    site.run_in_shell(1, &format!("cd {FOLDER}\n{command}")).await?;
-    copy(site)
+async fn run_in_secret_dir(deployment: &Deployment, command: &str) -> Result<()> {
+    deployment.run_in_shell(1, &format!("cd {SECRET_DIR}\n{command}")).await?;
+    distribute_secret(deployment)
 }
 
-fn copy(site: &Site) -> Result<()> {
+fn distribute_secret(deployment: &Deployment) -> Result<()> {
     for id in [2, 3] {
-        fs::copy(site.secret_file(1), site.secret_file(id))?;
+        fs::copy(deployment.secret_file(1), deployment.secret_file(id))?;
     }
     Ok(())
 }
 
 /// Restarts all nodes one by one. The one that leads comes last, and is killed.
-async fn restart(site: &mut Site) -> Result<()> {
-    let last = site.whole().await?;
-    for id in site.running().into_iter().filter(|id| *id != last) {
-        site.run(id, "systemctl restart leasehold").await?;
-        site.whole().await?;
+async fn rolling_restart(deployment: &mut Deployment) -> Result<()> {
+    let last = deployment.wait_until_healthy().await?;
+    for id in deployment.running_ids().into_iter().filter(|id| *id != last) {
+        deployment.run(id, "systemctl restart leasehold").await?;
+        deployment.wait_until_healthy().await?;
     }
-    if site.whole().await? != last {
-        site.run(1, &format!("leasehold cluster transfer-leader {last}")).await?;
+    if deployment.wait_until_healthy().await? != last {
+        deployment.run(1, &format!("leasehold cluster transfer-leader {last}")).await?;
     }
-    site.machine(last).kill()?;
-    site.whole_without(1).await?;
-    site.machine(last).start()?;
-    site.whole().await.map(drop)
+    deployment.machine(last).kill()?;
+    deployment.wait_until_healthy_except(1).await?;
+    deployment.machine(last).start()?;
+    deployment.wait_until_healthy().await.map(drop)
 }
 
 /// Gives all nodes this setting, and restarts them under load.
-async fn restart_with(site: &mut Site, plaintext: &str, during: &str) -> Result<()> {
-    let settings = [("secret-file", format!("\"{FOLDER}/secret\"")), ("plaintext", format!("\"{plaintext}\""))];
-    for id in site.running() {
-        site.edit(id, &settings.each_ref().map(|(key, value)| (*key, value.as_str())))?;
+async fn restart_with_plaintext_mode(deployment: &mut Deployment, plaintext: &str, phase: &str) -> Result<()> {
+    let settings = [("secret-file", format!("\"{SECRET_DIR}/secret\"")), ("plaintext", format!("\"{plaintext}\""))];
+    for id in deployment.running_ids() {
+        deployment.edit_config(id, &settings.each_ref().map(|(key, value)| (*key, value.as_str())))?;
     }
-    restart_under_load(site, during).await
+    restart_under_load(deployment, phase).await
 }
 
-async fn restart_under_load(site: &mut Site, during: &str) -> Result<()> {
-    let load = site.load().await?;
-    restart(site).await?;
-    load.finish(during).await
+async fn restart_under_load(deployment: &mut Deployment, phase: &str) -> Result<()> {
+    let load = deployment.start_load().await?;
+    rolling_restart(deployment).await?;
+    load.finish(phase).await
 }
 
-pub(crate) async fn convert(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
-    restart_with(site, "allow", "a restart with a secret, of clients without one").await?;
-    site.give_secret_to_clients()?;
-    restart_under_load(site, "a restart, of clients with the secret").await?;
+pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    restart_with_plaintext_mode(deployment, "allow", "a restart with a secret, of clients without one").await?;
+    deployment.enable_client_tls()?;
+    restart_under_load(deployment, "a restart, of clients with the secret").await?;
     // Who still needs plaintext: nobody but those who ask for metrics.
-    for id in site.running() {
-        let metrics = site.run_in_shell(id, &format!("curl -fsS http://10.0.0.{id}:7402/metrics")).await?;
-        for door in ["grpc", "peers"] {
-            let unused = format!("leasehold_plaintext_connections_total{{door=\"{door}\",api=\"{door}\"}} 0");
+    for id in deployment.running_ids() {
+        let metrics = deployment.run_in_shell(id, &format!("curl -fsS http://10.0.0.{id}:7402/metrics")).await?;
+        for api in ["grpc", "peers"] {
+            let unused = format!("leasehold_plaintext_connections_total{{door=\"{api}\",api=\"{api}\"}} 0");
             ensure!(metrics.contains(&unused), "node {id} lacks {unused}");
         }
     }
-    restart_with(site, "deny", "the last step").await?;
-    let open = StatusClient::ask_by(&Dialer::tcp(), &site.endpoints()[0]).await;
-    ensure!(open.is_none(), "a client without TLS is answered");
-    runbook.has_ended()
+    restart_with_plaintext_mode(deployment, "deny", "the last step").await?;
+    let plaintext_status = StatusClient::fetch_with_dialer(&Dialer::tcp(), &deployment.endpoints()[0]).await;
+    ensure!(plaintext_status.is_none(), "a client without TLS is answered");
+    runbook.ensure_all_run()
 }
 
 /// What somebody does to the lines of the secret's file.
-type Edit = fn(Vec<&str>) -> Vec<String>;
+type SecretFileEdit = fn(Vec<&str>) -> Vec<String>;
 
-pub(crate) async fn change(site: &mut Site, runbook: &mut Runbook) -> Result<()> {
-    let old = trusting(&site.secret_file(1))?;
-    run_in_folder(site, &runbook.next("leasehold secret >>")?).await?;
-    let status = runbook.next("leasehold cluster status")?;
-    let swap: Edit = |lines| lines.into_iter().rev().map(str::to_owned).collect();
-    let remove: Edit = |lines| lines.into_iter().take(1).map(str::to_owned).collect();
+pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    let old_dialer = dialer_from_secret(&deployment.secret_file(1))?;
+    run_in_secret_dir(deployment, &runbook.expect_command("leasehold secret >>")?).await?;
+    let status = runbook.expect_command("leasehold cluster status")?;
+    let swap: SecretFileEdit = |lines| lines.into_iter().rev().map(str::to_owned).collect();
+    let remove: SecretFileEdit = |lines| lines.into_iter().take(1).map(str::to_owned).collect();
     let rounds = [("the first round", None), ("the second round", Some(swap)), ("the third round", Some(remove))];
-    for (round, change) in rounds {
-        let load = site.load().await?;
-        if let Some(change) = change {
-            let file = site.secret_file(1);
-            let lines = change(fs::read_to_string(&file)?.lines().collect());
+    for (round, edit) in rounds {
+        let load = deployment.start_load().await?;
+        if let Some(edit) = edit {
+            let file = deployment.secret_file(1);
+            let lines = edit(fs::read_to_string(&file)?.lines().collect());
             fs::write(&file, lines.join("\n") + "\n")?;
-            copy(site)?;
+            distribute_secret(deployment)?;
         }
         // Each node asks the others for their secrets, and a busy one may answer late.
         let is_last = round == "the third round";
-        let is_done = |told: &String| {
-            told.contains("nodes 1, 2, 3: secret ") && told.contains("Start the next rotation step") != is_last
+        let is_done = |status_output: &String| {
+            status_output.contains("nodes 1, 2, 3: secret ")
+                && status_output.contains("Start the next rotation step") != is_last
         };
-        let told = || async { site.run_in_shell(1, &status).await.ok().filter(is_done).map(drop) };
-        eventually(PATIENCE, &format!("the status says that {round} is over"), told).await?;
+        let status_output = || async { deployment.run_in_shell(1, &status).await.ok().filter(is_done).map(drop) };
+        eventually(CLUSTER_TIMEOUT, &format!("the status says that {round} is over"), status_output).await?;
         load.finish(round).await?;
-        site.give_secret_to_clients()?;
+        deployment.enable_client_tls()?;
     }
-    let late = StatusClient::ask_by(&old, &site.endpoints()[0]).await;
-    ensure!(late.is_none(), "a client with the old secret is answered");
+    let old_secret_status = StatusClient::fetch_with_dialer(&old_dialer, &deployment.endpoints()[0]).await;
+    ensure!(old_secret_status.is_none(), "a client with the old secret is answered");
     Ok(())
 }

@@ -14,9 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 /// The ports of each node on the page: for clients, peers, HTTP and Redis.
 pub(crate) const PAGE_PORTS: [u16; 4] = [7400, 7401, 7402, 7403];
 /// As in the systemd unit.
-const STOPPED_MAX: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-const JOURNAL_LINES: usize = 30;
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const JOURNAL_TAIL_LINES: usize = 30;
 
 pub(crate) struct Machine {
     /// Its root folder.
@@ -30,14 +30,14 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(root: PathBuf) -> Result<Self> {
-        for folder in ["etc/systemd/system", "usr/local/bin", "var/lib"] {
-            fs::create_dir_all(root.join(folder))?;
+        for dir in ["etc/systemd/system", "usr/local/bin", "var/lib"] {
+            fs::create_dir_all(root.join(dir))?;
         }
         Ok(Self { root, ports: free_ports()?, command: None, node: None })
     }
 
     /// From its next start on it has another address.
-    pub(crate) fn readdress(&mut self) -> Result<()> {
+    pub(crate) fn assign_new_ports(&mut self) -> Result<()> {
         self.ports = free_ports()?;
         Ok(())
     }
@@ -51,22 +51,22 @@ impl Machine {
         self.root.join("var/lib/leasehold")
     }
 
-    pub(crate) fn journal(&self) -> PathBuf {
+    pub(crate) fn journal_path(&self) -> PathBuf {
         self.root.join("journal")
     }
 
-    pub(crate) fn runs(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.node.is_some()
     }
 
     /// Starts its node by this command, in this folder.
-    pub(crate) fn serve(&mut self, line: &str, path: &str, folder: &Path) -> Result<()> {
+    pub(crate) fn serve(&mut self, line: &str, path: &str, dir: &Path) -> Result<()> {
         let mut command = Command::new("sh");
         // The node takes the place of the shell, and so its process id.
-        command.args(["-c", &format!("exec {line}")]).current_dir(folder).env("PATH", path).stdin(Stdio::null());
-        let names_ports = line.contains("--listen") || line.contains("--config");
+        command.args(["-c", &format!("exec {line}")]).current_dir(dir).env("PATH", path).stdin(Stdio::null());
+        let sets_ports = line.contains("--listen") || line.contains("--config");
         // Otherwise it would take the usual ones.
-        for (variable, port) in ["LISTEN", "PEER_LISTEN", "HTTP_LISTEN"].iter().zip(self.ports).filter(|_| !names_ports)
+        for (variable, port) in ["LISTEN", "PEER_LISTEN", "HTTP_LISTEN"].iter().zip(self.ports).filter(|_| !sets_ports)
         {
             command.env(format!("LEASEHOLD_{variable}"), format!("127.0.0.1:{port}"));
         }
@@ -78,7 +78,7 @@ impl Machine {
     /// Starts its node as it was started last.
     pub(crate) fn start(&mut self) -> Result<()> {
         ensure!(self.node.is_none(), "the node runs already");
-        let journal = OpenOptions::new().create(true).append(true).open(self.journal())?;
+        let journal = OpenOptions::new().create(true).append(true).open(self.journal_path())?;
         let command = self.command.as_mut().context("it was never started")?;
         self.node = Some(command.stdout(journal.try_clone()?).stderr(journal).spawn()?);
         Ok(())
@@ -89,14 +89,14 @@ impl Machine {
         let node = self.node.as_ref().context("the node does not run")?;
         let pid = i32::try_from(node.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
         kill_process(pid, Signal::TERM)?;
-        let told = Moment::now();
+        let signaled_at = Moment::now();
         loop {
-            if let Some(status) = self.ended()? {
-                ensure!(status.success(), "a node that was told to stop ended with {status}\n{}", self.last_words());
+            if let Some(status) = self.exit_status()? {
+                ensure!(status.success(), "a node that was told to stop ended with {status}\n{}", self.journal_tail());
                 return Ok(());
             }
-            ensure!(told.elapsed() < STOPPED_MAX, "the node has not stopped in time\n{}", self.last_words());
-            std::thread::sleep(LOOK_EVERY);
+            ensure!(signaled_at.elapsed() < STOP_TIMEOUT, "the node has not stopped in time\n{}", self.journal_tail());
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -110,7 +110,7 @@ impl Machine {
     }
 
     /// How its node ended, if it did.
-    pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         let status = self.node.as_mut().context("the node does not run")?.try_wait()?;
         if status.is_some() {
             self.node = None;
@@ -119,16 +119,16 @@ impl Machine {
     }
 
     /// Throws the data of its node away, which does not run.
-    pub(crate) fn empty(&self) -> Result<()> {
+    pub(crate) fn wipe_data_dir(&self) -> Result<()> {
         ensure!(self.node.is_none(), "the node runs");
         fs::remove_dir_all(self.data_dir()).context("its data")
     }
 
-    pub(crate) fn last_words(&self) -> String {
-        let text = fs::read(self.journal()).unwrap_or_default();
+    pub(crate) fn journal_tail(&self) -> String {
+        let text = fs::read(self.journal_path()).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(JOURNAL_LINES)..].join("\n")
+        lines[lines.len().saturating_sub(JOURNAL_TAIL_LINES)..].join("\n")
     }
 }
 

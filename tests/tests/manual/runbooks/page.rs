@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub(crate) const RUN: &str = "docs/run.md";
-pub(crate) const RUNBOOK: &str = "docs/runbook.md";
-pub(crate) const SECURITY: &str = "docs/security.md";
+pub(crate) const RUN_PAGE: &str = "docs/run.md";
+pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
+pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
 /// What begins a command where it stands in a sentence. Commands in blocks need not be here.
-const PROGRAMS: [&str; 22] = [
+const INLINE_PROGRAMS: [&str; 22] = [
     "cp",
     "curl",
     "date",
@@ -34,10 +34,10 @@ const PROGRAMS: [&str; 22] = [
     "umount",
 ];
 /// Those that are commands without an argument, too.
-const ALONE: [&str; 2] = ["date", "dmesg"];
+const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands that no runbook here runs, or all commands of a program, each with the reason.
-const NOT_RUN: [(&str, &str); 15] = [
+const SKIPPED_COMMANDS: [(&str, &str); 15] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/tests/manual/walkthrough.rs runs it"),
@@ -55,7 +55,7 @@ const NOT_RUN: [(&str, &str); 15] = [
     ("ss", "tells of the whole machine"),
 ];
 
-struct Command {
+struct PageCommand {
     text: String,
     line: usize,
 }
@@ -66,22 +66,22 @@ pub(crate) struct Runbook {
     pub(crate) heading: String,
     pub(crate) line: usize,
     /// Those that were not run yet.
-    commands: VecDeque<Command>,
+    commands: VecDeque<PageCommand>,
 }
 
 impl Runbook {
     /// Takes the next command, which has to begin like this.
-    pub(crate) fn next(&mut self, beginning: &str) -> Result<String> {
+    pub(crate) fn expect_command(&mut self, prefix: &str) -> Result<String> {
         let Self { page, heading, line, .. } = self;
         let next = self.commands.pop_front();
-        let Command { text, line } = next
-            .with_context(|| format!("{page}:{line}: {heading:?} has no `{beginning} …` any more: follow it anew"))?;
-        ensure!(text.starts_with(beginning), "{page}:{line}: not `{beginning} …` but `{text}`: follow the page anew");
+        let PageCommand { text, line } =
+            next.with_context(|| format!("{page}:{line}: {heading:?} has no `{prefix} …` any more: follow it anew"))?;
+        ensure!(text.starts_with(prefix), "{page}:{line}: not `{prefix} …` but `{text}`: follow the page anew");
         Ok(text)
     }
 
     /// Takes the next command, whichever that is.
-    pub(crate) fn next_of_all(&mut self) -> Option<String> {
+    pub(crate) fn next_command(&mut self) -> Option<String> {
         self.commands.pop_front().map(|command| command.text)
     }
 
@@ -90,16 +90,16 @@ impl Runbook {
     }
 
     /// Fails if a command was not run.
-    pub(crate) fn has_ended(&self) -> Result<()> {
-        let Some(Command { text, line }) = self.commands.front() else { return Ok(()) };
+    pub(crate) fn ensure_all_run(&self) -> Result<()> {
+        let Some(PageCommand { text, line }) = self.commands.front() else { return Ok(()) };
         let Self { page, heading, .. } = self;
         bail!("{page}:{line}: no test runs `{text}`: let the function that follows {heading:?} run it")
     }
 
-    fn add(&mut self, line: usize, text: &str) {
-        let is_not_run = |(what, _): &(&str, &str)| *what == text || text.split(' ').next() == Some(what);
-        if !NOT_RUN.iter().any(is_not_run) {
-            self.commands.push_back(Command { text: text.to_owned(), line });
+    fn add_command(&mut self, line: usize, text: &str) {
+        let is_skipped = |(skipped, _): &(&str, &str)| *skipped == text || text.split(' ').next() == Some(skipped);
+        if !SKIPPED_COMMANDS.iter().any(is_skipped) {
+            self.commands.push_back(PageCommand { text: text.to_owned(), line });
         }
     }
 }
@@ -107,14 +107,14 @@ impl Runbook {
 /// Whether what stands between backticks is a command.
 fn is_command(code: &str) -> bool {
     let program = code.split([' ', '/']).next().unwrap_or_default();
-    ALONE.contains(&code) || PROGRAMS.contains(&program) && code.contains(' ')
+    PROGRAMS_WITHOUT_ARGS.contains(&code) || INLINE_PROGRAMS.contains(&program) && code.contains(' ')
 }
 
 /// All parts of a page with this text, in order.
-pub(crate) fn runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
+pub(crate) fn parse_runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
     let mut runbooks: Vec<Runbook> = Vec::new();
     let mut fence = None;
-    let mut begun = String::new();
+    let mut continued = String::new();
     for (number, line) in (1..).zip(text.lines()) {
         if let Some(language) = line.strip_prefix("```") {
             fence = if fence.is_some() { None } else { Some(language) };
@@ -124,13 +124,13 @@ pub(crate) fn runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
         } else if let Some(runbook) = runbooks.last_mut() {
             match fence {
                 Some("sh") => match line.strip_suffix('\\') {
-                    Some(part) => begun.push_str(part),
-                    None => runbook.add(number, &(std::mem::take(&mut begun) + line)),
+                    Some(part) => continued.push_str(part),
+                    None => runbook.add_command(number, &(std::mem::take(&mut continued) + line)),
                 },
                 Some(_) => {}
                 None => {
                     let codes = line.split('`').skip(1).step_by(2);
-                    codes.filter(|code| is_command(code)).for_each(|code| runbook.add(number, code));
+                    codes.filter(|code| is_command(code)).for_each(|code| runbook.add_command(number, code));
                 }
             }
         }
@@ -139,25 +139,25 @@ pub(crate) fn runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
 }
 
 #[test]
-fn commands_are_found_in_blocks_and_sentences() {
+fn commands_are_extracted_from_blocks_and_inline_code() {
     let page = "# Page\n## One\nRun `leasehold get a`, not `a b`, as `date` and `leasehold` say.\n```sh\na \\\n  b\nc\n```\n\
                 ```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
     let commands = |heading: &str| {
         let mut found =
-            runbooks(RUN, page).into_iter().find(|runbook| runbook.heading == heading).expect("it is there");
-        std::iter::from_fn(|| found.next_of_all()).collect::<Vec<_>>()
+            parse_runbooks(RUN_PAGE, page).into_iter().find(|runbook| runbook.heading == heading).expect("it is there");
+        std::iter::from_fn(|| found.next_command()).collect::<Vec<_>>()
     };
     assert_eq!(commands("One"), ["leasehold get a", "date", "a   b", "c"]);
     assert_eq!(commands("Two"), ["curl x"]);
 }
 
 #[test]
-fn a_command_that_is_left_or_has_changed_is_told() {
-    let mut runbook = runbooks(RUN, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
-    assert!(runbook.next("leasehold get").is_ok());
-    let left = runbook.has_ended().expect_err("one is left").to_string();
-    assert!(left.contains("run.md:2: no test runs `leasehold ls b`"), "{left}");
-    let changed = runbook.next("leasehold get").expect_err("it is another one").to_string();
+fn leftover_or_changed_command_is_reported() {
+    let mut runbook = parse_runbooks(RUN_PAGE, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
+    assert!(runbook.expect_command("leasehold get").is_ok());
+    let leftover = runbook.ensure_all_run().expect_err("one is left").to_string();
+    assert!(leftover.contains("run.md:2: no test runs `leasehold ls b`"), "{leftover}");
+    let changed = runbook.expect_command("leasehold get").expect_err("it is another one").to_string();
     assert!(changed.contains("not `leasehold get …` but `leasehold ls b`"), "{changed}");
-    assert!(runbook.next("leasehold get").is_err(), "there are no more");
+    assert!(runbook.expect_command("leasehold get").is_err(), "there are no more");
 }

@@ -2,11 +2,11 @@
 
 mod core;
 mod default;
-mod draft;
-mod tracked;
+mod options;
+mod tracker;
 mod watcher;
 
 pub(crate) use self::core::{SessionCore, SessionSpec};
 pub(crate) use self::default::DefaultSession;
-pub(crate) use self::draft::SessionDraft;
-pub(crate) use self::tracked::Asking;
+pub(crate) use self::options::SessionOptions;
+pub(crate) use self::tracker::InFlightRequest;

@@ -24,72 +24,72 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Long enough for a busy machine. A test that waits so long has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-type Replies = mpsc::Sender<Result<v1::ConnectResponse, Status>>;
+type ReplySender = mpsc::Sender<Result<v1::ConnectResponse, Status>>;
 
 /// Some nodes, and all that they are asked, in this order.
 pub(crate) struct FakeCluster {
     pub(crate) endpoints: Vec<String>,
     muted: Vec<Arc<AtomicBool>>,
     /// What each node says of the cluster.
-    pub(crate) says: Vec<Arc<Mutex<v1::StatusResponse>>>,
-    asked: mpsc::UnboundedReceiver<Asked>,
-    ledger: Arc<Ledger>,
+    pub(crate) cluster_status: Vec<Arc<Mutex<v1::StatusResponse>>>,
+    calls: mpsc::UnboundedReceiver<ReceivedCall>,
+    state: Arc<FakeState>,
 }
 
 /// What the nodes know by themselves, so that a test answers only what it is about.
 #[derive(Default, Debug)]
-struct Ledger {
+struct FakeState {
     /// Whether the test also answers about sessions.
-    by_hand: AtomicBool,
+    manual_replies: AtomicBool,
     /// Grants that the test gave, until it ends them.
     grants: Mutex<Vec<v1::Grant>>,
-    watches: Mutex<VecDeque<Watched>>,
-    more_watches: Notify,
+    watches: Mutex<VecDeque<ActiveWatch>>,
+    watch_added: Notify,
 }
 
-impl Ledger {
-    fn take_watch(&self) -> Option<Watched> {
+impl FakeState {
+    fn take_watch(&self) -> Option<ActiveWatch> {
         self.watches.lock().unwrap().pop_front()
     }
 }
 
 /// A watch that is under way on a node.
 #[derive(Debug)]
-pub(crate) struct Watched {
+pub(crate) struct ActiveWatch {
     pub(crate) request: v1::WatchRequest,
     pub(crate) node: usize,
     id: u64,
-    replies: Replies,
+    replies: ReplySender,
 }
 
-impl Watched {
-    async fn say(&self, answer: Answer) {
+impl ActiveWatch {
+    async fn send(&self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have gone.
         let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     /// Sends the first message of a watch.
-    pub(crate) async fn start(&self, from: u64) {
+    pub(crate) async fn send_start(&self, from: u64) {
         let from = Some(v1::Revision { index: from, ordinal: 0 });
-        self.say(Answer::Watch(v1::WatchResponse { from, ..Default::default() })).await;
+        self.send(Answer::Watch(v1::WatchResponse { from, ..Default::default() })).await;
     }
 
-    pub(crate) async fn event(&self, index: u64, event: v1::WatchEvent) {
-        self.events(index, [event]).await;
+    pub(crate) async fn send_event(&self, index: u64, event: v1::WatchEvent) {
+        self.send_events(index, [event]).await;
     }
 
     /// Sends events of one revision, as when one change concerns several locks.
-    pub(crate) async fn events<const N: usize>(&self, index: u64, events: [v1::WatchEvent; N]) {
+    pub(crate) async fn send_events<const N: usize>(&self, index: u64, events: [v1::WatchEvent; N]) {
         let revision = Some(v1::Revision { index, ordinal: 0 });
         let events = events.map(|event| v1::WatchEvent { revision, ..event }).into();
-        self.say(Answer::Watch(v1::WatchResponse { events, ..Default::default() })).await;
+        self.send(Answer::Watch(v1::WatchResponse { events, ..Default::default() })).await;
     }
 
     pub(crate) async fn fail(&self, code: tonic::Code, reason: &str) {
-        self.say(Answer::Error(wire_error(code, reason))).await;
+        self.send(Answer::Error(wire_error(code, reason))).await;
     }
 
     pub(crate) async fn break_stream(&self) {
@@ -99,61 +99,67 @@ impl Watched {
 
 /// An operation that a node received.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedCall {
     pub(crate) node: usize,
     pub(crate) operation: Operation,
     pub(crate) timeout_ms: u64,
     /// The token of the stream, if it has one.
     pub(crate) token: Option<String>,
     id: u64,
-    replies: Replies,
-    ledger: Arc<Ledger>,
+    replies: ReplySender,
+    state: Arc<FakeState>,
 }
 
 impl FakeCluster {
     /// Starts some nodes, and a client that is connected to them.
-    pub(crate) async fn connected(nodes: usize) -> (Self, Client) {
+    pub(crate) async fn start_with_client(nodes: usize) -> (Self, Client) {
         let cluster = Self::start(nodes).await;
         let client = Client::connect(cluster.options()).await.unwrap();
         (cluster, client)
     }
 
     /// Acquires a lock under the client's session, and grants it.
-    pub(crate) async fn guard(&mut self, client: &Client, name: &str, token: u64) -> Guard {
+    pub(crate) async fn acquire_guard(&mut self, client: &Client, name: &str, token: u64) -> Guard {
         let acquiring = tokio::spawn(client.lock(name).acquire());
-        let (_, asked) = self.next_acquire().await;
-        asked.granted(token, 30_000, false).await;
+        let (_, call) = self.next_acquire().await;
+        call.reply_granted(token, 30_000, false).await;
         acquiring.await.unwrap().unwrap()
     }
 
     /// Acquires a lock under a session that another client keeps alive.
-    pub(crate) async fn guard_under_anothers(&mut self, client: &Client) -> Guard {
-        let (of_client, id) = (client.clone(), SessionId::random());
-        let attaching = tokio::spawn(async move { of_client.attach_session(id).await });
-        self.next_renew().await.1.renewed(30_000).await;
+    pub(crate) async fn acquire_guard_in_attached_session(&mut self, client: &Client) -> Guard {
+        let (client_clone, id) = (client.clone(), SessionId::random());
+        let attaching = tokio::spawn(async move { client_clone.attach_session(id).await });
+        self.next_renew().await.1.reply_renewed(30_000).await;
         let session = attaching.await.unwrap().unwrap();
         let acquiring = tokio::spawn(session.lock("a").acquire());
-        self.next_acquire().await.1.granted(1, 30_000, false).await;
+        self.next_acquire().await.1.reply_granted(1, 30_000, false).await;
         acquiring.await.unwrap().unwrap()
     }
 
     pub(crate) async fn start(nodes: usize) -> Self {
-        let (tell, asked) = mpsc::unbounded_channel();
-        let ledger = Arc::new(Ledger::default());
+        let (calls_tx, calls) = mpsc::unbounded_channel();
+        let state = Arc::new(FakeState::default());
         let mut cluster =
-            Self { endpoints: Vec::new(), muted: Vec::new(), says: Vec::new(), asked, ledger: ledger.clone() };
+            Self { endpoints: Vec::new(), muted: Vec::new(), cluster_status: Vec::new(), calls, state: state.clone() };
         for node in 0..nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             cluster.endpoints.push(listener.local_addr().unwrap().to_string());
             let muted = Arc::new(AtomicBool::new(false));
             cluster.muted.push(muted.clone());
-            let says: Arc<Mutex<v1::StatusResponse>> = Arc::default();
-            cluster.says.push(says.clone());
-            let (tell, ledger) = (tell.clone(), ledger.clone());
-            let service = LockServiceServer::new(FakeNode { node, muted, says: says.clone(), tell, ledger });
+            let cluster_status: Arc<Mutex<v1::StatusResponse>> = Arc::default();
+            cluster.cluster_status.push(cluster_status.clone());
+            let (calls_tx, state) = (calls_tx.clone(), state.clone());
+            let service = LockServiceServer::new(FakeNode {
+                node,
+                muted,
+                cluster_status: cluster_status.clone(),
+                calls_tx,
+                state,
+            });
             let serving = tonic::transport::Server::builder()
                 .add_service(service)
-                .add_service(ClusterServiceServer::new(status::Says(says)))
+                .add_service(ClusterServiceServer::new(status::FakeClusterService(cluster_status)))
                 .serve_with_incoming(TcpListenerStream::new(listener));
             tokio::spawn(serving);
         }
@@ -170,105 +176,105 @@ impl FakeCluster {
     }
 
     /// From now on, the test also answers about sessions: their opening, reading, watching and closing.
-    pub(crate) fn by_hand(&self) {
-        self.ledger.by_hand.store(true, Ordering::Relaxed);
+    pub(crate) fn disable_auto_replies(&self) {
+        self.state.manual_replies.store(true, Ordering::Relaxed);
     }
 
     /// Returns the next watch that a node has begun by itself.
-    pub(crate) async fn next_watch(&self) -> Watched {
+    pub(crate) async fn next_watch(&self) -> ActiveWatch {
         let found = async {
             loop {
-                let more = self.ledger.more_watches.notified();
-                if let Some(watched) = self.ledger.take_watch() {
-                    return watched;
+                let more = self.state.watch_added.notified();
+                if let Some(watch) = self.state.take_watch() {
+                    return watch;
                 }
                 more.await;
             }
         };
-        timeout(PATIENCE, found).await.expect("a watch in time")
+        timeout(TEST_TIMEOUT, found).await.expect("a watch in time")
     }
 
     /// Ends a grant. The nodes say so when they are asked.
     pub(crate) fn end_grant(&self, token: u64) {
-        self.ledger.grants.lock().unwrap().retain(|grant| grant.token != token);
+        self.state.grants.lock().unwrap().retain(|grant| grant.token != token);
     }
 
     /// Returns the next operation that a node was asked. Pings are answered without the test.
-    pub(crate) async fn next(&mut self) -> Asked {
-        timeout(PATIENCE, self.asked.recv()).await.expect("an operation in time").expect("the nodes live")
+    pub(crate) async fn next_call(&mut self) -> ReceivedCall {
+        timeout(TEST_TIMEOUT, self.calls.recv()).await.expect("an operation in time").expect("the nodes live")
     }
 
     /// Returns the next operation that is not a renewal. Renewals before it are granted.
-    pub(crate) async fn next_but_renewals(&mut self) -> Asked {
+    pub(crate) async fn next_non_renewal(&mut self) -> ReceivedCall {
         loop {
-            let asked = self.next().await;
-            match &asked.operation {
-                Operation::Renew(_) => asked.renewed(30_000).await,
-                _ => return asked,
+            let call = self.next_call().await;
+            match &call.operation {
+                Operation::Renew(_) => call.reply_renewed(30_000).await,
+                _ => return call,
             }
         }
     }
 
     /// Returns the next operation that `wanted` finds. Renewals before it are granted, and anything else fails the
     /// test.
-    pub(crate) async fn next_of<T>(&mut self, wanted: impl Fn(&Operation) -> Option<T>) -> (T, Asked) {
-        let asked = self.next_but_renewals().await;
-        match wanted(&asked.operation) {
-            Some(found) => (found, asked),
-            None => panic!("something else was expected: {:?}", asked.operation),
+    pub(crate) async fn next_matching<T>(&mut self, matcher: impl Fn(&Operation) -> Option<T>) -> (T, ReceivedCall) {
+        let call = self.next_non_renewal().await;
+        match matcher(&call.operation) {
+            Some(found) => (found, call),
+            None => panic!("something else was expected: {:?}", call.operation),
         }
     }
 
-    pub(crate) async fn next_acquire(&mut self) -> (v1::AcquireRequest, Asked) {
-        let asked = self.next_but_renewals().await;
-        match &asked.operation {
-            Operation::Acquire(acquire) => (acquire.clone(), asked),
+    pub(crate) async fn next_acquire(&mut self) -> (v1::AcquireRequest, ReceivedCall) {
+        let call = self.next_non_renewal().await;
+        match &call.operation {
+            Operation::Acquire(acquire) => (acquire.clone(), call),
             other => panic!("an acquire was expected: {other:?}"),
         }
     }
 
-    pub(crate) async fn next_cancel(&mut self) -> (v1::CancelAcquireRequest, Asked) {
-        let asked = self.next_but_renewals().await;
-        match &asked.operation {
-            Operation::Cancel(cancel) => (*cancel, asked),
+    pub(crate) async fn next_cancel(&mut self) -> (v1::CancelAcquireRequest, ReceivedCall) {
+        let call = self.next_non_renewal().await;
+        match &call.operation {
+            Operation::Cancel(cancel) => (*cancel, call),
             other => panic!("a cancel was expected: {other:?}"),
         }
     }
 
-    pub(crate) async fn next_release(&mut self) -> (v1::ReleaseRequest, Asked) {
-        let asked = self.next_but_renewals().await;
-        match &asked.operation {
-            Operation::Release(release) => (release.clone(), asked),
+    pub(crate) async fn next_release(&mut self) -> (v1::ReleaseRequest, ReceivedCall) {
+        let call = self.next_non_renewal().await;
+        match &call.operation {
+            Operation::Release(release) => (release.clone(), call),
             other => panic!("a release was expected: {other:?}"),
         }
     }
 
-    pub(crate) async fn next_open(&mut self) -> (v1::OpenSessionRequest, Asked) {
-        self.next_of(|operation| match operation {
+    pub(crate) async fn next_open_session(&mut self) -> (v1::OpenSessionRequest, ReceivedCall) {
+        self.next_matching(|operation| match operation {
             Operation::OpenSession(open) => Some(open.clone()),
             _ => None,
         })
         .await
     }
 
-    pub(crate) async fn next_renew(&mut self) -> (v1::RenewRequest, Asked) {
-        let asked = self.next().await;
-        match &asked.operation {
-            Operation::Renew(renew) => (renew.clone(), asked),
+    pub(crate) async fn next_renew(&mut self) -> (v1::RenewRequest, ReceivedCall) {
+        let call = self.next_call().await;
+        match &call.operation {
+            Operation::Renew(renew) => (renew.clone(), call),
             other => panic!("a renewal was expected: {other:?}"),
         }
     }
 }
 
-impl Asked {
-    pub(crate) async fn answer(self, answer: Answer) {
+impl ReceivedCall {
+    pub(crate) async fn reply(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have gone.
         let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     pub(crate) async fn fail(self, code: tonic::Code, reason: &str) {
-        self.answer(Answer::Error(wire_error(code, reason))).await;
+        self.reply(Answer::Error(wire_error(code, reason))).await;
     }
 
     pub(crate) async fn break_stream(self) {
@@ -276,7 +282,7 @@ impl Asked {
     }
 
     /// Grants the locks that were asked for, with this token and those after it.
-    pub(crate) async fn granted(self, token: u64, ttl_ms: u64, confirm: bool) {
+    pub(crate) async fn reply_granted(self, token: u64, ttl_ms: u64, confirm: bool) {
         let Operation::Acquire(request) = &self.operation else { panic!("not an acquire") };
         let grant = |(lock, token): (&v1::LockRequest, u64)| v1::Grant {
             name: lock.name.clone(),
@@ -286,18 +292,24 @@ impl Asked {
             limit: lock.limit,
         };
         let grants: Vec<_> = request.locks.iter().zip(token..).map(grant).collect();
-        self.ledger.grants.lock().unwrap().extend(grants.clone());
+        self.state.grants.lock().unwrap().extend(grants.clone());
         let lease = if request.session.is_empty() { format!("{token:x}") } else { request.session.clone() };
-        self.acquired(v1::acquire_response::Result::Granted(v1::Granted { lease, grants, ttl_ms, confirm, forced: 0 }))
-            .await;
+        self.reply_acquire_result(v1::acquire_response::Result::Granted(v1::Granted {
+            lease,
+            grants,
+            ttl_ms,
+            confirm,
+            forced: 0,
+        }))
+        .await;
     }
 
-    pub(crate) async fn acquired(self, result: v1::acquire_response::Result) {
-        self.answer(Answer::Acquire(v1::AcquireResponse { result: Some(result) })).await;
+    pub(crate) async fn reply_acquire_result(self, result: v1::acquire_response::Result) {
+        self.reply(Answer::Acquire(v1::AcquireResponse { result: Some(result) })).await;
     }
 
     /// Answers that all leases of a renewal live on.
-    pub(crate) async fn renewed(self, ttl_ms: u64) {
+    pub(crate) async fn reply_renewed(self, ttl_ms: u64) {
         let Operation::Renew(request) = &self.operation else { panic!("not a renewal") };
         let alive = |renew: &v1::RenewLease| v1::RenewedLease {
             lease: renew.lease.clone(),
@@ -306,11 +318,11 @@ impl Asked {
             ..Default::default()
         };
         let leases = request.leases.iter().map(alive).collect();
-        self.answer(Answer::Renew(v1::RenewResponse { leases })).await;
+        self.reply(Answer::Renew(v1::RenewResponse { leases })).await;
     }
 
     /// Answers that all leases of a renewal have ended.
-    pub(crate) async fn gone(self, reason: v1::LossReason) {
+    pub(crate) async fn reply_lease_ended(self, reason: v1::LossReason) {
         let Operation::Renew(request) = &self.operation else { panic!("not a renewal") };
         let ended = |renew: &v1::RenewLease| v1::RenewedLease {
             lease: renew.lease.clone(),
@@ -318,39 +330,39 @@ impl Asked {
             ..Default::default()
         };
         let leases = request.leases.iter().map(ended).collect();
-        self.answer(Answer::Renew(v1::RenewResponse { leases })).await;
+        self.reply(Answer::Renew(v1::RenewResponse { leases })).await;
     }
 
-    pub(crate) async fn opened(self, ttl_ms: u64) {
-        self.answer(Answer::OpenSession(v1::OpenSessionResponse { ttl_ms })).await;
+    pub(crate) async fn reply_session_opened(self, ttl_ms: u64) {
+        self.reply(Answer::OpenSession(v1::OpenSessionResponse { ttl_ms })).await;
     }
 
-    pub(crate) async fn closed(self) {
-        self.answer(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
+    pub(crate) async fn reply_lease_closed(self) {
+        self.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
     }
 
-    pub(crate) async fn released(self, released: bool, reason: v1::LossReason) {
+    pub(crate) async fn reply_released(self, released: bool, reason: v1::LossReason) {
         let answer = v1::ReleaseResponse { released, reason: reason.into(), ..Default::default() };
-        self.answer(Answer::Release(answer)).await;
+        self.reply(Answer::Release(answer)).await;
     }
 
-    pub(crate) async fn cancelled(self) {
-        self.answer(Answer::Cancel(v1::CancelAcquireResponse::default())).await;
+    pub(crate) async fn reply_cancelled(self) {
+        self.reply(Answer::Cancel(v1::CancelAcquireResponse::default())).await;
     }
 
     /// Answers a cancel that came too late for a conversion.
-    pub(crate) async fn kept(self, token: u64, mode: v1::Mode) {
+    pub(crate) async fn reply_already_converted(self, token: u64, mode: v1::Mode) {
         let kept = v1::CancelAcquireResponse { kept_token: token, kept_mode: mode.into(), ..Default::default() };
-        self.answer(Answer::Cancel(kept)).await;
+        self.reply(Answer::Cancel(kept)).await;
     }
 
     /// Answers what a node knows by itself about sessions and their locks. Returns the operation if the test must
     /// answer it.
-    async fn answer_by_itself(self) -> Option<Self> {
-        let grants = self.ledger.grants.lock().unwrap().clone();
+    async fn try_auto_reply(self) -> Option<Self> {
+        let grants = self.state.grants.lock().unwrap().clone();
         let answer = match &self.operation {
             Operation::Get(get) if get.stale => Answer::Get(v1::GetResponse::default()),
-            _ if self.ledger.by_hand.load(Ordering::Relaxed) => return Some(self),
+            _ if self.state.manual_replies.load(Ordering::Relaxed) => return Some(self),
             Operation::OpenSession(open) => Answer::OpenSession(v1::OpenSessionResponse { ttl_ms: open.ttl_ms }),
             Operation::CloseLease(_) => Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 0 }),
             Operation::GetSession(get) => {
@@ -364,18 +376,18 @@ impl Asked {
             }
             Operation::Watch(request) => {
                 let (node, id, replies) = (self.node, self.id, self.replies.clone());
-                let watched = Watched { request: request.clone(), node, id, replies };
-                if watched.request.after.is_none() {
-                    watched.start(10).await;
+                let watch = ActiveWatch { request: request.clone(), node, id, replies };
+                if watch.request.after.is_none() {
+                    watch.send_start(10).await;
                 }
-                self.ledger.watches.lock().unwrap().push_back(watched);
-                self.ledger.more_watches.notify_one();
+                self.state.watches.lock().unwrap().push_back(watch);
+                self.state.watch_added.notify_one();
                 return None;
             }
             Operation::StopWatch(_) => return None,
             _ => return Some(self),
         };
-        self.answer(answer).await;
+        self.reply(answer).await;
         None
     }
 }
@@ -388,13 +400,13 @@ fn wire_error(code: tonic::Code, reason: &str) -> v1::Error {
 struct FakeNode {
     node: usize,
     muted: Arc<AtomicBool>,
-    says: Arc<Mutex<v1::StatusResponse>>,
-    tell: mpsc::UnboundedSender<Asked>,
-    ledger: Arc<Ledger>,
+    cluster_status: Arc<Mutex<v1::StatusResponse>>,
+    calls_tx: mpsc::UnboundedSender<ReceivedCall>,
+    state: Arc<FakeState>,
 }
 
 /// The client uses only `Connect`.
-macro_rules! unimplemented_calls {
+macro_rules! impl_lock_service {
     ($($call:ident($request:ty) -> $response:ty),* $(,)?) => {
         #[tonic::async_trait]
         impl LockService for FakeNode {
@@ -409,7 +421,7 @@ macro_rules! unimplemented_calls {
                 let token = header.map(|header| header.strip_prefix("Bearer ").unwrap().to_owned());
                 let mut response: Response<Self::ConnectStream> =
                     Response::new(Box::pin(self.serve(request.into_inner(), token)));
-                let cluster = self.says.lock().unwrap().cluster_id.clone();
+                let cluster = self.cluster_status.lock().unwrap().cluster_id.clone();
                 if !cluster.is_empty() {
                     response.metadata_mut().insert(CLUSTER_HEADER, cluster.parse().unwrap());
                 }
@@ -427,7 +439,7 @@ macro_rules! unimplemented_calls {
     };
 }
 
-unimplemented_calls! {
+impl_lock_service! {
     acquire(v1::AcquireRequest) -> v1::AcquireResponse,
     cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse,
     release(v1::ReleaseRequest) -> v1::ReleaseResponse,
@@ -450,46 +462,46 @@ impl FakeNode {
         mut frames: Streaming<v1::ConnectRequest>,
         token: Option<String>,
     ) -> ReceiverStream<Result<v1::ConnectResponse, Status>> {
-        let (replies, answers) = mpsc::channel(1_000);
-        let (node, muted, tell, ledger) = (self.node, self.muted.clone(), self.tell.clone(), self.ledger.clone());
+        let (replies, responses) = mpsc::channel(1_000);
+        let (node, muted, calls_tx, state) = (self.node, self.muted.clone(), self.calls_tx.clone(), self.state.clone());
         tokio::spawn(async move {
             while let Ok(Some(frame)) = frames.message().await {
                 for v1::Operation { id, operation, timeout_ms } in frame.operations {
                     let Some(operation) = operation else { continue };
-                    let (token, replies, ledger) = (token.clone(), replies.clone(), ledger.clone());
-                    let asked = Asked { node, operation, timeout_ms, token, id, replies, ledger };
+                    let (token, replies, state) = (token.clone(), replies.clone(), state.clone());
+                    let call = ReceivedCall { node, operation, timeout_ms, token, id, replies, state };
                     if muted.load(Ordering::Relaxed) {
                         continue;
                     }
-                    if let Some(asked) = asked.answer_by_itself().await {
-                        let _ = tell.send(asked);
+                    if let Some(call) = call.try_auto_reply().await {
+                        let _ = calls_tx.send(call);
                     }
                 }
             }
         });
-        ReceiverStream::new(answers)
+        ReceiverStream::new(responses)
     }
 }
 
 /// Time that stands still until the test moves it.
 #[derive(Default)]
-pub(crate) struct Hand(AtomicU64);
+pub(crate) struct ManualTime(AtomicU64);
 
-impl Hand {
+impl ManualTime {
     /// Returns a clock for a client, and the hand that moves it.
-    pub(crate) fn clock() -> (Clock, Arc<Self>) {
-        let hand = Arc::new(Self::default());
-        (Clock::new(Arc::new(OnHand(hand.clone()))), hand)
+    pub(crate) fn with_clock() -> (Clock, Arc<Self>) {
+        let time = Arc::new(Self::default());
+        (Clock::new(Arc::new(ManualTimeSource(time.clone()))), time)
     }
 
-    pub(crate) fn advance(&self, span: Duration) {
-        self.0.fetch_add(span.as_millis().try_into().unwrap(), Ordering::Relaxed);
+    pub(crate) fn advance(&self, duration: Duration) {
+        self.0.fetch_add(duration.as_millis().try_into().unwrap(), Ordering::Relaxed);
     }
 }
 
-struct OnHand(Arc<Hand>);
+struct ManualTimeSource(Arc<ManualTime>);
 
-impl TimeSource for OnHand {
+impl TimeSource for ManualTimeSource {
     fn boottime(&self) -> Duration {
         Duration::from_millis(self.0.0.load(Ordering::Relaxed))
     }

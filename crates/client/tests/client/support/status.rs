@@ -6,10 +6,10 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_server::ClusterService;
 use tonic::{Request, Response, Status};
 
-pub(super) struct Says(pub(super) Arc<Mutex<v1::StatusResponse>>);
+pub(super) struct FakeClusterService(pub(super) Arc<Mutex<v1::StatusResponse>>);
 
 #[tonic::async_trait]
-impl ClusterService for Says {
+impl ClusterService for FakeClusterService {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         Ok(Response::new(self.0.lock().unwrap().clone()))
     }

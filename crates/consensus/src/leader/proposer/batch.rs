@@ -6,9 +6,9 @@
 //! - At most 32 to 192 commands per entry: 0.82 to 0.99.
 
 use bytes::Bytes;
-use leasehold_state_machine::{LogTime, STEP_MS_MAX, codec};
+use leasehold_state_machine::{LOG_TIME_STEP_MS_MAX, LogTime, codec};
 
-use crate::leader::queue::{Fate, PENDING_MAX, Proposal, Reply};
+use crate::leader::queue::{PENDING_MAX, Proposal, ProposalResult, Reply};
 
 /// The most commands in one entry.
 pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 4_096;
@@ -17,17 +17,17 @@ pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 4_096;
 const ENTRY_BYTES_MAX: usize = 128 << 10;
 /// The most grants and waits that an entry ends by closing leases, unless a single lease has more. Each of them takes
 /// some microseconds.
-const ENDS_PER_ENTRY_MAX: usize = 1_000;
+const CLOSE_COST_PER_ENTRY_MAX: usize = 1_000;
 /// To end this many takes no time that a caller would notice.
-const ENDS_IN_NO_TIME: usize = 16;
+const CHEAP_CLOSE_COST_MAX: usize = 16;
 /// A postponed command is rejected this long before its call times out, so that the rejection arrives in time.
 const OVERDUE_MARGIN_MS: u64 = 500;
 /// This many postponed commands at the head of the queue get their turn within that margin, and are not rejected.
-const NEXT_IN_QUEUE: usize = 4;
+const OVERDUE_EXEMPT_COUNT: usize = 4;
 
 /// Commands that are not in an entry yet.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingProposals {
     pub(crate) ready: Vec<Proposal>,
     /// Commands that would have made an entry end too much at once. However many these are, they hold up no others.
     postponed: Vec<Proposal>,
@@ -35,20 +35,20 @@ pub(crate) struct Waiting {
 
 /// What goes into one entry.
 #[derive(Default)]
-pub(crate) struct Taken {
+pub(crate) struct ProposalBatch {
     pub(crate) commands: Vec<Bytes>,
     pub(crate) replies: Vec<Reply>,
-    /// Whether the entry ends more than [`ENDS_IN_NO_TIME`] grants and waits.
-    pub(super) ends_much: bool,
+    /// Whether the entry ends more than [`CHEAP_CLOSE_COST_MAX`] grants and waits.
+    pub(super) is_expensive: bool,
 }
 
-impl Waiting {
+impl PendingProposals {
     pub(super) fn is_empty(&self) -> bool {
         self.ready.is_empty() && self.postponed.is_empty()
     }
 
     /// How many more commands may come in.
-    pub(super) fn free(&self) -> usize {
+    pub(super) fn remaining_capacity(&self) -> usize {
         COMMANDS_PER_ENTRY_MAX.saturating_sub(self.ready.len())
     }
 
@@ -60,44 +60,44 @@ impl Waiting {
     /// done, and can retry. After a timeout, the outcome would be unknown to them.
     pub(super) fn reject_overdue(&mut self, now: LogTime) {
         // `not_after` is one step of log time after the deadline of the call.
-        let soon = now.plus_ms(STEP_MS_MAX + OVERDUE_MARGIN_MS);
+        let soon = now.plus_ms(LOG_TIME_STEP_MS_MAX + OVERDUE_MARGIN_MS);
         let is_overdue = |proposal: &mut Proposal| {
             codec::decode_command(&proposal.command).is_ok_and(|command| command.not_after.is_some_and(|at| at < soon))
         };
-        let looked_at = self.postponed.len().min(COMMANDS_PER_ENTRY_MAX);
-        for proposal in self.postponed.extract_if(NEXT_IN_QUEUE.min(looked_at)..looked_at, is_overdue) {
-            proposal.reply.send(Fate::Busy);
+        let scan_len = self.postponed.len().min(COMMANDS_PER_ENTRY_MAX);
+        for proposal in self.postponed.extract_if(OVERDUE_EXEMPT_COUNT.min(scan_len)..scan_len, is_overdue) {
+            proposal.reply.send(ProposalResult::Busy);
         }
     }
 
     /// Takes out what fits into one entry. `ends` says how many grants and waits a command ends by closing a lease.
-    pub(crate) fn take(&mut self, may_end: bool, ends: impl Fn(&Bytes) -> usize) -> Taken {
-        self.ready.retain(|proposal| !proposal.reply.is_gone());
-        self.postponed.retain(|proposal| !proposal.reply.is_gone());
-        let budget = if may_end { ENDS_PER_ENTRY_MAX } else { ENDS_IN_NO_TIME };
-        let mut ended = 0;
+    pub(crate) fn take_batch(&mut self, allow_expensive: bool, close_cost: impl Fn(&Bytes) -> usize) -> ProposalBatch {
+        self.ready.retain(|proposal| !proposal.reply.is_closed());
+        self.postponed.retain(|proposal| !proposal.reply.is_closed());
+        let budget = if allow_expensive { CLOSE_COST_PER_ENTRY_MAX } else { CHEAP_CLOSE_COST_MAX };
+        let mut total_cost = 0;
         let mut fits = |proposal: &Proposal| {
-            let more = ends(&proposal.command);
+            let cost = close_cost(&proposal.command);
             // A single lease may have more than an entry should end.
-            let fits = more == 0 || ended + more <= budget || (may_end && ended == 0);
+            let fits = cost == 0 || total_cost + cost <= budget || (allow_expensive && total_cost == 0);
             if fits {
-                ended += more;
+                total_cost += cost;
             }
             fits
         };
-        let looked_at = self.postponed.len().min(COMMANDS_PER_ENTRY_MAX);
-        let their_turn: Vec<_> = self.postponed.extract_if(..looked_at, |proposal| fits(proposal)).collect();
-        let too_much = self.ready.extract_if(.., |proposal| !fits(proposal));
-        self.postponed.extend(too_much);
+        let scan_len = self.postponed.len().min(COMMANDS_PER_ENTRY_MAX);
+        let resumed: Vec<_> = self.postponed.extract_if(..scan_len, |proposal| fits(proposal)).collect();
+        let over_budget = self.ready.extract_if(.., |proposal| !fits(proposal));
+        self.postponed.extend(over_budget);
         for proposal in self.postponed.drain(self.postponed.len().min(PENDING_MAX)..) {
-            proposal.reply.send(Fate::Busy);
+            proposal.reply.send(ProposalResult::Busy);
         }
-        self.ready.splice(..0, their_turn);
-        let (commands, replies) = self.take_what_fits();
-        Taken { commands, replies, ends_much: ended > ENDS_IN_NO_TIME }
+        self.ready.splice(..0, resumed);
+        let (commands, replies) = self.take_within_size_limits();
+        ProposalBatch { commands, replies, is_expensive: total_cost > CHEAP_CLOSE_COST_MAX }
     }
 
-    fn take_what_fits(&mut self) -> (Vec<Bytes>, Vec<Reply>) {
+    fn take_within_size_limits(&mut self) -> (Vec<Bytes>, Vec<Reply>) {
         let mut bytes = 0;
         let fits = self.ready.iter().take(COMMANDS_PER_ENTRY_MAX).take_while(|proposal| {
             bytes += proposal.command.len();
@@ -116,29 +116,31 @@ mod tests {
     use super::*;
 
     /// Commands by these names, and the receivers of their fates.
-    fn waiting<T: Into<Bytes>>(names: impl IntoIterator<Item = T>) -> (Waiting, Vec<oneshot::Receiver<Fate>>) {
-        let one = |name: T| {
-            let (reply, heard) = oneshot::channel();
-            (Proposal { command: name.into(), reply: Reply::Local(reply) }, heard)
+    fn pending<T: Into<Bytes>>(
+        names: impl IntoIterator<Item = T>,
+    ) -> (PendingProposals, Vec<oneshot::Receiver<ProposalResult>>) {
+        let proposal = |name: T| {
+            let (reply, receiver) = oneshot::channel();
+            (Proposal { command: name.into(), reply: Reply::Local(reply) }, receiver)
         };
-        let (ready, hear) = names.into_iter().map(one).unzip();
-        (Waiting { ready, ..Waiting::default() }, hear)
+        let (ready, receivers) = names.into_iter().map(proposal).unzip();
+        (PendingProposals { ready, ..PendingProposals::default() }, receivers)
     }
 
-    fn ends(command: &Bytes) -> usize {
+    fn close_cost(command: &Bytes) -> usize {
         match &command[..3] {
-            b"big" => ENDS_PER_ENTRY_MAX,
+            b"big" => CLOSE_COST_PER_ENTRY_MAX,
             b"sma" => 1,
             _ => 0,
         }
     }
 
     #[test]
-    fn who_ends_much_goes_one_after_the_other_and_holds_up_nobody() {
-        let (mut waiting, _hear) = waiting(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
-        let mut next = |may_end| {
-            let taken = waiting.take(may_end, ends);
-            (taken.commands, taken.ends_much)
+    fn expensive_closes_are_serialized_without_blocking_other_commands() {
+        let (mut waiting, _receivers) = pending(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
+        let mut next = |allow_expensive| {
+            let batch = waiting.take_batch(allow_expensive, close_cost);
+            (batch.commands, batch.is_expensive)
         };
         let commands = |names: &[&'static str]| names.iter().map(|name| Bytes::from(*name)).collect::<Vec<_>>();
         assert_eq!(next(true), (commands(&["big-1", "other-1", "other-2"]), true));
@@ -150,28 +152,29 @@ mod tests {
     }
 
     #[test]
-    fn a_postponed_command_is_rejected_as_busy_before_its_call_times_out() {
+    fn postponed_command_is_rejected_as_busy_before_deadline() {
         let close = |deadline_ms: u64| {
             let operation = Operation::CloseLease(CloseLease { lease: LeaseId(1) });
-            let not_after = Some(LogTime(deadline_ms + STEP_MS_MAX));
+            let not_after = Some(LogTime(deadline_ms + LOG_TIME_STEP_MS_MAX));
             codec::encode_command(&Command { principal: None, not_after, operation })
         };
-        let (mut waiting, mut hear) = waiting([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
-        assert_eq!(waiting.take(true, |_| ENDS_PER_ENTRY_MAX).commands.len(), 1);
+        let (mut waiting, mut receivers) =
+            pending([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
+        assert_eq!(waiting.take_batch(true, |_| CLOSE_COST_PER_ENTRY_MAX).commands.len(), 1);
         let mut rejected = |now_ms| {
             waiting.reject_overdue(LogTime(now_ms));
-            (1..hear.len()).filter(|at| hear[*at].try_recv() == Ok(Fate::Busy)).collect::<Vec<_>>()
+            (1..receivers.len()).filter(|at| receivers[*at].try_recv() == Ok(ProposalResult::Busy)).collect::<Vec<_>>()
         };
         assert_eq!(rejected(4_000), [0; 0], "there is still time");
         assert_eq!(rejected(4_600), [5, 7], "the head of the queue and a later deadline stay");
     }
 
     #[test]
-    fn however_many_end_much_there_is_room_for_others() {
-        let (mut waiting, _hear) = waiting(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
-        assert_eq!(waiting.free(), 0);
-        assert_eq!(waiting.take(true, ends).commands.len(), 1);
-        assert_eq!(waiting.free(), COMMANDS_PER_ENTRY_MAX);
+    fn postponed_commands_do_not_consume_capacity() {
+        let (mut waiting, _receivers) = pending(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
+        assert_eq!(waiting.remaining_capacity(), 0);
+        assert_eq!(waiting.take_batch(true, close_cost).commands.len(), 1);
+        assert_eq!(waiting.remaining_capacity(), COMMANDS_PER_ENTRY_MAX);
         assert!(!waiting.is_empty());
     }
 }

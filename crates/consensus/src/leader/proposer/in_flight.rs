@@ -10,28 +10,28 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::leader::leadership::Leadership;
-use crate::leader::queue::{Fate, Reply};
+use crate::leader::queue::{ProposalResult, Reply};
 use crate::types::TypeConfig;
 
 /// Counts the entries in flight of one leadership.
 #[derive(Default)]
-pub(super) struct InFlight {
+pub(super) struct InFlightCounts {
     pub(super) entries: AtomicUsize,
     /// The commands in these entries.
     pub(super) commands: AtomicUsize,
     /// Those entries that end grants or waits together with their leases.
-    pub(super) ending: AtomicUsize,
-    pub(super) ended: Notify,
+    pub(super) expensive_entries: AtomicUsize,
+    pub(super) entry_finished: Notify,
 }
 
 /// One entry in flight. It counts until this is dropped, whatever happens to the entry.
 pub(super) struct EntryInFlight {
-    pub(super) in_flight: Arc<InFlight>,
+    pub(super) in_flight: Arc<InFlightCounts>,
     pub(super) commands: usize,
-    pub(super) ends_much: bool,
+    pub(super) is_expensive: bool,
     pub(super) replies: Mutex<Vec<Reply>>,
     /// When it was proposed.
-    pub(super) began: Instant,
+    pub(super) proposed_at: Instant,
     pub(super) leadership: Arc<Leadership>,
 }
 
@@ -40,19 +40,21 @@ impl EntryInFlight {
         let replies = std::mem::take(&mut *self.replies.lock());
         match result {
             Ok(response) => {
-                self.leadership.commit_times.note(self.began);
+                self.leadership.commit_latency.record_since(self.proposed_at);
                 for (reply, outcome) in replies.into_iter().zip(response.data.0) {
-                    reply.send(Fate::Outcome(outcome));
+                    reply.send(ProposalResult::Applied(outcome));
                 }
             }
             Err(error) => {
-                let fate = match error {
-                    ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_) => Fate::NotLeader,
+                let failure = match error {
+                    ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_) => {
+                        ProposalResult::NotLeader
+                    }
                     ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::ChangeMembershipError(_) => {
-                        Fate::Unknown
+                        ProposalResult::Unknown
                     }
                 };
-                replies.into_iter().for_each(|reply| reply.send(fate.clone()));
+                replies.into_iter().for_each(|reply| reply.send(failure.clone()));
             }
         }
     }
@@ -60,12 +62,12 @@ impl EntryInFlight {
 
 impl Drop for EntryInFlight {
     fn drop(&mut self) {
-        self.in_flight.ending.fetch_sub(self.ends_much.into(), Ordering::AcqRel);
+        self.in_flight.expensive_entries.fetch_sub(self.is_expensive.into(), Ordering::AcqRel);
         self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
         self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);
-        self.in_flight.ended.notify_one();
+        self.in_flight.entry_finished.notify_one();
         for reply in self.replies.get_mut().drain(..) {
-            reply.send(Fate::Unknown);
+            reply.send(ProposalResult::Unknown);
         }
     }
 }

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use leasehold_state_machine::{StateMachine, codec};
 
-use super::in_flight::InFlight;
+use super::in_flight::InFlightCounts;
 use crate::leader::queue::Proposal;
 
 /// No command waits longer for others.
 const DELAY_MAX: Duration = Duration::from_millis(3);
 /// From this round trip between nodes on, a commit outlasts any delay, so a delay would only add latency.
-pub(super) const DISTANT: Duration = Duration::from_millis(10);
+pub(super) const ROUND_TRIP_THRESHOLD: Duration = Duration::from_millis(10);
 /// An entry with this many commands is not delayed.
-const ENOUGH_COMMANDS: usize = 128;
+const FULL_BATCH_COMMANDS: usize = 128;
 /// The leader counts as busy with this many entries in flight, or this many commands.
 const BUSY_ENTRIES: usize = 2;
 const BUSY_COMMANDS: usize = 16;
@@ -30,9 +30,9 @@ const BUSY_COMMANDS: usize = 16;
 #[derive(Default)]
 pub(super) struct Pacing {
     /// When the first command was delayed.
-    since: Option<Duration>,
+    delayed_since: Option<Duration>,
     /// How many commands at the front are known to only queue.
-    queueing: usize,
+    deferrable_count: usize,
 }
 
 impl Pacing {
@@ -40,28 +40,30 @@ impl Pacing {
     pub(super) fn delay(
         &mut self,
         ready: &[Proposal],
-        in_flight: &InFlight,
+        in_flight: &InFlightCounts,
         state: &StateMachine,
         now: Duration,
     ) -> Option<Duration> {
         let is_busy = in_flight.entries.load(Ordering::Acquire) >= BUSY_ENTRIES
             || in_flight.commands.load(Ordering::Acquire) >= BUSY_COMMANDS;
-        let may_wait = (1..ENOUGH_COMMANDS).contains(&ready.len()) && (is_busy || self.all_only_queue(ready, state));
-        let left = may_wait.then(|| (*self.since.get_or_insert(now) + DELAY_MAX).saturating_sub(now));
-        let left = left.filter(|left| !left.is_zero());
-        if left.is_none() {
+        let may_wait =
+            (1..FULL_BATCH_COMMANDS).contains(&ready.len()) && (is_busy || self.are_all_deferrable(ready, state));
+        let remaining = may_wait.then(|| (*self.delayed_since.get_or_insert(now) + DELAY_MAX).saturating_sub(now));
+        let remaining = remaining.filter(|remaining| !remaining.is_zero());
+        if remaining.is_none() {
             *self = Self::default();
         }
-        left
+        remaining
     }
 
     /// Such commands share the entry of the next release, so a handover costs one entry.
-    fn all_only_queue(&mut self, ready: &[Proposal], state: &StateMachine) -> bool {
-        let only_queues = |proposal: &&Proposal| {
-            codec::decode_command(&proposal.command).is_ok_and(|command| state.only_queues(&command.operation))
+    fn are_all_deferrable(&mut self, ready: &[Proposal], state: &StateMachine) -> bool {
+        let is_deferrable = |proposal: &&Proposal| {
+            codec::decode_command(&proposal.command)
+                .is_ok_and(|command| state.would_wait_behind_others(&command.operation))
         };
-        self.queueing += ready.iter().skip(self.queueing).take_while(only_queues).count();
-        self.queueing >= ready.len()
+        self.deferrable_count += ready.iter().skip(self.deferrable_count).take_while(is_deferrable).count();
+        self.deferrable_count >= ready.len()
     }
 }
 
@@ -73,17 +75,20 @@ mod tests {
     use crate::leader::queue::Reply;
 
     #[test]
-    fn only_a_busy_leader_delays_a_small_entry_and_not_for_long() {
+    fn small_entry_is_delayed_briefly_only_when_leader_is_busy() {
         let (mut pacing, state) = (Pacing::default(), StateMachine::new());
         let mut delay_ms = |ready: usize, (entries, commands): (usize, usize), now_ms| {
-            let proposal = |_| Proposal { command: Bytes::new(), reply: Reply::to_nobody() };
+            let proposal = |_| Proposal { command: Bytes::new(), reply: Reply::discard() };
             let ready: Vec<_> = (0..ready).map(proposal).collect();
-            let in_flight = InFlight { entries: entries.into(), commands: commands.into(), ..InFlight::default() };
-            pacing.delay(&ready, &in_flight, &state, Duration::from_millis(now_ms)).map(|left| left.as_millis())
+            let in_flight =
+                InFlightCounts { entries: entries.into(), commands: commands.into(), ..InFlightCounts::default() };
+            pacing
+                .delay(&ready, &in_flight, &state, Duration::from_millis(now_ms))
+                .map(|remaining| remaining.as_millis())
         };
         assert_eq!(delay_ms(1, (0, 0), 0), None);
         assert_eq!(delay_ms(1, (1, 1), 0), None);
-        assert_eq!(delay_ms(ENOUGH_COMMANDS, (2, 2), 0), None);
+        assert_eq!(delay_ms(FULL_BATCH_COMMANDS, (2, 2), 0), None);
         assert_eq!(delay_ms(1, (2, 2), 10), Some(3));
         assert_eq!(delay_ms(5, (1, BUSY_COMMANDS), 12), Some(1), "later commands do not extend the delay");
         assert_eq!(delay_ms(5, (2, 2), 13), None);

@@ -15,22 +15,23 @@ use crate::types::{LeaderId, LogId, TypeConfig};
 pub(crate) struct CommitBound {
     /// The last entry of the previous message, if that message fitted this node's log. openraft may not have stored it
     /// yet.
-    fitted: Option<LogId>,
+    last_matched: Option<LogId>,
 }
 
 impl CommitBound {
     /// Lowers the commit of a message to its last entry. Removes it if the message may not fit this node's log, or is
     /// from a former leader; a later message or heartbeat brings it again. `voted` and `last` are those of that log.
-    pub(crate) fn limit(
+    pub(crate) fn clamp_commit(
         &mut self,
         message: &mut AppendEntriesRequest<TypeConfig>,
         (voted, last): (Option<LeaderId>, Option<LogId>),
     ) {
         let is_stored = |prev: LogId| last.is_some_and(|last| last.leader_id == prev.leader_id && last >= prev);
         let prev = message.prev_log_id;
-        let fits = voted <= Some(message.vote.leader_id) && (prev == self.fitted || prev.is_none_or(is_stored));
-        self.fitted = message.entries.last().map(|entry| entry.log_id).or(prev).filter(|_| fits);
-        message.leader_commit = message.leader_commit.min(self.fitted);
+        let matches_log =
+            voted <= Some(message.vote.leader_id) && (prev == self.last_matched || prev.is_none_or(is_stored));
+        self.last_matched = message.entries.last().map(|entry| entry.log_id).or(prev).filter(|_| matches_log);
+        message.leader_commit = message.leader_commit.min(self.last_matched);
     }
 }
 
@@ -47,32 +48,44 @@ mod tests {
 
     /// The commit that openraft gets from the leader of term 5, which has committed entry 14. This node has voted in
     /// `term`, and its log ends at entry 4 of term 2.
-    fn passed(bound: &mut CommitBound, term: u64, prev_log_id: Option<LogId>, entry: Option<LogId>) -> Option<LogId> {
+    fn clamped_commit(
+        bound: &mut CommitBound,
+        term: u64,
+        prev_log_id: Option<LogId>,
+        entry: Option<LogId>,
+    ) -> Option<LogId> {
         let vote = Vote { leader_id: id(5, 0).leader_id, committed: true };
         let entries = entry.map(|id| Entry::new(id, EntryPayload::Blank)).into_iter().collect();
         let mut message = AppendEntriesRequest { vote, prev_log_id, leader_commit: Some(id(5, 14)), entries };
-        bound.limit(&mut message, (Some(id(term, 0).leader_id), Some(id(2, 4))));
+        bound.clamp_commit(&mut message, (Some(id(term, 0).leader_id), Some(id(2, 4))));
         message.leader_commit
     }
 
     #[test]
-    fn a_commit_of_entries_that_this_node_will_not_have_is_not_passed_on() {
+    fn commit_is_dropped_if_append_does_not_match_log() {
         let bound = &mut CommitBound::default();
-        assert_eq!(passed(bound, 2, None, None), None, "the first heartbeat");
-        assert_eq!(passed(bound, 2, Some(id(2, 5)), None), None, "beyond the log");
-        assert_eq!(passed(bound, 2, Some(id(3, 4)), None), None, "another entry at that index");
-        assert_eq!(passed(bound, 2, Some(id(5, 12)), Some(id(5, 13))), None);
-        assert_eq!(passed(bound, 2, Some(id(5, 13)), Some(id(5, 14))), None, "after a message that did not fit");
-        assert_eq!(passed(bound, 6, Some(id(2, 4)), Some(id(5, 5))), None, "from a former leader");
+        assert_eq!(clamped_commit(bound, 2, None, None), None, "the first heartbeat");
+        assert_eq!(clamped_commit(bound, 2, Some(id(2, 5)), None), None, "beyond the log");
+        assert_eq!(clamped_commit(bound, 2, Some(id(3, 4)), None), None, "another entry at that index");
+        assert_eq!(clamped_commit(bound, 2, Some(id(5, 12)), Some(id(5, 13))), None);
+        assert_eq!(
+            clamped_commit(bound, 2, Some(id(5, 13)), Some(id(5, 14))),
+            None,
+            "after a message that did not fit"
+        );
+        assert_eq!(clamped_commit(bound, 6, Some(id(2, 4)), Some(id(5, 5))), None, "from a former leader");
     }
 
     #[test]
-    fn a_commit_is_passed_on_up_to_the_end_of_the_message() {
+    fn commit_is_clamped_to_last_entry_of_append() {
         let bound = &mut CommitBound::default();
-        assert_eq!(passed(bound, 2, Some(id(2, 3)), None), Some(id(2, 3)));
-        assert_eq!(passed(bound, 2, Some(id(2, 4)), Some(id(5, 5))), Some(id(5, 5)));
+        assert_eq!(clamped_commit(bound, 2, Some(id(2, 3)), None), Some(id(2, 3)));
+        assert_eq!(clamped_commit(bound, 2, Some(id(2, 4)), Some(id(5, 5))), Some(id(5, 5)));
         for index in 6..=15 {
-            assert_eq!(passed(bound, 5, Some(id(5, index - 1)), Some(id(5, index))), Some(id(5, index.min(14))));
+            assert_eq!(
+                clamped_commit(bound, 5, Some(id(5, index - 1)), Some(id(5, index))),
+                Some(id(5, index.min(14)))
+            );
         }
     }
 }

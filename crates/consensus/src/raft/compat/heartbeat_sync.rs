@@ -3,7 +3,7 @@
 //! openraft responds only once all earlier entries are on disk. A disk that pauses for half a second would then cost the
 //! leader its leadership, and delay every read.
 //!
-//! Tested by `a_leader_outlasts_a_pause_of_its_followers_disks_and_answers_reads_meanwhile`. Remove this file when
+//! Tested by `leader_stays_and_serves_reads_while_follower_disks_stall`. Remove this file when
 //! openraft acknowledges an append without entries before earlier entries are synced.
 
 use futures_util::{Stream, StreamExt as _};
@@ -15,14 +15,14 @@ use crate::raft::Raft;
 use crate::types::{TypeConfig, Vote};
 
 /// Answers heartbeats, as a follower.
-pub(crate) fn answer<S>(
+pub(crate) fn handle_heartbeats<S>(
     raft: Raft,
     heartbeats: S,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send,
 {
-    heartbeats.then(move |heartbeat| answer_one(raft.clone(), heartbeat))
+    heartbeats.then(move |heartbeat| handle_heartbeat(raft.clone(), heartbeat))
 }
 
 /// openraft handles its messages in order. So once it has said which vote this node follows, it has handled the
@@ -30,7 +30,7 @@ where
 ///
 /// The vote may not be on disk yet. That is safe: what a leader concludes from an answer is that this node had not voted
 /// for a later leader, and no vote for a candidate counts before it is on disk.
-async fn answer_one(
+async fn handle_heartbeat(
     raft: Raft,
     heartbeat: AppendEntriesRequest<TypeConfig>,
 ) -> Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>> {
@@ -45,18 +45,18 @@ async fn answer_one(
             Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) => Ok(Ok(matching)),
             Err(error) => Err(error.into_fatal().unwrap_or(Fatal::Stopped)),
         },
-        true = follows(&raft, vote) => Ok(Ok(matching)),
+        true = is_following(&raft, vote) => Ok(Ok(matching)),
     }
 }
 
 /// Whether this node follows the leader with this vote.
-async fn follows(raft: &Raft, vote: Vote) -> bool {
-    let (send, followed) = oneshot::channel();
+async fn is_following(raft: &Raft, vote: Vote) -> bool {
+    let (sender, receiver) = oneshot::channel();
     // Nobody may wait for the answer any more.
-    let asked = raft
+    let requested = raft
         .external_request(move |state| {
-            let _ = send.send(*state.vote_ref() == vote);
+            let _ = sender.send(*state.vote_ref() == vote);
         })
         .await;
-    asked.is_ok() && followed.await.unwrap_or(false)
+    requested.is_ok() && receiver.await.unwrap_or(false)
 }

@@ -10,7 +10,7 @@
 //! Two other late responses are harmless. A conflict on the append stream ends that stream, so no acknowledgement
 //! follows it. A snapshot contains only committed entries, so its response commits nothing.
 //!
-//! Tested by `an_acknowledgement_that_a_heartbeat_conflict_overtakes_is_rejected`. Remove this file with openraft
+//! Tested by `ack_arriving_after_heartbeat_conflict_is_rejected`. Remove this file with openraft
 //! 0.10.2, which drops these responses itself (`Updater::update_conflicting`, `update_matching`).
 
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use futures_util::{Stream, StreamExt as _, stream};
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::raft::network::{Rpc, broken};
-use crate::types::{NodeId, TypeConfig};
+use crate::raft::network::{Rpc, network_error};
+use crate::types::{RaftId, TypeConfig};
 
-type Response = Rpc<StreamAppendResult<TypeConfig>>;
+type AppendRpcResult = Rpc<StreamAppendResult<TypeConfig>>;
 
 /// The fences of all peers.
 #[derive(Default)]
-pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<NodeId, AckFence>>);
+pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<RaftId, AckFence>>);
 
 /// Counts one peer's heartbeat conflicts. It is locked while openraft handles an acknowledgement of that peer.
 #[derive(Clone, Default)]
@@ -40,21 +40,21 @@ pub(crate) struct AckFilter {
 }
 
 impl AckFences {
-    pub(crate) fn of(&self, peer: NodeId) -> AckFence {
+    pub(crate) fn for_peer(&self, peer: RaftId) -> AckFence {
         self.0.lock().entry(peer).or_default().clone()
     }
 }
 
 impl AckFence {
     /// Must be awaited before openraft receives these responses to heartbeats.
-    pub(crate) async fn observe(&self, heartbeats: &[Response]) {
+    pub(crate) async fn observe(&self, heartbeats: &[AppendRpcResult]) {
         if heartbeats.iter().any(|response| matches!(response, Ok(Err(StreamAppendError::Conflict(_))))) {
             *self.0.lock().await += 1;
         }
     }
 
     /// Must be called before an append stream opens.
-    pub(crate) async fn filter(self) -> AckFilter {
+    pub(crate) async fn into_filter(self) -> AckFilter {
         let conflicts = *self.0.lock().await;
         AckFilter { fence: self, conflicts }
     }
@@ -62,16 +62,19 @@ impl AckFence {
 
 impl AckFilter {
     /// Replaces acknowledgements with an error once a heartbeat has conflicted. openraft then opens a new stream.
-    pub(crate) fn apply(self, responses: impl Stream<Item = Response> + Send) -> impl Stream<Item = Response> + Send {
-        let handling: Option<OwnedMutexGuard<u64>> = None;
-        stream::unfold((self, Box::pin(responses), handling), |(filter, mut responses, handling)| async move {
+    pub(crate) fn apply(
+        self,
+        responses: impl Stream<Item = AppendRpcResult> + Send,
+    ) -> impl Stream<Item = AppendRpcResult> + Send {
+        let guard: Option<OwnedMutexGuard<u64>> = None;
+        stream::unfold((self, Box::pin(responses), guard), |(filter, mut responses, guard)| async move {
             // openraft queues a response for its core before it polls again or drops the stream. Holding the lock
             // until then puts an acknowledgement that passed into that queue ahead of any later conflict.
-            drop(handling);
+            drop(guard);
             let mut response = responses.next().await?;
             let conflicts = Arc::clone(&filter.fence.0).lock_owned().await;
             if *conflicts != filter.conflicts && matches!(response, Ok(Ok(_))) {
-                response = Err(broken("the peer's log was rolled back after this append stream opened"));
+                response = Err(network_error("the peer's log was rolled back after this append stream opened"));
             }
             Some((response, (filter, responses, Some(conflicts))))
         })

@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(160);
 
 /// The delays after consecutive failures. The sequence never ends.
 pub(crate) fn delays() -> impl Iterator<Item = Duration> {
-    std::iter::successors(Some(BACKOFF_FIRST), |delay| Some(doubled(*delay)))
+    std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some(doubled(*delay)))
 }
 
 fn doubled(delay: Duration) -> Duration {
@@ -32,7 +32,7 @@ impl OpenBackoff {
     }
 
     pub(crate) fn record(&mut self, opened: bool) {
-        self.0 = (!opened).then(|| self.0.map_or(BACKOFF_FIRST, doubled));
+        self.0 = (!opened).then(|| self.0.map_or(BACKOFF_INITIAL, doubled));
     }
 }
 
@@ -42,7 +42,7 @@ mod tests {
     use crate::types::histogram::now;
 
     #[tokio::test(start_paused = true)]
-    async fn delay_doubles_up_to_a_limit_and_resets_after_success() {
+    async fn delay_doubles_up_to_limit_and_resets_after_success() {
         let mut backoff = OpenBackoff::default();
         for (opened, delay_ms) in [(false, 20), (false, 40), (false, 80), (false, 160), (false, 160), (true, 0)] {
             backoff.record(opened);

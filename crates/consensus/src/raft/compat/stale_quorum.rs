@@ -7,7 +7,7 @@
 //! Reads therefore need answers of their own: one heartbeat each, which a follower takes only while it has voted for no
 //! other node.
 //!
-//! Tested by `quorum_is_confirmed_only_for_the_vote_that_the_peer_follows`. Remove this file when openraft matches each
+//! Tested by `vote_check_succeeds_only_for_peers_current_vote`. Remove this file when openraft matches each
 //! response to the request that it acknowledges.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,35 +23,35 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::raft::Raft;
 use crate::raft::network::{Network, PeerLink};
-use crate::transport::Purpose;
+use crate::transport::ConnectionPurpose;
 use crate::types::runtime::spawn;
 use crate::types::{Member, TypeConfig, Vote};
 
 /// How long a peer is left alone after it could not be reached.
-const PAUSE: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
 /// The most reads that wait for the response of one peer.
-const QUESTIONS_MAX: usize = 65_536;
+const PENDING_CHECKS_MAX: usize = 65_536;
 
 /// Asks one peer. Questions that come while a heartbeat is under way share the next one.
-struct Peer {
+struct PeerQueue {
     member: Member,
-    questions: mpsc::Sender<Question>,
+    checks: mpsc::Sender<VoteCheck>,
 }
 
-pub(super) struct Question {
+pub(super) struct VoteCheck {
     pub(super) vote: Vote,
-    pub(super) follows: oneshot::Sender<bool>,
+    pub(super) reply: oneshot::Sender<bool>,
 }
 
 /// Asks the other voters whether they still follow this node.
-pub(crate) struct Quorum {
+pub(crate) struct QuorumChecker {
     raft: Raft,
     network: Arc<Network>,
-    peers: Mutex<BTreeMap<u64, Peer>>,
+    peers: Mutex<BTreeMap<u64, PeerQueue>>,
 }
 
-impl Quorum {
+impl QuorumChecker {
     pub(crate) fn new(raft: Raft, network: Arc<Network>) -> Self {
         Self { raft, network, peers: Mutex::default() }
     }
@@ -64,7 +64,7 @@ impl Quorum {
 
     /// Whether a quorum followed the leader with this vote at some time since the call began. If so, no node with a
     /// later vote had been elected before the call.
-    pub(crate) async fn follows(&self, vote: Vote) -> bool {
+    pub(crate) async fn confirm_leadership(&self, vote: Vote) -> bool {
         let own = *self.raft.node_id();
         let (configs, members) = {
             let metrics = self.raft.server_metrics();
@@ -78,13 +78,13 @@ impl Quorum {
             configs.iter().all(|config| 2 * config.intersection(following).count() > config.len())
         };
         let mut following = BTreeSet::from([own]);
-        let ask = |(id, member): &(u64, Member)| {
+        let check = |(id, member): &(u64, Member)| {
             let id = *id;
-            self.ask(id, member, vote).map(move |follows| (id, follows))
+            self.check_peer(id, member, vote).map(move |is_following| (id, is_following))
         };
-        let mut answers: FuturesUnordered<_> = members.iter().map(ask).collect();
+        let mut responses: FuturesUnordered<_> = members.iter().map(check).collect();
         while !is_quorum(&following) {
-            match answers.next().await {
+            match responses.next().await {
                 Some((id, true)) => drop(following.insert(id)),
                 Some((_, false)) => {}
                 None => return false,
@@ -93,35 +93,35 @@ impl Quorum {
         true
     }
 
-    fn ask(&self, id: u64, member: &Member, vote: Vote) -> impl Future<Output = bool> + Send + use<> {
-        let (follows, answer) = oneshot::channel();
+    fn check_peer(&self, id: u64, member: &Member, vote: Vote) -> impl Future<Output = bool> + Send + use<> {
+        let (reply, response) = oneshot::channel();
         let mut peers = self.peers.lock();
         if peers.get(&id).is_none_or(|peer| peer.member != *member) {
-            let (questions, receive) = mpsc::channel(QUESTIONS_MAX);
-            spawn(answer_questions(self.network.link(id, member, Purpose::Control), receive));
-            peers.insert(id, Peer { member: member.clone(), questions });
+            let (checks, receiver) = mpsc::channel(PENDING_CHECKS_MAX);
+            spawn(run_vote_checks(self.network.link(id, member, ConnectionPurpose::Control), receiver));
+            peers.insert(id, PeerQueue { member: member.clone(), checks });
         }
         // A full queue means that the peer has not answered for long.
-        let _asked = peers[&id].questions.try_send(Question { vote, follows });
-        async move { answer.await.unwrap_or(false) }
+        let _queued = peers[&id].checks.try_send(VoteCheck { vote, reply });
+        async move { response.await.unwrap_or(false) }
     }
 }
 
-pub(super) async fn answer_questions(mut link: PeerLink, mut questions: mpsc::Receiver<Question>) {
-    let mut asked = Vec::new();
-    while questions.recv_many(&mut asked, QUESTIONS_MAX).await > 0 {
-        let Some(vote) = asked.last().map(|last| last.vote) else { return };
+pub(super) async fn run_vote_checks(mut link: PeerLink, mut checks: mpsc::Receiver<VoteCheck>) {
+    let mut batch = Vec::new();
+    while checks.recv_many(&mut batch, PENDING_CHECKS_MAX).await > 0 {
+        let Some(vote) = batch.last().map(|last| last.vote) else { return };
         let heartbeat: AppendEntriesRequest<TypeConfig> =
             AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
-        let answers = link.send_heartbeats(stream::iter([heartbeat])).await;
-        let answer = answers.ok().and_then(|mut answers| answers.pop()?.ok());
-        for question in asked.drain(..) {
+        let responses = link.send_heartbeats(stream::iter([heartbeat])).await;
+        let response = responses.ok().and_then(|mut responses| responses.pop()?.ok());
+        for check in batch.drain(..) {
             // A read that has a quorum without this answer does not wait for it.
-            let _ = question.follows.send(matches!(answer, Some(Ok(_))) && question.vote == vote);
+            let _ = check.reply.send(matches!(response, Some(Ok(_))) && check.vote == vote);
         }
-        if answer.is_none() {
+        if response.is_none() {
             // A peer that is gone is not dialled again for every read.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Tracks the requests and responses of one append stream, so that a stream that ends early is reported as an error.
 //!
 //! openraft treats a stream that ends without an error as fully acknowledged, and shares one request source among all
-//! streams to a peer. [`AppendExchange::next`] describes the consequences.
+//! streams to a peer. [`AppendTracker::next`] describes the consequences.
 //!
-//! Tested by `a_peer_that_stops_in_the_middle_of_a_stream_is_an_error`. Remove the early-end check when openraft restarts
+//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft restarts
 //! replication after a stream that ends with unacknowledged requests.
 
 use std::future::ready;
@@ -19,8 +19,8 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 
-use crate::raft::network::{APPEND_TIMEOUT, Network, Rpc, broken, unreachable};
-use crate::raft::peer_times::PeerTimes;
+use crate::raft::network::{APPEND_TIMEOUT, Network, Rpc, network_error, unreachable_error};
+use crate::raft::peer_stats::PeerStats;
 use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
 
@@ -28,39 +28,45 @@ use crate::types::{LeaderId, TypeConfig};
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What one end of an append stream knows of it. When this is dropped, the requests end.
-pub(crate) struct AppendExchange {
-    progress: Arc<Progress>,
-    peer: Arc<PeerTimes>,
+pub(crate) struct AppendTracker {
+    progress: Arc<StreamProgress>,
+    peer: Arc<PeerStats>,
     /// How long an answer may take while the peer answers heartbeats.
-    patience: Duration,
+    response_timeout: Duration,
     /// Ends the requests. The HTTP/2 connection keeps the requests of a stream even when its answers are no longer
     /// read. openraft makes the requests of all streams to a peer from one state, so those of the old stream would take
     /// what is meant for the next one.
     abandoned: CancellationToken,
-    _abandon: DropGuard,
+    _abandon_guard: DropGuard,
 }
 
 #[derive(Default)]
-struct Progress {
+struct StreamProgress {
     /// Requests that were sent and not answered yet.
-    due: AtomicUsize,
+    outstanding: AtomicUsize,
     /// All requests were sent.
     all_sent: AtomicBool,
     /// Who sends them.
     leader: OnceLock<LeaderId>,
 }
 
-impl AppendExchange {
-    pub(crate) fn new(peer: Arc<PeerTimes>, patience: Duration) -> Self {
+impl AppendTracker {
+    pub(crate) fn new(peer: Arc<PeerStats>, response_timeout: Duration) -> Self {
         let abandoned = CancellationToken::new();
-        Self { progress: Arc::default(), peer, patience, _abandon: abandoned.clone().drop_guard(), abandoned }
+        Self {
+            progress: Arc::default(),
+            peer,
+            response_timeout,
+            _abandon_guard: abandoned.clone().drop_guard(),
+            abandoned,
+        }
     }
 
     /// The requests as they are sent. `leader` is the state of the node that sends them.
-    pub(crate) fn requests<S>(
+    pub(crate) fn track_requests<S>(
         &self,
         input: S,
-        leader: Arc<Network>,
+        network: Arc<Network>,
     ) -> impl Stream<Item = pb::AppendRequest> + Send + use<S>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
@@ -68,10 +74,10 @@ impl AppendExchange {
         let (sent, end) = (Arc::clone(&self.progress), Arc::clone(&self.progress));
         let requests = input.map(move |request| {
             failpoint!("peer_append::send::before", pass);
-            sent.due.fetch_add(1, Ordering::AcqRel);
+            sent.outstanding.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
             let (alone, voter_without_memory) =
-                (leader.is_alone.load(Ordering::Relaxed), leader.memory.voter_without());
+                (network.has_lost_quorum.load(Ordering::Relaxed), network.memory.out_of_memory_voter());
             Some(pb::AppendRequest { alone, voter_without_memory, ..convert::append_to_pb(request) })
         });
         let end = stream::once(async move {
@@ -92,37 +98,37 @@ impl AppendExchange {
     /// as when the peer stops. openraft takes an end without an error for the end of what it sent. It then goes on with
     /// what it last wanted to send, however long ago that was. Entries among that may be purged meanwhile. openraft
     /// would wait for them for ever, and never send what comes after the snapshot that it sent instead.
-    pub(crate) async fn next(
+    pub(crate) async fn next_response(
         &self,
-        answers: &mut tonic::Streaming<pb::AppendResponse>,
+        responses: &mut tonic::Streaming<pb::AppendResponse>,
     ) -> Option<Rpc<StreamAppendResult<TypeConfig>>> {
-        let mut next = pin!(answers.message());
-        let mut silence = Duration::ZERO;
-        let answer = loop {
-            let was_due = self.progress.due.load(Ordering::Acquire) > 0;
+        let mut next = pin!(responses.message());
+        let mut waited = Duration::ZERO;
+        let result = loop {
+            let had_outstanding = self.progress.outstanding.load(Ordering::Acquire) > 0;
             match tokio::time::timeout(APPEND_TIMEOUT, &mut next).await {
-                Ok(answer) => break answer,
-                Err(_) if was_due => silence += APPEND_TIMEOUT,
+                Ok(result) => break result,
+                Err(_) if had_outstanding => waited += APPEND_TIMEOUT,
                 Err(_) => {}
             }
-            if silence >= self.patience || !silence.is_zero() && !self.peer.has_answered_within(APPEND_TIMEOUT) {
-                return Some(Err(broken("append request timed out")));
+            if waited >= self.response_timeout || !waited.is_zero() && !self.peer.has_responded_within(APPEND_TIMEOUT) {
+                return Some(Err(network_error("append request timed out")));
             }
         };
-        match answer {
+        match result {
             Ok(Some(response)) => {
-                self.progress.due.fetch_sub(1, Ordering::AcqRel);
-                self.peer.note_memory(response.without_memory);
+                self.progress.outstanding.fetch_sub(1, Ordering::AcqRel);
+                self.peer.set_out_of_memory(response.without_memory);
                 failpoint!("peer_append::answer::after", pass);
-                Some(convert::append_result_from_pb(response).map_err(broken))
+                Some(convert::append_result_from_pb(response).map_err(network_error))
             }
             Ok(None) if self.is_complete() => None,
-            Ok(None) => Some(Err(unreachable(&Status::unavailable("the peer closed an append stream")))),
-            Err(status) => Some(Err(unreachable(&status))),
+            Ok(None) => Some(Err(unreachable_error(&Status::unavailable("the peer closed an append stream")))),
+            Err(status) => Some(Err(unreachable_error(&status))),
         }
     }
 
     fn is_complete(&self) -> bool {
-        self.progress.all_sent.load(Ordering::Acquire) && self.progress.due.load(Ordering::Acquire) == 0
+        self.progress.all_sent.load(Ordering::Acquire) && self.progress.outstanding.load(Ordering::Acquire) == 0
     }
 }

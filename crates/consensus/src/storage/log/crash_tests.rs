@@ -17,30 +17,30 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
-use super::segments::Sizes;
-use super::{FORMAT_FILE, LogStore, MARK_FILE, MarkBytes, Wal, open_mark, wal};
+use super::segments::WalLimits;
+use super::{FORMAT_FILE, LogStore, MARKER_FILE, MarkerStorage, Wal, open_mark, wal};
 use crate::storage::{Backend, Storage};
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
 /// So small that a life fills several files, and reads of them.
-const SIZES: Sizes = Sizes { file_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
-const LIVES: u64 = 24;
+const SIZES: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
+const RUNS: u64 = 24;
 const STEPS: usize = 40;
 const PAYLOAD_BYTES_MAX: usize = 300;
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: usize = 512;
 /// Ends of the log that are tried after a step that is followed by some.
-const CRASHES: usize = 4;
+const CRASHES_PER_STEP: usize = 4;
 
 /// The real files, but small ones.
-pub(crate) struct SmallFiles;
+pub(crate) struct SmallSegmentBackend;
 
-impl Backend for SmallFiles {
+impl Backend for SmallSegmentBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
         wal::open_with(dir, SIZES)
     }
 
-    fn open_mark(&self, path: &Path) -> io::Result<Box<dyn MarkBytes>> {
+    fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
         open_mark(path)
     }
 
@@ -54,12 +54,12 @@ impl Backend for SmallFiles {
 }
 
 fn open(dir: &Path) -> Result<LogStore, super::LogError> {
-    LogStore::open(dir, &Storage::new(Arc::new(SmallFiles)))
+    LogStore::open(dir, &Storage::new(Arc::new(SmallSegmentBackend)))
 }
 
 /// What a log has to have, and what it may have.
 #[derive(Clone, Default)]
-struct Expected {
+struct ExpectedLog {
     /// Acknowledged, and neither cut back nor purged since.
     acknowledged: BTreeMap<u64, Entry>,
     /// All that was ever written at an index.
@@ -79,31 +79,31 @@ enum Crash {
     /// know of it.
     PowerCut,
     /// The newest file ends anywhere.
-    Cut,
+    Truncation,
     /// A byte of any file is another.
-    Flip,
+    BitFlip,
 }
 
-struct Life {
-    random: StdRng,
+struct CrashRun {
+    rng: StdRng,
     seed: u64,
     dir: TempDir,
     log: LogStore,
     entries: BTreeMap<u64, Entry>,
-    next: u64,
+    next_index: u64,
     term: u64,
     /// What is committed is never cut back.
     committed: Option<u64>,
-    expected: Expected,
+    expected: ExpectedLog,
 }
 
-impl Life {
-    fn begin(seed: u64) -> Self {
+impl CrashRun {
+    fn new(seed: u64) -> Self {
         let dir = TempDir::new().unwrap();
         let log = open(dir.path()).unwrap();
-        let random = StdRng::seed_from_u64(seed);
-        let (entries, expected) = (BTreeMap::new(), Expected::default());
-        Self { random, seed, dir, log, entries, next: 0, term: 1, committed: None, expected }
+        let rng = StdRng::seed_from_u64(seed);
+        let (entries, expected) = (BTreeMap::new(), ExpectedLog::default());
+        Self { rng, seed, dir, log, entries, next_index: 0, term: 1, committed: None, expected }
     }
 
     fn leader(&self) -> LeaderId {
@@ -111,10 +111,10 @@ impl Life {
     }
 
     async fn step(&mut self) {
-        match self.random.random_range(0..20) {
+        match self.rng.random_range(0..20) {
             0..=9 => self.append().await,
             10..=12 => self.vote().await,
-            13..=14 => self.cut_back().await,
+            13..=14 => self.truncate().await,
             15..=16 => self.purge().await,
             17 => self.commit().await,
             _ => self.reopen().await,
@@ -122,45 +122,45 @@ impl Life {
     }
 
     async fn append(&mut self) {
-        let (count, leader_id) = (self.random.random_range(1..6), self.leader());
+        let (count, leader_id) = (self.rng.random_range(1..6), self.leader());
         let mut batch = Vec::new();
         for _ in 0..count {
-            let length = self.random.random_range(0..PAYLOAD_BYTES_MAX);
+            let length = self.rng.random_range(0..PAYLOAD_BYTES_MAX);
             // Also such that nothing but zeros stands at the end.
-            let byte = if self.random.random_bool(0.2) { 0 } else { self.random.random() };
+            let byte = if self.rng.random_bool(0.2) { 0 } else { self.rng.random() };
             let payload = EntryPayload::Normal(BatchBytes(Bytes::from(vec![byte; length])));
-            let entry = Entry { log_id: LogId { leader_id, index: self.next }, payload };
-            self.expected.written.entry(self.next).or_default().push(entry.clone());
-            self.entries.insert(self.next, entry.clone());
+            let entry = Entry { log_id: LogId { leader_id, index: self.next_index }, payload };
+            self.expected.written.entry(self.next_index).or_default().push(entry.clone());
+            self.entries.insert(self.next_index, entry.clone());
             batch.push(entry);
-            self.next += 1;
+            self.next_index += 1;
         }
         let (done, flushed) = TypeConfig::oneshot();
         self.log.append(batch, IOFlushed::signal(done)).await.unwrap();
         // Some are never waited for: the next acknowledgement is of them too.
-        if self.random.random_bool(0.7) {
+        if self.rng.random_bool(0.7) {
             flushed.await.unwrap().unwrap();
-            self.acknowledged();
+            self.acknowledge_all();
         }
     }
 
     async fn vote(&mut self) {
-        self.term += self.random.random_range(1..3);
-        let vote = Vote { leader_id: self.leader(), committed: self.random.random_bool(0.5) };
+        self.term += self.rng.random_range(1..3);
+        let vote = Vote { leader_id: self.leader(), committed: self.rng.random_bool(0.5) };
         self.expected.votes.push(vote);
         self.log.save_vote(&vote).await.unwrap();
         self.expected.vote = Some(vote);
-        self.acknowledged();
+        self.acknowledge_all();
     }
 
     /// As a follower does for a new leader: never without a later term.
-    async fn cut_back(&mut self) {
+    async fn truncate(&mut self) {
         let first = self.expected.purged.max(self.committed).map_or(0, |index| index + 1);
-        if self.next <= first {
+        if self.next_index <= first {
             return;
         }
         self.vote().await;
-        let from = self.random.random_range(first..self.next);
+        let from = self.rng.random_range(first..self.next_index);
         let last = from.checked_sub(1).map(|index| match self.entries.get(&index) {
             Some(entry) => entry.log_id,
             None => self.log.purged().unwrap(),
@@ -168,11 +168,11 @@ impl Life {
         self.expected.acknowledged.retain(|index, _| *index < from);
         self.log.truncate_after(last).await.unwrap();
         self.entries.retain(|index, _| *index < from);
-        self.next = from;
+        self.next_index = from;
     }
 
     async fn purge(&mut self) {
-        let Some((_, through)) = self.entries.iter().nth(self.random.random_range(0..8)) else { return };
+        let Some((_, through)) = self.entries.iter().nth(self.rng.random_range(0..8)) else { return };
         let id = through.log_id;
         self.expected.acknowledged.retain(|index, _| *index > id.index);
         self.expected.purged = Some(id.index);
@@ -181,7 +181,7 @@ impl Life {
     }
 
     async fn commit(&mut self) {
-        let Some((index, entry)) = self.entries.iter().nth(self.random.random_range(0..4)) else { return };
+        let Some((index, entry)) = self.entries.iter().nth(self.rng.random_range(0..4)) else { return };
         self.committed = self.committed.max(Some(*index));
         self.log.save_committed(Some(entry.log_id)).await.unwrap();
     }
@@ -189,14 +189,14 @@ impl Life {
     /// Stops and starts, in good order.
     async fn reopen(&mut self) {
         self.log.close().await.unwrap();
-        self.acknowledged();
+        self.acknowledge_all();
         // The old one ends first: two of them would write.
         let other = TempDir::new().unwrap();
         self.log = open(other.path()).unwrap();
         self.log = open(self.dir.path()).unwrap();
     }
 
-    fn acknowledged(&mut self) {
+    fn acknowledge_all(&mut self) {
         self.expected.acknowledged.clone_from(&self.entries);
     }
 
@@ -204,23 +204,23 @@ impl Life {
     async fn crash(&mut self, crash: Crash) {
         // Nothing is written while it is copied.
         self.log.close().await.unwrap();
-        self.acknowledged();
+        self.acknowledge_all();
         let copy = TempDir::new().unwrap();
-        let (mut expected, mut told) = (self.expected.clone(), String::new());
+        let (mut expected, mut context) = (self.expected.clone(), String::new());
         match crash {
-            Crash::PowerCut => told = self.power_cut(copy.path(), &mut expected).await,
-            Crash::Kill => copy_folder(self.dir.path(), copy.path()),
-            Crash::Cut | Crash::Flip => {
-                copy_folder(self.dir.path(), copy.path());
-                told = self.damage(crash, copy.path());
+            Crash::PowerCut => context = self.power_cut(copy.path(), &mut expected).await,
+            Crash::Kill => copy_dir(self.dir.path(), copy.path()),
+            Crash::Truncation | Crash::BitFlip => {
+                copy_dir(self.dir.path(), copy.path());
+                context = self.corrupt(crash, copy.path());
             }
         }
         let seed = self.seed;
         match open(copy.path()) {
-            Ok(mut log) => check(&expected, &mut log, &format!("life {seed}, {crash:?} {told}")).await,
+            Ok(mut log) => check(&expected, &mut log, &format!("life {seed}, {crash:?} {context}")).await,
             Err(error) => {
-                let may_refuse = matches!(crash, Crash::Cut | Crash::Flip);
-                assert!(may_refuse, "life {seed}, {crash:?} {told}: refused: {error}");
+                let may_reject = matches!(crash, Crash::Truncation | Crash::BitFlip);
+                assert!(may_reject, "life {seed}, {crash:?} {context}: refused: {error}");
                 assert!(error.to_string().contains(&copy.path().display().to_string()), "not by name: {error}");
             }
         }
@@ -228,26 +228,26 @@ impl Life {
 
     /// Appends something, and takes a part of that away again. The mark is as before, because it is written after the
     /// write.
-    async fn power_cut(&mut self, copy: &Path, expected: &mut Expected) -> String {
-        let mark = fs::read(self.dir.path().join(MARK_FILE)).unwrap();
+    async fn power_cut(&mut self, copy: &Path, expected: &mut ExpectedLog) -> String {
+        let mark = fs::read(self.dir.path().join(MARKER_FILE)).unwrap();
         let file = newest_file(self.dir.path());
         let before = fs::read(&file).unwrap();
         self.append().await;
         expected.written.clone_from(&self.expected.written);
         self.log.close().await.unwrap();
-        self.acknowledged();
-        copy_folder(self.dir.path(), copy);
+        self.acknowledge_all();
+        copy_dir(self.dir.path(), copy);
         let newest = newest_file(copy);
         if newest.file_name() != file.file_name() {
             // The append began another file, and the old one was synced whole.
             return String::new();
         }
-        fs::write(copy.join(MARK_FILE), mark).unwrap();
+        fs::write(copy.join(MARKER_FILE), mark).unwrap();
         let mut bytes = fs::read(&newest).unwrap();
-        let (mut lost, chance) = (Vec::new(), [0.1, 0.5, 1.0][self.random.random_range(0..3)]);
+        let (mut lost, chance) = (Vec::new(), [0.1, 0.5, 1.0][self.rng.random_range(0..3)]);
         for (number, sector) in bytes.chunks_mut(SECTOR_BYTES).enumerate() {
             let old = before.chunks(SECTOR_BYTES).nth(number).unwrap_or(&[0; SECTOR_BYTES]);
-            if sector != old && self.random.random_bool(chance) {
+            if sector != old && self.rng.random_bool(chance) {
                 sector.copy_from_slice(old);
                 lost.push(number);
             }
@@ -256,7 +256,7 @@ impl Life {
         format!("without the sectors {lost:?} of {}", newest.display())
     }
 
-    fn damage(&mut self, crash: Crash, copy: &Path) -> String {
+    fn corrupt(&mut self, crash: Crash, copy: &Path) -> String {
         let newest = newest_file(copy);
         let length = content_bytes(&fs::read(&newest).unwrap()) as u64;
         let cut = |to: u64| {
@@ -265,17 +265,17 @@ impl Life {
         };
         match crash {
             Crash::Kill | Crash::PowerCut => String::new(),
-            Crash::Cut => cut(self.random.random_range(0..=length)),
-            Crash::Flip => {
-                let files = files_of(copy);
-                let path = &files[self.random.random_range(0..files.len())];
+            Crash::Truncation => cut(self.rng.random_range(0..=length)),
+            Crash::BitFlip => {
+                let files = all_files(copy);
+                let path = &files[self.rng.random_range(0..files.len())];
                 let mut bytes = fs::read(path).unwrap();
                 let content = content_bytes(&bytes);
                 if content == 0 {
                     return String::new();
                 }
-                let at = self.random.random_range(0..content);
-                bytes[at] ^= 1 << self.random.random_range(0..8);
+                let at = self.rng.random_range(0..content);
+                bytes[at] ^= 1 << self.rng.random_range(0..8);
                 fs::write(path, bytes).unwrap();
                 format!("of byte {at} of {}", path.display())
             }
@@ -283,22 +283,22 @@ impl Life {
     }
 }
 
-async fn check(expected: &Expected, log: &mut LogStore, told: &str) {
+async fn check(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
     let vote = log.read_vote().await.unwrap();
-    assert!(vote >= expected.vote, "{told}: vote {vote:?} after {:?}", expected.vote);
-    assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{told}: {vote:?} was never given");
+    assert!(vote >= expected.vote, "{context}: vote {vote:?} after {:?}", expected.vote);
+    assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{context}: {vote:?} was never given");
     let first = log.purged().map_or(0, |id| id.index + 1);
-    assert!(first <= expected.purged.map_or(0, |index| index + 1), "{told}: purged up to {first}");
+    assert!(first <= expected.purged.map_or(0, |index| index + 1), "{context}: purged up to {first}");
     // What is damaged in place is found when it is read.
     let Ok(entries) = log.try_get_log_entries(first..u64::MAX).await else { return };
     let found: BTreeMap<u64, Entry> = entries.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
     for (index, entry) in &expected.acknowledged {
-        assert_eq!(found.get(index), Some(entry), "{told}: entry {index} was acknowledged");
+        assert_eq!(found.get(index), Some(entry), "{context}: entry {index} was acknowledged");
     }
-    assert!(found.keys().copied().eq(first..first + found.len() as u64), "{told}: gaps in {:?}", found.keys());
+    assert!(found.keys().copied().eq(first..first + found.len() as u64), "{context}: gaps in {:?}", found.keys());
     for (index, entry) in &found {
-        let known = expected.written.get(index).is_some_and(|written| written.contains(entry));
-        assert!(known, "{told}: entry {index} was never written");
+        let was_written = expected.written.get(index).is_some_and(|written| written.contains(entry));
+        assert!(was_written, "{context}: entry {index} was never written");
     }
 }
 
@@ -310,9 +310,9 @@ pub(super) fn log_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn files_of(dir: &Path) -> Vec<PathBuf> {
+fn all_files(dir: &Path) -> Vec<PathBuf> {
     let mut files = log_files(dir);
-    files.extend([dir.join(MARK_FILE), dir.join(FORMAT_FILE)]);
+    files.extend([dir.join(MARKER_FILE), dir.join(FORMAT_FILE)]);
     files
 }
 
@@ -326,25 +326,25 @@ pub(super) fn content_bytes(file: &[u8]) -> usize {
 }
 
 /// The mark first: it is never newer than the files.
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to.join("wal")).unwrap();
-    for path in files_of(from).into_iter().rev() {
+    for path in all_files(from).into_iter().rev() {
         fs::copy(&path, to.join(path.strip_prefix(from).unwrap())).unwrap();
     }
 }
 
 /// Takes longer than 5 s: hundreds of logs are broken off, each synced.
 #[tokio::test]
-async fn what_was_acknowledged_is_there_or_the_log_is_refused_by_name() {
-    for seed in 0..LIVES {
-        let mut life = Life::begin(seed);
+async fn acknowledged_data_survives_crash_or_open_fails_with_path() {
+    for seed in 0..RUNS {
+        let mut run = CrashRun::new(seed);
         for _ in 0..STEPS {
-            life.step().await;
-            if life.random.random_bool(0.3) {
-                for _ in 0..CRASHES {
-                    let crashes = [Crash::Kill, Crash::PowerCut, Crash::Cut, Crash::Flip];
-                    let crash = crashes[life.random.random_range(0..crashes.len())];
-                    life.crash(crash).await;
+            run.step().await;
+            if run.rng.random_bool(0.3) {
+                for _ in 0..CRASHES_PER_STEP {
+                    let crashes = [Crash::Kill, Crash::PowerCut, Crash::Truncation, Crash::BitFlip];
+                    let crash = crashes[run.rng.random_range(0..crashes.len())];
+                    run.crash(crash).await;
                 }
             }
         }

@@ -8,7 +8,7 @@ use rustix::fs::{FsWord, statfs};
 /// overlay lies one of them.
 ///
 /// FUSE hands a write on without the flag, and what a file server makes of it is not known.
-const HEED: [(FsWord, &str); 8] = [
+const DSYNC_FILE_SYSTEMS: [(FsWord, &str); 8] = [
     (0xEF53, "ext4"),
     (0x5846_5342, "xfs"),
     (0x9123_683E, "btrfs"),
@@ -20,9 +20,9 @@ const HEED: [(FsWord, &str); 8] = [
 ];
 
 /// Whether a write to a file in `dir` needs no fsync after it. Logs the answer.
-pub(super) fn heeds_synced_writes(dir: &Path) -> bool {
+pub(super) fn supports_dsync_writes(dir: &Path) -> bool {
     let kind = statfs(dir).map(|found| found.f_type);
-    let known = kind.as_ref().ok().and_then(|kind| name_if_heeding(*kind));
+    let known = kind.as_ref().ok().and_then(|kind| name_if_supported(*kind));
     match (known, kind) {
         (Some(file_system), _) => tracing::info!(file_system, "the log uses synchronous direct writes"),
         (None, Ok(kind)) => {
@@ -35,8 +35,8 @@ pub(super) fn heeds_synced_writes(dir: &Path) -> bool {
     known.is_some()
 }
 
-fn name_if_heeding(kind: FsWord) -> Option<&'static str> {
-    HEED.iter().find(|(known, _)| *known == kind).map(|(_, name)| *name)
+fn name_if_supported(kind: FsWord) -> Option<&'static str> {
+    DSYNC_FILE_SYSTEMS.iter().find(|(known, _)| *known == kind).map(|(_, name)| *name)
 }
 
 #[cfg(test)]
@@ -44,14 +44,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_file_systems_that_are_known_go_without_an_fsync() {
+    fn only_allowlisted_file_systems_skip_fsync() {
         for (kind, name) in [(0xEF53, "ext4"), (0x5846_5342, "xfs"), (0x794C_7630, "overlay")] {
-            assert_eq!(name_if_heeding(kind), Some(name));
+            assert_eq!(name_if_supported(kind), Some(name));
         }
         let remote = [("fuse", 0x6573_5546), ("nfs", 0x6969), ("cifs", 0xFF53_4D42), ("smb2", 0xFE53_4D42)];
         let others = [("9p", 0x0102_1997), ("ceph", 0x00C3_6400), ("lustre", 0x0BD0_0BD0), ("nothing", 0)];
         for (name, kind) in remote.into_iter().chain(others) {
-            assert_eq!(name_if_heeding(kind), None, "{name}");
+            assert_eq!(name_if_supported(kind), None, "{name}");
         }
     }
 }

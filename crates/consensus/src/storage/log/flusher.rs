@@ -17,22 +17,22 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::mark::{Mark, MarkFile};
+use super::durability_marker::{DurabilityMarker, MarkerFile};
 use super::record::StoredLogId;
 use super::wal::Wal;
 use crate::types::TypeConfig;
-use crate::types::histogram::{self, Times};
+use crate::types::histogram::{self, Histogram};
 use crate::types::runtime::spawn;
 
 /// What waits for an fsync.
-pub(crate) enum Waiting {
+pub(crate) enum SyncWaiter {
     /// An append of openraft.
     Append(IOFlushed<TypeConfig>),
     /// A vote, or anything else that is awaited.
     Task(oneshot::Sender<io::Result<()>>),
 }
 
-impl Waiting {
+impl SyncWaiter {
     fn complete(self, result: io::Result<()>) {
         match self {
             Self::Append(flushed) => flushed.io_completed(result),
@@ -43,74 +43,75 @@ impl Waiting {
 }
 
 /// Reports the end of a sync to those that wait for it. If this is dropped before, it reports that the log is gone.
-pub struct Synced {
-    waiting: Vec<Waiting>,
+pub struct SyncCompletion {
+    waiters: Vec<SyncWaiter>,
     /// What the log has once this fsync is done.
-    durable: Mark,
-    cuts: u64,
-    began: Instant,
+    durable: DurabilityMarker,
+    truncations: u64,
+    started_at: Instant,
     flusher: Arc<Flusher>,
 }
 
-impl Synced {
+impl SyncCompletion {
     /// The sync is done, or failed.
     pub fn report(mut self, result: io::Result<()>) {
         let result = result.and_then(|()| failpoint!("log::sync::after"));
-        let result = result.and_then(|()| self.flusher.note(self.durable, self.cuts));
-        for waiting in self.waiting.drain(..) {
-            waiting.complete(copy(&result));
+        let result = result.and_then(|()| self.flusher.update_marker(self.durable, self.truncations));
+        for waiting in self.waiters.drain(..) {
+            waiting.complete(clone_result(&result));
         }
         if result.is_ok() {
-            self.flusher.times.note(self.began);
+            self.flusher.sync_durations.record_since(self.started_at);
         }
-        self.flusher.sync_ended(result);
+        self.flusher.finish_sync(result);
     }
 }
 
-impl Drop for Synced {
+impl Drop for SyncCompletion {
     /// The worker ended before it could report. Callers must not wait for it for ever.
     fn drop(&mut self) {
-        for waiting in self.waiting.drain(..) {
+        for waiting in self.waiters.drain(..) {
             waiting.complete(Err(io::Error::other("the log worker has stopped")));
         }
     }
 }
 
 /// `io::Error` cannot be cloned.
-fn copy(result: &io::Result<()>) -> io::Result<()> {
+fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
 #[derive(Default)]
-struct Queue {
-    waiting: Vec<Waiting>,
+struct SyncQueue {
+    waiters: Vec<SyncWaiter>,
     in_flight: bool,
     /// Set once an fsync has failed. Nothing after that may be acknowledged, whatever the disk says then.
-    failed: Option<String>,
+    failure: Option<String>,
 }
 
 /// Starts fsyncs, one at a time.
 pub(crate) struct Flusher {
-    queue: Mutex<Queue>,
-    marked: Mutex<Marked>,
-    next: mpsc::UnboundedSender<()>,
+    queue: Mutex<SyncQueue>,
+    marker_state: Mutex<MarkerState>,
+    wake_sender: mpsc::UnboundedSender<()>,
     /// How long the syncs took.
-    pub(super) times: Times,
+    pub(super) sync_durations: Histogram,
 }
 
-struct Marked {
-    file: MarkFile,
+struct MarkerState {
+    file: MarkerFile,
     /// How often the log was cut back.
-    cuts: u64,
+    truncations: u64,
 }
 
 impl Flusher {
     /// `log` is shared with the log store. A task starts every fsync after the first one, because the worker that
     /// reports the end of an fsync must not wait for the log.
-    pub(super) fn start(log: &Arc<Mutex<Box<dyn Wal>>>, file: MarkFile) -> Arc<Self> {
-        let (next, mut wake) = mpsc::unbounded_channel();
-        let marked = Mutex::new(Marked { file, cuts: 0 });
-        let flusher = Arc::new(Self { queue: Mutex::default(), marked, next, times: Times::default() });
+    pub(super) fn start(log: &Arc<Mutex<Box<dyn Wal>>>, file: MarkerFile) -> Arc<Self> {
+        let (wake_sender, mut wake) = mpsc::unbounded_channel();
+        let marker_state = Mutex::new(MarkerState { file, truncations: 0 });
+        let flusher =
+            Arc::new(Self { queue: Mutex::default(), marker_state, wake_sender, sync_durations: Histogram::default() });
         let (log, weak) = (Arc::downgrade(log), Arc::downgrade(&flusher));
         spawn(async move {
             while wake.recv().await.is_some() {
@@ -122,10 +123,10 @@ impl Flusher {
     }
 
     /// Reports to `waiting` when everything that was written to `log` so far is on disk.
-    pub(crate) fn sync(self: &Arc<Self>, log: &mut dyn Wal, waiting: Waiting) {
+    pub(crate) fn sync(self: &Arc<Self>, log: &mut dyn Wal, waiting: SyncWaiter) {
         let idle = {
             let mut queue = self.queue.lock();
-            queue.waiting.push(waiting);
+            queue.waiters.push(waiting);
             !queue.in_flight
         };
         if idle {
@@ -138,57 +139,62 @@ impl Flusher {
             return;
         }
         let mut queue = self.queue.lock();
-        let waiting = std::mem::take(&mut queue.waiting);
-        if let Some(failed) = &queue.failed {
+        let waiters = std::mem::take(&mut queue.waiters);
+        if let Some(failed) = &queue.failure {
             let result = Err(io::Error::other(failed.clone()));
             drop(queue);
-            return waiting.into_iter().for_each(|waiting| waiting.complete(copy(&result)));
+            return waiters.into_iter().for_each(|waiters| waiters.complete(clone_result(&result)));
         }
-        if waiting.is_empty() || queue.in_flight {
-            queue.waiting = waiting;
+        if waiters.is_empty() || queue.in_flight {
+            queue.waiters = waiters;
             return;
         }
         queue.in_flight = true;
         drop(queue);
         let state = log.state();
-        let durable = Mark { last: state.last, vote: state.vote };
-        let cuts = self.marked.lock().cuts;
-        let synced = Synced { waiting, durable, cuts, began: histogram::now(), flusher: Arc::clone(self) };
+        let durable = DurabilityMarker { last: state.last, vote: state.vote };
+        let truncations = self.marker_state.lock().truncations;
+        let synced =
+            SyncCompletion { waiters, durable, truncations, started_at: histogram::now(), flusher: Arc::clone(self) };
         if let Err(error) = log.sync(synced) {
-            self.sync_ended(Err(error));
+            self.finish_sync(Err(error));
         }
     }
 
     /// Notes what the log has now. This comes before any caller is told.
-    fn note(&self, durable: Mark, cuts: u64) -> io::Result<()> {
+    fn update_marker(&self, durable: DurabilityMarker, truncations: u64) -> io::Result<()> {
         failpoint!("log::mark::before")?;
-        let mut marked = self.marked.lock();
-        let known = marked.file.get();
+        let mut marker_state = self.marker_state.lock();
+        let current = marker_state.file.get();
         // If the log was cut back during this fsync, what it had then says nothing about what it must have.
-        let last = if cuts == marked.cuts { durable.last } else { known.last };
-        let mark = Mark { last, vote: durable.vote };
-        if mark.vote == known.vote { marked.file.set(mark) } else { marked.file.set_durably(mark) }?;
+        let last = if truncations == marker_state.truncations { durable.last } else { current.last };
+        let marker = DurabilityMarker { last, vote: durable.vote };
+        if marker.vote == current.vote {
+            marker_state.file.set(marker)
+        } else {
+            marker_state.file.set_durably(marker)
+        }?;
         failpoint!("log::mark::after")
     }
 
     /// Call this before the log is cut back to `last`. From then on the log need not have more than that.
-    pub(super) fn cut_back(&self, last: Option<StoredLogId>) -> io::Result<()> {
-        let mut marked = self.marked.lock();
-        marked.cuts += 1;
-        let known = marked.file.get();
-        marked.file.set_durably(Mark { last: known.last.min(last), ..known })
+    pub(super) fn prepare_truncation(&self, last: Option<StoredLogId>) -> io::Result<()> {
+        let mut marker_state = self.marker_state.lock();
+        marker_state.truncations += 1;
+        let current = marker_state.file.get();
+        marker_state.file.set_durably(DurabilityMarker { last: current.last.min(last), ..current })
     }
 
-    fn sync_ended(&self, result: io::Result<()>) {
+    fn finish_sync(&self, result: io::Result<()>) {
         let mut queue = self.queue.lock();
         queue.in_flight = false;
         if let Err(error) = result {
             tracing::error!(%error, "failed to sync the log; stopping this node");
-            queue.failed.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));
+            queue.failure.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));
         }
-        if !queue.waiting.is_empty() {
+        if !queue.waiters.is_empty() {
             // The receiver ends only with the log store.
-            let _ = self.next.send(());
+            let _ = self.wake_sender.send(());
         }
     }
 }

@@ -9,12 +9,12 @@ use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use super::format::{self, BLOCK_BYTES, Header, PREFIX_BYTES, Record};
-use super::mark::{self, Mark};
+use super::durability_marker::{self, DurabilityMarker};
+use super::format::{self, BLOCK_BYTES, PREFIX_BYTES, Record, SegmentHeader};
 use super::record::{StoredLogId, StoredVote, from_stored, to_stored};
 use super::wal::WalState;
-use super::{FORMAT_FILE, FORMAT_MAGIC, FORMAT_VERSION, LogStore, MARK_FILE, files};
-use crate::fuzzing::entries;
+use super::{FORMAT_FILE, FORMAT_MAGIC, FORMAT_VERSION, LogStore, MARKER_FILE, files};
+use crate::fuzzing::sample_entries;
 use crate::storage::Storage;
 use crate::types::{LeaderId, LogId, Term, TypeConfig, Vote};
 
@@ -23,75 +23,76 @@ const INDEX_MAX: u64 = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 
 /// A record as a file has it, without length and checksum.
-fn body(record: &Record) -> Vec<u8> {
+fn encode_body(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::new();
     record.encode(0, &mut bytes).expect("it is short enough");
     bytes.split_off(PREFIX_BYTES)
 }
 
 /// Records of these bodies, as a file has them after what has this checksum.
-fn chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+fn encode_chained<'a>(mut checksum: u32, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for body in bodies {
-        let length = u32::try_from(body.len()).expect("inputs are short").to_le_bytes();
-        checksum = format::checksum(checksum, length, body);
+    for encode_body in bodies {
+        let length = u32::try_from(encode_body.len()).expect("inputs are short").to_le_bytes();
+        checksum = format::checksum(checksum, length, encode_body);
         bytes.extend_from_slice(&length);
         bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes.extend_from_slice(body);
+        bytes.extend_from_slice(encode_body);
     }
     bytes
 }
 
 /// The body of a record.
 pub(crate) fn run_records(data: &[u8]) -> bool {
-    let bytes = chained(7, std::iter::once(data));
+    let bytes = encode_chained(7, std::iter::once(data));
     let Ok(Some((record, length, checksum))) = Record::decode(&bytes, 7) else { return false };
     assert_eq!(length, bytes.len());
-    let mut again = Vec::new();
-    assert_eq!(record.encode(7, &mut again).ok(), Some(checksum));
-    assert_eq!(Record::decode(&again, 7).ok().flatten(), Some((record.clone(), length, checksum)));
+    let mut round_tripped = Vec::new();
+    assert_eq!(record.encode(7, &mut round_tripped).ok(), Some(checksum));
+    assert_eq!(Record::decode(&round_tripped, 7).ok().flatten(), Some((record.clone(), length, checksum)));
     if let Record::Entry(id, payload) = record {
         let Ok(entry) = from_stored((id, payload)) else { return false };
-        let again = to_stored(entry.clone());
-        assert_eq!(again.0, id);
-        assert_eq!(from_stored(again).ok(), Some(entry));
+        let round_tripped = to_stored(entry.clone());
+        assert_eq!(round_tripped.0, id);
+        assert_eq!(from_stored(round_tripped).ok(), Some(entry));
     }
     true
 }
 
-pub(crate) fn seeds_of_records() -> Vec<Vec<u8>> {
+pub(crate) fn record_seeds() -> Vec<Vec<u8>> {
     let leader_id = LeaderId { term: Term(3), node_id: 1 };
     let id = StoredLogId::from(LogId { leader_id, index: 9 });
     let vote = StoredVote::from(Vote { leader_id, committed: true });
     let others =
-        [Record::CutBack(Some(id)), Record::CutBack(None), Record::Purge(id), Record::Vote(vote), Record::Commit(id)];
-    let entries = entries().into_iter().map(to_stored).map(|(id, payload)| Record::Entry(id, payload));
-    entries.chain(others).map(|record| body(&record)).collect()
+        [Record::Truncate(Some(id)), Record::Truncate(None), Record::Purge(id), Record::Vote(vote), Record::Commit(id)];
+    let entries = sample_entries().into_iter().map(to_stored).map(|(id, payload)| Record::Entry(id, payload));
+    entries.chain(others).map(|record| encode_body(&record)).collect()
 }
 
 /// One slot of the mark; with an odd first byte its CRC is put right.
-pub(crate) fn run_marks(data: &[u8]) -> bool {
+pub(crate) fn run_markers(data: &[u8]) -> bool {
     let Some((mode, bytes)) = data.split_first() else { return false };
-    let mut slot = [0; mark::SLOT_BYTES];
+    let mut slot = [0; durability_marker::SLOT_BYTES];
     let length = bytes.len().min(slot.len());
     slot[..length].copy_from_slice(&bytes[..length]);
     if mode % 2 == 1 {
-        let crc = crc32fast::hash(&slot[..mark::CONTENT_BYTES]);
-        slot[mark::CONTENT_BYTES..mark::CONTENT_BYTES + 4].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32fast::hash(&slot[..durability_marker::CONTENT_BYTES]);
+        slot[durability_marker::CONTENT_BYTES..durability_marker::CONTENT_BYTES + 4]
+            .copy_from_slice(&crc.to_le_bytes());
     }
-    let Ok(Some((sequence, mark))) = mark::decode(&slot) else { return false };
-    let again = mark::encode(sequence, mark);
-    assert_eq!(mark::decode(&again).ok(), Some(Some((sequence, mark))));
+    let Ok(Some((sequence, marker))) = durability_marker::decode(&slot) else { return false };
+    let round_tripped = durability_marker::encode(sequence, marker);
+    assert_eq!(durability_marker::decode(&round_tripped).ok(), Some(Some((sequence, marker))));
     true
 }
 
-pub(crate) fn seeds_of_marks() -> Vec<Vec<u8>> {
+pub(crate) fn marker_seeds() -> Vec<Vec<u8>> {
     let leader_id = LeaderId { term: Term(3), node_id: 1 };
     let last = Some(StoredLogId::from(LogId { leader_id, index: 9 }));
     let vote = Some(StoredVote::from(Vote { leader_id, committed: true }));
-    let marks = [Mark { last, vote }, Mark { last, vote: None }, Mark::default()];
-    let seed = |mark| [vec![0], mark::encode(7, mark).to_vec()].concat();
-    marks.into_iter().map(seed).collect()
+    let markers = [DurabilityMarker { last, vote }, DurabilityMarker { last, vote: None }, DurabilityMarker::default()];
+    let seed = |marker| [vec![0], durability_marker::encode(7, marker).to_vec()].concat();
+    markers.into_iter().map(seed).collect()
 }
 
 fn runtime() -> &'static Runtime {
@@ -127,22 +128,22 @@ const FIRST_FILE: &str = "0000000000000001.wal";
 fn with_checksums(mut bytes: &[u8]) -> Vec<u8> {
     let mut bodies = Vec::new();
     while let Some((length, rest)) = bytes.split_first_chunk::<2>() {
-        let (body, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
-        bodies.push(body);
+        let (encode_body, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
+        bodies.push(encode_body);
         bytes = rest;
     }
-    let header = Header { number: 1, follows: 0, state: WalState::default() }.encode();
-    [header.bytes, chained(header.checksum, bodies.into_iter())].concat()
+    let header = SegmentHeader { number: 1, prev_checksum: 0, state: WalState::default() }.encode();
+    [header.bytes, encode_chained(header.checksum, bodies.into_iter())].concat()
 }
 
-pub(crate) fn seeds_of_files() -> Vec<Vec<u8>> {
+pub(crate) fn file_seeds() -> Vec<Vec<u8>> {
     let dir = TempDir::new().expect("a temporary folder");
     let content = runtime().block_on(async {
         let mut log = LogStore::open(dir.path(), &Storage::files()).expect("a new log");
         let leader_id = LeaderId { term: Term(3), node_id: 1 };
         log.save_vote(&Vote { leader_id, committed: true }).await.expect("a vote in it");
         let (done, flushed) = TypeConfig::oneshot();
-        log.append(entries(), IOFlushed::signal(done)).await.expect("entries in it");
+        log.append(sample_entries(), IOFlushed::signal(done)).await.expect("entries in it");
         flushed.await.expect("an answer").expect("entries on disk");
         log.truncate_after(Some(LogId { leader_id, index: 3 })).await.expect("it is cut back");
         log.save_committed(Some(LogId { leader_id, index: 2 })).await.expect("a commit in it");
@@ -151,18 +152,18 @@ pub(crate) fn seeds_of_files() -> Vec<Vec<u8>> {
     });
     let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
     let content = &content[..end];
-    assert!(dir.path().join(MARK_FILE).exists());
-    vec![[&[0], content].concat(), [vec![1], as_records(content)].concat()]
+    assert!(dir.path().join(MARKER_FILE).exists());
+    vec![[&[0], content].concat(), [vec![1], strip_checksums(content)].concat()]
 }
 
 /// Takes header and checksums out again.
-fn as_records(content: &[u8]) -> Vec<u8> {
-    let (_, mut checksum) = Header::decode(&content[..BLOCK_BYTES]).expect("a header").expect("a header");
+fn strip_checksums(content: &[u8]) -> Vec<u8> {
+    let (_, mut checksum) = SegmentHeader::decode(&content[..BLOCK_BYTES]).expect("a header").expect("a header");
     let (mut records, mut rest) = (Vec::new(), &content[BLOCK_BYTES..]);
     while let Ok(Some((_, length, next))) = Record::decode(rest, checksum) {
-        let body = &rest[PREFIX_BYTES..length];
-        records.extend_from_slice(&u16::try_from(body.len()).expect("records of seeds are short").to_le_bytes());
-        records.extend_from_slice(body);
+        let encode_body = &rest[PREFIX_BYTES..length];
+        records.extend_from_slice(&u16::try_from(encode_body.len()).expect("records of seeds are short").to_le_bytes());
+        records.extend_from_slice(encode_body);
         (rest, checksum) = (&rest[length..], next);
     }
     records

@@ -7,12 +7,12 @@
 
 #[cfg(test)]
 mod crash_tests;
+mod durability_marker;
 mod file_system;
 mod flusher;
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
-mod mark;
 mod record;
 mod replay;
 mod segments;
@@ -30,14 +30,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[cfg(test)]
-pub(crate) use crash_tests::SmallFiles;
-pub use flusher::Synced;
-use flusher::{Flusher, Waiting};
+pub(crate) use crash_tests::SmallSegmentBackend;
+use durability_marker::MarkerFile;
+pub use durability_marker::MarkerStorage;
+pub(crate) use durability_marker::open as open_mark;
+pub use flusher::SyncCompletion;
+use flusher::{Flusher, SyncWaiter};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::storage::files;
-pub use mark::MarkBytes;
-use mark::MarkFile;
-pub(crate) use mark::open as open_mark;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -48,12 +48,12 @@ pub(crate) use wal::open as open_wal;
 pub use wal::{Wal, WalState};
 
 use crate::storage::{Storage, remedy};
-use crate::types::histogram::Distribution;
+use crate::types::histogram::HistogramSnapshot;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 const FORMAT_FILE: &str = "format";
-const MARK_FILE: &str = "mark";
+const MARKER_FILE: &str = "mark";
 const FORMAT_MAGIC: [u8; 8] = *b"LHRAFTLG";
 const FORMAT_VERSION: u8 = 2;
 /// The most bytes of entries that one read returns, except that it returns at least one entry. One append message
@@ -64,11 +64,11 @@ const READ_BYTES_MAX: usize = 512 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
     /// The file that marks the format.
-    #[error("{}", remedy::of_record(.0))]
+    #[error("{}", remedy::describe_record_error(.0))]
     Format(#[from] files::RecordError),
     /// An error of the file system, or a damaged record. A node never votes or serves from a damaged log, because that
     /// may have forgotten a vote or an entry that was acknowledged.
-    #[error("the Raft log in {path} cannot be used: {source}. {}", remedy::of(source))]
+    #[error("the Raft log in {path} cannot be used: {source}. {}", remedy::for_io_error(source))]
     Open {
         /// Folder of the log.
         path: PathBuf,
@@ -89,25 +89,31 @@ impl LogStore {
     pub(crate) fn open(dir: &Path, storage: &Storage) -> Result<Self, LogError> {
         let io = |source| LogError::Open { path: dir.to_path_buf(), source };
         let log_dir = dir.join("wal");
-        let marker = dir.join(FORMAT_FILE);
-        if files::read_record(&marker, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
+        let format_path = dir.join(FORMAT_FILE);
+        if files::read_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
             // An empty folder is what a node leaves that ends while it makes its log.
-            if !is_empty(&log_dir).map_err(io)? || dir.join(MARK_FILE).exists() {
-                return Err(io(io::Error::new(io::ErrorKind::InvalidData, format!("{} is missing", marker.display()))));
+            if !is_empty(&log_dir).map_err(io)? || dir.join(MARKER_FILE).exists() {
+                return Err(io(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("{} is missing", format_path.display()),
+                )));
             }
             failpoint!("log::create::before").map_err(io)?;
             std::fs::create_dir_all(&log_dir).map_err(io)?;
             failpoint!("log::create::after").map_err(io)?;
             files::sync_dir(dir).map_err(io)?;
-            files::write_record(&marker, FORMAT_MAGIC, FORMAT_VERSION, &[])?;
+            files::write_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION, &[])?;
         }
-        let mark_path = dir.join(MARK_FILE);
+        let marker_path = dir.join(MARKER_FILE);
         failpoint!("log::open::before").map_err(io)?;
         let log = storage.backend().open_log(&log_dir).map_err(io)?;
         failpoint!("log::open::after").map_err(io)?;
-        let mark =
-            storage.backend().open_mark(&mark_path).and_then(|bytes| MarkFile::open(bytes, &mark_path)).map_err(io)?;
-        check_against_mark(&log.state(), &mark).map_err(io)?;
+        let mark = storage
+            .backend()
+            .open_marker(&marker_path)
+            .and_then(|bytes| MarkerFile::open(bytes, &marker_path))
+            .map_err(io)?;
+        check_against_marker(&log.state(), &mark).map_err(io)?;
         let log = Arc::new(Mutex::new(log));
         Ok(Self { flusher: Flusher::start(&log, mark), log })
     }
@@ -148,7 +154,7 @@ impl LogStore {
         loop {
             let (fetch, purged) = {
                 let log = self.log.lock();
-                let Some(fetch) = log.fetch(from, to, bytes_max) else {
+                let Some(fetch) = log.prepare_disk_read(from, to, bytes_max) else {
                     // The entries are in memory, for as long as the log is locked.
                     let stored = log.read(from, to, bytes_max)?;
                     drop(log);
@@ -166,19 +172,19 @@ impl LogStore {
     }
 
     /// How long it took to write the log to the disk.
-    pub(crate) fn sync_times(&self) -> Distribution {
-        self.flusher.times.read()
+    pub(crate) fn sync_durations(&self) -> HistogramSnapshot {
+        self.flusher.sync_durations.snapshot()
     }
 
     /// None while the log takes no more than `bytes_max`. After that, the last entry that has to go for the log to take
     /// about half of it.
-    pub(crate) fn excess(&self, bytes_max: u64) -> Option<u64> {
+    pub(crate) fn purge_point_for_size(&self, bytes_max: u64) -> Option<u64> {
         let log = self.log.lock();
-        log.last_beyond(bytes_max).and_then(|_| log.last_beyond(bytes_max / 2))
+        log.purge_point_for_size(bytes_max).and_then(|_| log.purge_point_for_size(bytes_max / 2))
     }
 
     /// Whether the log has another entry at this one's index.
-    pub(crate) fn contradicts(&self, id: LogId) -> io::Result<bool> {
+    pub(crate) fn conflicts_with(&self, id: LogId) -> io::Result<bool> {
         let found = self.log.lock().read(id.index, id.index.saturating_add(1), 1)?;
         Ok(found.first().is_some_and(|(found, _)| LogId::from(*found) != id))
     }
@@ -186,16 +192,16 @@ impl LogStore {
     /// Everything written so far is on disk when this returns.
     async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
-        self.flusher.sync(&mut **self.log.lock(), Waiting::Task(done));
+        self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
         synced.await.map_err(|_| io::Error::other("the log worker has stopped"))?
     }
 
-    fn forget_through(&self, id: StoredLogId) -> io::Result<()> {
+    fn purge_unsynced(&self, id: StoredLogId) -> io::Result<()> {
         let mut log = self.log.lock();
         // The last entry may be of a later term than this one and have a lower index. A former leader left it, and a
         // snapshot corrects it. To remove it is a cut, and a cut is marked first.
         if log.state().last.is_some_and(|last| last > id && last.index() < id.index()) {
-            self.flusher.cut_back(Some(id))?;
+            self.flusher.prepare_truncation(Some(id))?;
         }
         log.purge(id)
     }
@@ -203,7 +209,7 @@ impl LogStore {
     /// Forgets everything through `id`, which may lie beyond the last entry (the checkpoint is ahead of the log).
     pub(crate) async fn purge_through(&self, id: LogId) -> io::Result<()> {
         failpoint!("recovery::purge::before")?;
-        self.forget_through(id.into())?;
+        self.purge_unsynced(id.into())?;
         self.sync().await?;
         failpoint!("recovery::purge::after")
     }
@@ -224,27 +230,35 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
 }
 
 /// An entry, for people.
-fn entry(id: Option<StoredLogId>) -> String {
+fn describe_entry(id: Option<StoredLogId>) -> String {
     id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()))
 }
 
 /// Where a log ends, for people.
-fn end(last: Option<StoredLogId>) -> String {
-    last.map_or_else(|| "it is empty".to_owned(), |_| format!("it ends at {}", entry(last)))
+fn describe_end(last: Option<StoredLogId>) -> String {
+    last.map_or_else(|| "it is empty".to_owned(), |_| format!("it ends at {}", describe_entry(last)))
 }
 
 /// Refuses a log that contradicts itself, or has less than this node acknowledged.
-fn check_against_mark(state: &WalState, mark: &MarkFile) -> io::Result<()> {
-    let mark = mark.get();
-    let damaged = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
+fn check_against_marker(state: &WalState, marker: &MarkerFile) -> io::Result<()> {
+    let marker = marker.get();
+    let corruption_error = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
     if state.last < state.purged {
-        return damaged(format!("{}, but was purged through {}", end(state.last), entry(state.purged)));
+        return corruption_error(format!(
+            "{}, but was purged through {}",
+            describe_end(state.last),
+            describe_entry(state.purged)
+        ));
     }
-    if state.last < mark.last {
-        return damaged(format!("{}, but {} was acknowledged: the disk lost data", end(state.last), entry(mark.last)));
+    if state.last < marker.last {
+        return corruption_error(format!(
+            "{}, but {} was acknowledged: the disk lost data",
+            describe_end(state.last),
+            describe_entry(marker.last)
+        ));
     }
-    if state.vote < mark.vote {
-        return damaged("it is missing this node's last vote: the disk lost data".to_owned());
+    if state.vote < marker.vote {
+        return corruption_error("it is missing this node's last vote: the disk lost data".to_owned());
     }
     Ok(())
 }
@@ -301,7 +315,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.log.lock();
         if let Some(committed) = committed.map(StoredLogId::from)
             && log.state().last.is_some_and(|last| last >= committed)
-            && log.state().committed.is_none_or(|known| known < committed)
+            && log.state().committed.is_none_or(|current| current < committed)
         {
             failpoint!("log::commit::before")?;
             log.commit(committed)?;
@@ -323,19 +337,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("log::append::before")?;
         log.append(&mut entries.into_iter().map(to_stored))?;
         failpoint!("log::append::after")?;
-        self.flusher.sync(&mut **log, Waiting::Append(callback));
+        self.flusher.sync(&mut **log, SyncWaiter::Append(callback));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         // This is durable with whatever is written next, because the records of a log keep their order.
         let mut log = self.log.lock();
-        let held = log.state();
+        let state = log.state();
         let from = last.map_or(0, |id| id.index + 1);
-        let from = from.max(held.purged.map_or(0, |id| id.index() + 1));
-        if held.last.is_some_and(|last| last.index() >= from) {
+        let from = from.max(state.purged.map_or(0, |id| id.index() + 1));
+        if state.last.is_some_and(|last| last.index() >= from) {
             failpoint!("log::truncate::before")?;
-            self.flusher.cut_back(last.map(StoredLogId::from).max(held.purged))?;
+            self.flusher.prepare_truncation(last.map(StoredLogId::from).max(state.purged))?;
             failpoint!("log::cut::after")?;
             log.truncate(from)?;
             failpoint!("log::truncate::after")?;
@@ -345,11 +359,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, id: LogId) -> Result<(), io::Error> {
         failpoint!("log::purge::before")?;
-        self.forget_through(id.into())?;
+        self.purge_unsynced(id.into())?;
         failpoint!("log::purge::after")?;
         let (done, _) = oneshot::channel();
         // Files are removed once the purge is on disk. No caller has to wait for that.
-        self.flusher.sync(&mut **self.log.lock(), Waiting::Task(done));
+        self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
         Ok(())
     }
 }

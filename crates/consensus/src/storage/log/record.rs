@@ -6,7 +6,7 @@ use bytes::Bytes;
 use leasehold_state_machine::codec;
 use openraft::entry::EntryPayload;
 
-use super::format::{damaged, take};
+use super::format::{corruption_error, read_array};
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, Vote, decode_membership};
 
 /// A log id: leader's term and node, index. Ordered as in Raft.
@@ -24,14 +24,14 @@ impl StoredLogId {
         self.index
     }
 
-    pub(super) fn put(self, out: &mut Vec<u8>) {
-        put_words(out, &[self.term, self.node, self.index]);
+    pub(super) fn write_to(self, out: &mut Vec<u8>) {
+        write_words(out, &[self.term, self.node, self.index]);
     }
 
-    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
-        let [term, node, index] = take_words(bytes)?;
+    pub(super) fn read_from(bytes: &mut &[u8]) -> io::Result<Self> {
+        let [term, node, index] = read_words(bytes)?;
         if index == u64::MAX {
-            return Err(damaged("log index overflow".to_owned()));
+            return Err(corruption_error("log index overflow".to_owned()));
         }
         Ok(Self { term, node, index })
     }
@@ -70,14 +70,14 @@ impl From<StoredVote> for Vote {
 }
 
 impl StoredVote {
-    pub(super) fn put(self, out: &mut Vec<u8>) {
-        put_words(out, &[self.term, self.node, u64::from(self.committed)]);
+    pub(super) fn write_to(self, out: &mut Vec<u8>) {
+        write_words(out, &[self.term, self.node, u64::from(self.committed)]);
     }
 
-    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
-        let [term, node, committed] = take_words(bytes)?;
+    pub(super) fn read_from(bytes: &mut &[u8]) -> io::Result<Self> {
+        let [term, node, committed] = read_words(bytes)?;
         if committed > 1 {
-            return Err(damaged(format!("invalid vote flag {committed}")));
+            return Err(corruption_error(format!("invalid vote flag {committed}")));
         }
         Ok(Self { term, node, committed: committed == 1 })
     }
@@ -86,37 +86,41 @@ impl StoredVote {
 /// An entry's payload: a kind, and the bytes as the proposer encoded them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPayload {
-    kind: Kind,
+    kind: PayloadKind,
     bytes: Bytes,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum PayloadKind {
     Blank = 0,
     Batch = 1,
     Membership = 2,
 }
 
 impl StoredPayload {
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_to(&self, out: &mut Vec<u8>) {
         let length = u32::try_from(self.bytes.len()).expect("an entry is much shorter");
         out.push(self.kind as u8);
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(&self.bytes);
     }
 
-    pub(super) fn take(bytes: &mut &[u8]) -> io::Result<Self> {
-        let kind = match take(bytes)? {
-            [0] => Kind::Blank,
-            [1] => Kind::Batch,
-            [2] => Kind::Membership,
-            [other] => return Err(damaged(format!("unknown entry kind {other}"))),
+    pub(super) fn read_from(bytes: &mut &[u8]) -> io::Result<Self> {
+        let kind = match read_array(bytes)? {
+            [0] => PayloadKind::Blank,
+            [1] => PayloadKind::Batch,
+            [2] => PayloadKind::Membership,
+            [other] => return Err(corruption_error(format!("unknown entry kind {other}"))),
         };
-        let length = u32::from_le_bytes(take(bytes)?) as usize;
+        let length = u32::from_le_bytes(read_array(bytes)?) as usize;
         if length > codec::VALUE_BYTES_MAX {
-            return Err(damaged(format!("entry too large: {length} bytes (maximum: {})", codec::VALUE_BYTES_MAX)));
+            return Err(corruption_error(format!(
+                "entry too large: {length} bytes (maximum: {})",
+                codec::VALUE_BYTES_MAX
+            )));
         }
-        let (payload, rest) = bytes.split_at_checked(length).ok_or_else(|| damaged("truncated entry".to_owned()))?;
+        let (payload, rest) =
+            bytes.split_at_checked(length).ok_or_else(|| corruption_error("truncated entry".to_owned()))?;
         *bytes = rest;
         Ok(Self { kind, bytes: Bytes::copy_from_slice(payload) })
     }
@@ -137,9 +141,9 @@ impl StoredPayload {
 /// Takes an entry apart for the log.
 pub(crate) fn to_stored(entry: Entry) -> (StoredLogId, StoredPayload) {
     let (kind, bytes) = match entry.payload {
-        EntryPayload::Blank => (Kind::Blank, Bytes::new()),
-        EntryPayload::Normal(batch) => (Kind::Batch, batch.0),
-        EntryPayload::Membership(membership) => (Kind::Membership, Bytes::from(codec::encode(&membership))),
+        EntryPayload::Blank => (PayloadKind::Blank, Bytes::new()),
+        EntryPayload::Normal(batch) => (PayloadKind::Batch, batch.0),
+        EntryPayload::Membership(membership) => (PayloadKind::Membership, Bytes::from(codec::encode(&membership))),
     };
     (entry.log_id.into(), StoredPayload { kind, bytes })
 }
@@ -147,24 +151,26 @@ pub(crate) fn to_stored(entry: Entry) -> (StoredLogId, StoredPayload) {
 /// Puts an entry together again.
 pub(crate) fn from_stored((id, payload): (StoredLogId, StoredPayload)) -> io::Result<Entry> {
     let payload = match payload.kind {
-        Kind::Blank => EntryPayload::Blank,
-        Kind::Batch => EntryPayload::Normal(BatchBytes(payload.bytes)),
-        Kind::Membership => {
+        PayloadKind::Blank => EntryPayload::Blank,
+        PayloadKind::Batch => EntryPayload::Normal(BatchBytes(payload.bytes)),
+        PayloadKind::Membership => {
             let membership = decode_membership(&payload.bytes);
-            EntryPayload::Membership(membership.map_err(|error| damaged(format!("log entry {}: {error}", id.index)))?)
+            EntryPayload::Membership(
+                membership.map_err(|error| corruption_error(format!("log entry {}: {error}", id.index)))?,
+            )
         }
     };
     Ok(Entry { log_id: id.into(), payload })
 }
 
-fn put_words(out: &mut Vec<u8>, words: &[u64]) {
+fn write_words(out: &mut Vec<u8>, words: &[u64]) {
     words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
 }
 
-fn take_words<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u64; N]> {
+fn read_words<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u64; N]> {
     let mut words = [0; N];
     for word in &mut words {
-        *word = u64::from_le_bytes(take(bytes)?);
+        *word = u64::from_le_bytes(read_array(bytes)?);
     }
     Ok(words)
 }

@@ -6,41 +6,41 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Advice;
 
-use super::format::{BLOCK_BYTES, Header, Record, damaged};
+use super::format::{BLOCK_BYTES, Record, SegmentHeader, corruption_error};
 use super::record::StoredLogId;
-use super::segments::{Content, follows, path_of};
+use super::segments::{LogContents, is_next_index, segment_path};
 use super::wal::WalState;
 
 /// Reads the files of a log into `content`, which is empty. Also returns the files that hold nothing.
-pub(super) fn read(dir: &Path, mut content: Content) -> io::Result<(Content, Vec<PathBuf>)> {
-    let (numbers, mut unused, mut before) = (numbers(dir)?, Vec::new(), None);
-    for (at, number) in numbers.iter().enumerate() {
-        let path = path_of(dir, *number);
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-        let bytes = read_from_disk(&path).map_err(named)?;
-        let header = Header::decode(&bytes[..BLOCK_BYTES.min(bytes.len())]).map_err(named)?;
+pub(super) fn read(dir: &Path, mut content: LogContents) -> io::Result<(LogContents, Vec<PathBuf>)> {
+    let (numbers, mut unused, mut last_before_oldest) = (list_segment_numbers(dir)?, Vec::new(), None);
+    for (position, number) in numbers.iter().enumerate() {
+        let path = segment_path(dir, *number);
+        let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let bytes = read_from_disk(&path).map_err(with_path)?;
+        let header = SegmentHeader::decode(&bytes[..BLOCK_BYTES.min(bytes.len())]).map_err(with_path)?;
         // A process that ended while it began a file leaves it without a header, or with the header of an earlier use.
         let Some((header, checksum)) = header.filter(|(header, _)| header.number == *number) else {
-            if at + 1 == numbers.len() {
+            if position + 1 == numbers.len() {
                 unused.push(path);
                 break;
             }
-            return Err(named(damaged("missing or stale header, but later log files exist".to_owned())));
+            return Err(with_path(corruption_error("missing or stale header, but later log files exist".to_owned())));
         };
         match content.segments.back() {
-            None => (content.state, before) = (header.state, header.state.last),
+            None => (content.state, last_before_oldest) = (header.state, header.state.last),
             Some(last)
                 if last.number + 1 == *number
-                    && (header.follows, header.state) == (content.checksum, content.state) => {}
-            Some(_) => return Err(named(damaged("not contiguous with the previous log file".to_owned()))),
+                    && (header.prev_checksum, header.state) == (content.checksum, content.state) => {}
+            Some(_) => return Err(with_path(corruption_error("not contiguous with the previous log file".to_owned()))),
         }
-        content.begin_file(*number, checksum);
-        read_records(&mut content, &bytes).map_err(named)?;
+        content.start_segment(*number, checksum);
+        read_records(&mut content, &bytes).map_err(with_path)?;
     }
-    if !content.is_whole(before) {
+    if !content.is_complete(last_before_oldest) {
         let WalState { last, purged, .. } = content.state;
         let (first, last) = (purged.map_or(0, |id| id.index().saturating_add(1)), last.map_or(0, StoredLogId::index));
-        return Err(damaged(format!("{}: some entries from {first} to {last} are missing", dir.display())));
+        return Err(corruption_error(format!("{}: some entries from {first} to {last} are missing", dir.display())));
     }
     Ok((content, unused))
 }
@@ -59,26 +59,28 @@ fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn read_records(content: &mut Content, bytes: &[u8]) -> io::Result<()> {
+fn read_records(content: &mut LogContents, bytes: &[u8]) -> io::Result<()> {
     let rest = |offset: u64| usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..)).unwrap_or_default();
     while let Some((record, length, checksum)) = Record::decode(rest(content.offset), content.checksum)? {
         let last = content.state.last;
-        let fits = match &record {
-            Record::Entry(id, _) => follows(last, id.index()),
-            Record::CutBack(to) => to.map(StoredLogId::index) <= last.map(StoredLogId::index),
+        let is_in_sequence = match &record {
+            Record::Entry(id, _) => is_next_index(last, id.index()),
+            Record::Truncate(to) => to.map(StoredLogId::index) <= last.map(StoredLogId::index),
             Record::Purge(_) | Record::Vote(_) | Record::Commit(_) => true,
         };
-        if !fits {
-            let (offset, last) = (content.offset, super::entry(last));
-            return Err(damaged(format!("the record at byte {offset} is out of sequence (preceded by {last})")));
+        if !is_in_sequence {
+            let (offset, last) = (content.offset, super::describe_entry(last));
+            return Err(corruption_error(format!(
+                "the record at byte {offset} is out of sequence (preceded by {last})"
+            )));
         }
-        content.add(record, length, checksum, 0, 0);
+        content.apply_record(record, length, checksum, 0, 0);
     }
     Ok(())
 }
 
 /// The numbers of the files, in order.
-fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
+fn list_segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -86,8 +88,8 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
             continue;
         }
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-        let number = number.filter(|number| *number < u64::MAX && path_of(dir, *number) == path);
-        numbers.push(number.ok_or_else(|| damaged(format!("{}: invalid log file name", path.display())))?);
+        let number = number.filter(|number| *number < u64::MAX && segment_path(dir, *number) == path);
+        numbers.push(number.ok_or_else(|| corruption_error(format!("{}: invalid log file name", path.display())))?);
     }
     numbers.sort_unstable();
     Ok(numbers)

@@ -14,28 +14,33 @@ use openraft::type_config::TypeConfigExt as _;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::mark::MarkFile;
+use super::durability_marker::MarkerFile;
 use super::wal::{StoredEntries, WalState};
-use super::{LogStore, MARK_FILE, MarkBytes, StoredLogId, StoredPayload, StoredVote, Synced, Wal, open_mark};
+use super::{
+    LogStore, MARKER_FILE, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, open_mark,
+};
 use crate::storage::{Backend, Storage};
 use crate::types::{Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
 /// The syncs that were begun and not answered.
-type Owed = Arc<Mutex<Vec<Synced>>>;
+type PendingSyncs = Arc<Mutex<Vec<SyncCompletion>>>;
 
 /// Files whose log is synced when the test says so.
-struct Slow {
+struct ManualSyncBackend {
     files: Storage,
-    owed: Owed,
+    pending_syncs: PendingSyncs,
 }
 
-impl Backend for Slow {
+impl Backend for ManualSyncBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
-        Ok(Box::new(SlowWal { wal: self.files.backend().open_log(dir)?, owed: Arc::clone(&self.owed) }))
+        Ok(Box::new(ManualSyncWal {
+            wal: self.files.backend().open_log(dir)?,
+            pending_syncs: Arc::clone(&self.pending_syncs),
+        }))
     }
 
-    fn open_mark(&self, path: &Path) -> io::Result<Box<dyn MarkBytes>> {
-        self.files.backend().open_mark(path)
+    fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
+        self.files.backend().open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
@@ -47,12 +52,12 @@ impl Backend for Slow {
     }
 }
 
-struct SlowWal {
+struct ManualSyncWal {
     wal: Box<dyn Wal>,
-    owed: Owed,
+    pending_syncs: PendingSyncs,
 }
 
-impl Wal for SlowWal {
+impl Wal for ManualSyncWal {
     fn state(&self) -> WalState {
         self.wal.state()
     }
@@ -81,23 +86,23 @@ impl Wal for SlowWal {
         self.wal.commit(through)
     }
 
-    fn sync(&mut self, done: Synced) -> io::Result<()> {
-        self.owed.lock().push(done);
+    fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
+        self.pending_syncs.lock().push(done);
         Ok(())
     }
 }
 
-fn open(dir: &Path) -> (LogStore, Owed) {
-    let owed = Owed::default();
-    let disk = Slow { files: Storage::files(), owed: Arc::clone(&owed) };
-    (LogStore::open(dir, &Storage::new(Arc::new(disk))).unwrap(), owed)
+fn open(dir: &Path) -> (LogStore, PendingSyncs) {
+    let pending_syncs = PendingSyncs::default();
+    let disk = ManualSyncBackend { files: Storage::files(), pending_syncs: Arc::clone(&pending_syncs) };
+    (LogStore::open(dir, &Storage::new(Arc::new(disk))).unwrap(), pending_syncs)
 }
 
 /// The one sync that is under way.
-fn under_way(owed: &Owed) -> Synced {
-    let mut owed = owed.lock();
-    assert_eq!(owed.len(), 1, "one sync at a time");
-    owed.pop().unwrap()
+fn take_pending_sync(pending_syncs: &PendingSyncs) -> SyncCompletion {
+    let mut pending_syncs = pending_syncs.lock();
+    assert_eq!(pending_syncs.len(), 1, "one sync at a time");
+    pending_syncs.pop().unwrap()
 }
 
 fn entry(index: u64) -> Entry {
@@ -109,51 +114,51 @@ fn vote(term: u64) -> Vote {
 }
 
 #[tokio::test]
-async fn nothing_is_acknowledged_before_it_is_synced() {
+async fn append_is_acknowledged_only_after_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, owed) = open(dir.path());
+    let (mut log, pending_syncs) = open(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     let mut flushed = pin!(flushed);
-    let mut looking = Context::from_waker(Waker::noop());
-    let sync = under_way(&owed);
-    assert!(flushed.as_mut().poll(&mut looking).is_pending(), "acknowledged before its sync was done");
+    let mut context = Context::from_waker(Waker::noop());
+    let sync = take_pending_sync(&pending_syncs);
+    assert!(flushed.as_mut().poll(&mut context).is_pending(), "acknowledged before its sync was done");
     // What comes while a sync is under way is not in it.
     let (done, later) = TypeConfig::oneshot();
     log.append([entry(1)], IOFlushed::signal(done)).await.unwrap();
     let mut later = pin!(later);
     sync.report(Ok(()));
     flushed.await.unwrap().unwrap();
-    assert!(later.as_mut().poll(&mut looking).is_pending(), "acknowledged by a sync that began before it");
+    assert!(later.as_mut().poll(&mut context).is_pending(), "acknowledged by a sync that began before it");
 }
 
 #[tokio::test]
-async fn a_vote_is_given_only_once_it_is_on_disk() {
+async fn save_vote_completes_only_after_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, owed) = open(dir.path());
-    let given = vote(4);
+    let (mut log, pending_syncs) = open(dir.path());
+    let granted = vote(4);
     {
-        let mut saving = pin!(log.save_vote(&given));
-        let mut looking = Context::from_waker(Waker::noop());
-        assert!(saving.as_mut().poll(&mut looking).is_pending(), "given before it was synced");
-        under_way(&owed).report(Ok(()));
-        assert!(matches!(saving.as_mut().poll(&mut looking), Poll::Ready(Ok(()))));
+        let mut saving = pin!(log.save_vote(&granted));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(saving.as_mut().poll(&mut context).is_pending(), "given before it was synced");
+        take_pending_sync(&pending_syncs).report(Ok(()));
+        assert!(matches!(saving.as_mut().poll(&mut context), Poll::Ready(Ok(()))));
     }
 }
 
 /// The kernel tells of a failed write once, and drops the pages: what the disk says to the next sync means nothing.
 #[tokio::test]
-async fn after_a_failed_fsync_nothing_is_acknowledged_any_more() {
+async fn failed_fsync_fails_all_later_appends() {
     let dir = TempDir::new().unwrap();
-    let (mut log, owed) = open(dir.path());
+    let (mut log, pending_syncs) = open(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
-    under_way(&owed).report(Err(io::Error::other("a sector is gone")));
+    take_pending_sync(&pending_syncs).report(Err(io::Error::other("a sector is gone")));
     flushed.await.unwrap().unwrap_err();
     for index in 1..3 {
         let (done, flushed) = TypeConfig::oneshot();
         log.append([entry(index)], IOFlushed::signal(done)).await.unwrap();
-        assert!(owed.lock().is_empty(), "it is not tried again");
+        assert!(pending_syncs.lock().is_empty(), "it is not tried again");
         let error = flushed.await.unwrap().unwrap_err().to_string();
         assert!(error.contains("a sector is gone"), "{error}");
     }
@@ -162,16 +167,16 @@ async fn after_a_failed_fsync_nothing_is_acknowledged_any_more() {
 /// What a former leader left may be of a later term than the snapshot that corrects it. A node that ended between the
 /// two must not refuse its log as damaged.
 #[tokio::test]
-async fn a_purge_that_ends_in_an_earlier_term_is_marked_before_it_is_written() {
+async fn purge_to_earlier_term_lowers_marker_before_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, owed) = open(dir.path());
+    let (mut log, pending_syncs) = open(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
-    under_way(&owed).report(Ok(()));
+    take_pending_sync(&pending_syncs).report(Ok(()));
     flushed.await.unwrap().unwrap();
     let snapshot = LogId { leader_id: LeaderId { term: Term(2), node_id: 1 }, index: 5 };
     log.purge(snapshot).await.unwrap();
-    let path = dir.path().join(MARK_FILE);
-    let mark = MarkFile::open(open_mark(&path).unwrap(), &path).unwrap().get();
-    assert!(mark.last <= Some(snapshot.into()), "{mark:?}");
+    let path = dir.path().join(MARKER_FILE);
+    let marker = MarkerFile::open(open_mark(&path).unwrap(), &path).unwrap().get();
+    assert!(marker.last <= Some(snapshot.into()), "{marker:?}");
 }

@@ -12,10 +12,10 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 
-use super::crash_tests::{SmallFiles, content_bytes, log_files, newest_file};
-use super::mark::MarkFile;
-use super::segments::Sizes;
-use super::{LogStore, StoredLogId, WalState, check_against_mark, open_mark, to_stored, wal};
+use super::crash_tests::{SmallSegmentBackend, content_bytes, log_files, newest_file};
+use super::durability_marker::MarkerFile;
+use super::segments::WalLimits;
+use super::{LogStore, StoredLogId, WalState, check_against_marker, open_mark, to_stored, wal};
 use crate::storage::Storage;
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, Term, TypeConfig, Vote};
 
@@ -44,15 +44,15 @@ async fn fill(dir: &Path) {
     append(&mut log, 0..100).await;
 }
 
-async fn filled() -> TempDir {
+async fn filled_log_dir() -> TempDir {
     let dir = TempDir::new().unwrap();
     fill(dir.path()).await;
     dir
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_reopening() {
-    let dir = filled().await;
+async fn acknowledged_entries_and_vote_survive_reopen() {
+    let dir = filled_log_dir().await;
     let mut log = open(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..100).map(entry).collect::<Vec<_>>());
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote { leader_id: LEADER, committed: true }));
@@ -61,7 +61,7 @@ async fn what_was_acknowledged_is_there_after_reopening() {
 /// A process can be killed after it made the folder of its log, and before it marked the format. It has to start again.
 /// The failpoint `log::create::after` ends a process there.
 #[tokio::test]
-async fn folder_that_was_only_begun_is_made_anew() {
+async fn partly_created_log_directory_is_reinitialized() {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("wal")).unwrap();
     fill(dir.path()).await;
@@ -84,8 +84,8 @@ async fn entries_are_readable_before_they_are_durable() {
 }
 
 #[tokio::test]
-async fn a_log_that_was_cut_back_on_purpose_opens() {
-    let dir = filled().await;
+async fn truncated_log_reopens() {
+    let dir = filled_log_dir().await;
     let mut log = open(dir.path()).unwrap();
     log.truncate_after(Some(LogId { leader_id: LEADER, index: 49 })).await.unwrap();
     log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: 2 }, committed: false }).await.unwrap();
@@ -95,8 +95,8 @@ async fn a_log_that_was_cut_back_on_purpose_opens() {
 }
 
 #[tokio::test]
-async fn purging_beyond_the_end_opens() {
-    let dir = filled().await;
+async fn log_purged_past_its_end_reopens() {
+    let dir = filled_log_dir().await;
     let log = open(dir.path()).unwrap();
     log.purge_through(LogId { leader_id: LEADER, index: 150 }).await.unwrap();
     drop(log);
@@ -106,16 +106,16 @@ async fn purging_beyond_the_end_opens() {
 
 /// A record that is damaged looks like the end of the log.
 #[tokio::test]
-async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
-    let dir = filled().await;
-    let chunk = newest_file(dir.path());
-    let healthy = fs::read(&chunk).unwrap();
+async fn flipped_byte_never_silently_loses_acknowledged_entries() {
+    let dir = filled_log_dir().await;
+    let segment = newest_file(dir.path());
+    let original = fs::read(&segment).unwrap();
     // Every byte of a few records in the middle, headers and lengths among them.
-    let middle = content_bytes(&healthy) / 2;
+    let middle = content_bytes(&original) / 2;
     for at in middle..middle + 600 {
-        let mut damaged = healthy.clone();
-        damaged[at] ^= 0xFF;
-        fs::write(&chunk, &damaged).unwrap();
+        let mut corrupt = original.clone();
+        corrupt[at] ^= 0xFF;
+        fs::write(&segment, &corrupt).unwrap();
         match open(dir.path()) {
             Err(error) => {
                 let error = error.to_string();
@@ -127,16 +127,16 @@ async fn no_flipped_byte_makes_acknowledged_entries_vanish() {
             }
         }
         // Opening may have cut the file; each round begins with the healthy one.
-        fs::write(&chunk, &healthy).unwrap();
+        fs::write(&segment, &original).unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
-    let dir = filled().await;
-    let chunk = newest_file(dir.path());
-    let file = fs::File::options().write(true).open(&chunk).unwrap();
-    let end = content_bytes(&fs::read(&chunk).unwrap()) as u64;
+async fn missing_acknowledged_tail_is_rejected() {
+    let dir = filled_log_dir().await;
+    let segment = newest_file(dir.path());
+    let file = fs::File::options().write(true).open(&segment).unwrap();
+    let end = content_bytes(&fs::read(&segment).unwrap()) as u64;
     file.set_len(end - 37).unwrap();
     let error = open(dir.path()).err().unwrap().to_string();
     assert!(error.contains("was acknowledged"), "{error}");
@@ -145,8 +145,8 @@ async fn a_tail_that_was_acknowledged_and_is_gone_is_refused() {
 
 /// The file system refuses to open it, as it does for want of permission.
 #[tokio::test]
-async fn a_file_that_cannot_be_read_is_named_and_not_called_damaged() {
-    let dir = filled().await;
+async fn unreadable_segment_is_reported_as_io_error_with_path() {
+    let dir = filled_log_dir().await;
     let file = newest_file(dir.path());
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
@@ -156,13 +156,13 @@ async fn a_file_that_cannot_be_read_is_named_and_not_called_damaged() {
 }
 
 #[tokio::test]
-async fn a_torn_record_that_nobody_was_told_of_is_dropped() {
-    let dir = filled().await;
-    let chunk = newest_file(dir.path());
-    let bytes = fs::read(&chunk).unwrap();
+async fn unacknowledged_torn_record_is_dropped() {
+    let dir = filled_log_dir().await;
+    let segment = newest_file(dir.path());
+    let bytes = fs::read(&segment).unwrap();
     let end = content_bytes(&bytes);
     // The first half of a record, as a kill in the middle of a write leaves it.
-    let mut file = fs::File::options().write(true).open(&chunk).unwrap();
+    let mut file = fs::File::options().write(true).open(&segment).unwrap();
     file.seek(SeekFrom::Start(end as u64)).unwrap();
     let start = end - 250;
     file.write_all(&bytes[start..start + 100]).unwrap();
@@ -177,8 +177,8 @@ async fn a_torn_record_that_nobody_was_told_of_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_damaged_mark_is_refused() {
-    let dir = filled().await;
+async fn corrupt_marker_is_rejected() {
+    let dir = filled_log_dir().await;
     let path = dir.path().join("mark");
     let mut file = fs::File::options().read(true).write(true).open(&path).unwrap();
     let mut bytes = Vec::new();
@@ -190,8 +190,8 @@ async fn a_damaged_mark_is_refused() {
 }
 
 #[tokio::test]
-async fn another_format_version_is_refused_by_name() {
-    let dir = filled().await;
+async fn unknown_format_version_is_rejected() {
+    let dir = filled_log_dir().await;
     let path = dir.path().join("format");
     leasehold_state_machine::storage::files::write_record(&path, *b"LHRAFTLG", 99, &[]).unwrap();
     let error = open(dir.path()).err().unwrap().to_string();
@@ -200,21 +200,21 @@ async fn another_format_version_is_refused_by_name() {
 
 /// Opened all the same, such a log would panic at its first read.
 #[tokio::test]
-async fn a_log_that_ends_before_its_purge_point_is_refused() {
+async fn log_ending_before_purge_point_is_rejected() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("mark");
-    let mark = MarkFile::open(open_mark(&path).unwrap(), &path).unwrap();
+    let marker = MarkerFile::open(open_mark(&path).unwrap(), &path).unwrap();
     let id = |index| Some(StoredLogId::from(LogId { leader_id: LEADER, index }));
     let state = |last, purged| WalState { last, purged, ..WalState::default() };
-    let refused = check_against_mark(&state(id(3), id(4)), &mark).unwrap_err();
-    assert!(refused.to_string().contains("was purged through"), "{refused}");
-    assert!(check_against_mark(&state(None, id(4)), &mark).is_err());
-    assert!(check_against_mark(&state(id(4), id(4)), &mark).is_ok());
+    let error = check_against_marker(&state(id(3), id(4)), &marker).unwrap_err();
+    assert!(error.to_string().contains("was purged through"), "{error}");
+    assert!(check_against_marker(&state(None, id(4)), &marker).is_err());
+    assert!(check_against_marker(&state(id(4), id(4)), &marker).is_ok());
 }
 
 #[tokio::test]
-async fn nothing_is_read_of_a_range_that_ends_before_it_begins() {
-    let dir = filled().await;
+async fn reversed_range_reads_no_entries() {
+    let dir = filled_log_dir().await;
     let log = open(dir.path()).unwrap();
     assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
 }
@@ -222,9 +222,9 @@ async fn nothing_is_read_of_a_range_that_ends_before_it_begins() {
 /// If old files were removed at once, the disk would be told of every block that they leave, and each sync would wait
 /// for that.
 #[tokio::test]
-async fn files_are_used_again_and_what_is_not_in_memory_is_read() {
+async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
     let dir = TempDir::new().unwrap();
-    let storage = Storage::new(Arc::new(SmallFiles));
+    let storage = Storage::new(Arc::new(SmallSegmentBackend));
     let mut log = LogStore::open(dir.path(), &storage).unwrap();
     let files = || log_files(dir.path()).len();
     for round in 0..20 {
@@ -236,12 +236,12 @@ async fn files_are_used_again_and_what_is_not_in_memory_is_read() {
         log.purge_through(all[199].log_id).await.unwrap();
         log.close().await.unwrap();
         // Up to eight wait to be used again; what is more goes while nothing is written.
-        let quiet = async {
+        let cleaned_up = async {
             while files() > 10 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), quiet).await.expect("files that are too many go");
+        tokio::time::timeout(Duration::from_secs(60), cleaned_up).await.expect("files that are too many go");
         if round % 5 == 4 {
             drop(log);
             log = LogStore::open(dir.path(), &storage).unwrap();
@@ -252,21 +252,21 @@ async fn files_are_used_again_and_what_is_not_in_memory_is_read() {
 
 /// The others commit without a leader whose disk hangs. That leader must not go on and keep all of its log in memory.
 #[test]
-fn a_log_that_the_disk_does_not_keep_up_with_takes_no_more() {
+fn append_fails_when_unwritten_bytes_exceed_limit() {
     let dir = TempDir::new().unwrap();
-    let sizes = Sizes { file_bytes: 16 << 20, cached_entries: 10, unwritten_bytes_max: 1_000 };
+    let sizes = WalLimits { segment_bytes: 16 << 20, cached_entries: 10, unwritten_bytes_max: 1_000 };
     let mut log = wal::open_with(dir.path(), sizes).unwrap();
     // There is no sync, so nothing is written.
     let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
     (0..4).for_each(|index| append(index).unwrap());
-    let refused = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
-    assert!(refused.to_string().contains("the disk cannot keep up"), "{refused}");
+    let error = (4..10).find_map(|index| append(index).err()).expect("there is a bound");
+    assert!(error.to_string().contains("the disk cannot keep up"), "{error}");
 }
 
 #[tokio::test]
-async fn a_log_without_one_of_its_files_is_refused() {
+async fn log_with_missing_segment_is_rejected() {
     let dir = TempDir::new().unwrap();
-    let storage = Storage::new(Arc::new(SmallFiles));
+    let storage = Storage::new(Arc::new(SmallSegmentBackend));
     let mut log = LogStore::open(dir.path(), &storage).unwrap();
     for first in (0..200).step_by(20) {
         append(&mut log, first..first + 20).await;

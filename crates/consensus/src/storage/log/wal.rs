@@ -3,11 +3,12 @@
 use std::io;
 use std::path::Path;
 
-use super::flusher::Synced;
+use super::flusher::SyncCompletion;
 use super::record::{StoredLogId, StoredPayload, StoredVote};
-use super::segments::{Segments, Sizes};
+use super::segments::{SegmentedWal, WalLimits};
 
-const SIZES: Sizes = Sizes { file_bytes: 16 << 20, cached_entries: 20_000, unwritten_bytes_max: 256 << 20 };
+const DEFAULT_LIMITS: WalLimits =
+    WalLimits { segment_bytes: 16 << 20, cached_entries: 20_000, unwritten_bytes_max: 256 << 20 };
 
 /// What a log holds, written and perhaps not yet synced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub struct WalState {
 pub(super) type StoredEntries = Vec<(StoredLogId, StoredPayload)>;
 
 /// Reads entries from a disk.
-pub(super) type Fetch = Box<dyn FnOnce() -> io::Result<StoredEntries> + Send>;
+pub(super) type DiskRead = Box<dyn FnOnce() -> io::Result<StoredEntries> + Send>;
 
 /// A write-ahead log of entries and votes. What was written is readable at once. It is durable, in the order in which
 /// it was written, once a later [`Wal::sync`] was reported.
@@ -37,13 +38,13 @@ pub trait Wal: Send + 'static {
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<StoredEntries>;
     /// As [`Wal::read`], for entries that have to be read from a disk. None if they are in memory. The log may go on
     /// before the result is called. If it purges the entries meanwhile, the result may be an error.
-    fn fetch(&self, from: u64, to: u64, bytes_max: usize) -> Option<Fetch> {
+    fn prepare_disk_read(&self, from: u64, to: u64, bytes_max: usize) -> Option<DiskRead> {
         let _in_memory = (from, to, bytes_max);
         None
     }
     /// The last entry that would have to go so that the others take no more than about `bytes` of the disk. None if
     /// they already take no more.
-    fn last_beyond(&self, bytes: u64) -> Option<u64> {
+    fn purge_point_for_size(&self, bytes: u64) -> Option<u64> {
         let _in_memory = bytes;
         None
     }
@@ -58,15 +59,15 @@ pub trait Wal: Send + 'static {
     /// Notes that the entries through this one are committed.
     fn commit(&mut self, through: StoredLogId) -> io::Result<()>;
     /// Begins to make durable what was written so far, and reports to `done`. The caller has one under way at a time.
-    fn sync(&mut self, done: Synced) -> io::Result<()>;
+    fn sync(&mut self, done: SyncCompletion) -> io::Result<()>;
 }
 
 /// Opens the real one, or makes an empty one.
 pub(crate) fn open(dir: &Path) -> io::Result<Box<dyn Wal>> {
-    open_with(dir, SIZES)
+    open_with(dir, DEFAULT_LIMITS)
 }
 
 /// The same, with other sizes.
-pub(super) fn open_with(dir: &Path, sizes: Sizes) -> io::Result<Box<dyn Wal>> {
-    Ok(Box::new(Segments::open(dir, sizes)?))
+pub(super) fn open_with(dir: &Path, limits: WalLimits) -> io::Result<Box<dyn Wal>> {
+    Ok(Box::new(SegmentedWal::open(dir, limits)?))
 }

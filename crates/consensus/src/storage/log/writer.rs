@@ -20,71 +20,71 @@ use leasehold_state_machine::storage::{files, removal};
 use rustix::fs::OFlags;
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::file_system::heeds_synced_writes;
-use super::flusher::Synced;
+use super::file_system::supports_dsync_writes;
+use super::flusher::SyncCompletion;
 use super::format::BLOCK_BYTES;
-use super::segments::path_of;
-use crate::storage::descriptors::wait_for_one;
+use super::segments::segment_path;
+use crate::storage::descriptors::retry_while_exhausted;
 
 /// A file grows by so much at a time, at most.
 const GROWTH_BYTES_MAX: u64 = 256 << 10;
 /// Files that were freed and are kept for new ones, at most, once the log is quiet.
-const SPARES_MAX: usize = 8;
+const SPARE_SEGMENTS_MAX: usize = 8;
 /// The log is quiet when nothing was to be written for so long.
-const QUIET: Duration = Duration::from_millis(20);
+const IDLE_DELAY: Duration = Duration::from_millis(20);
 /// Memory that is kept for the next write, at most.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// What goes to one file.
 #[derive(Debug)]
-pub(super) struct Part {
-    pub(super) file: u64,
+pub(super) struct SegmentWrite {
+    pub(super) segment: u64,
     /// The bytes are the first of the file.
-    pub(super) begins: bool,
+    pub(super) starts_segment: bool,
     pub(super) bytes: Vec<u8>,
 }
 
 /// What one sync writes.
-pub(super) struct Job {
-    pub(super) parts: Vec<Part>,
+pub(super) struct WriteJob {
+    pub(super) writes: Vec<SegmentWrite>,
     /// Files that are not needed once the parts are durable.
     pub(super) freed: Vec<u64>,
     /// Bytes of all records up to here.
-    pub(super) written: u64,
-    pub(super) done: Synced,
+    pub(super) end_position: u64,
+    pub(super) done: SyncCompletion,
 }
 
 /// A handle on the thread. Dropped, it waits for what was begun.
-pub(super) struct Writer {
-    jobs: Option<Sender<Job>>,
-    written: Arc<AtomicU64>,
+pub(super) struct WalWriter {
+    jobs: Option<Sender<WriteJob>>,
+    written_bytes: Arc<AtomicU64>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Writer {
-    /// `unused` are files that hold nothing. New ones will have about `file_bytes`.
-    pub(super) fn start(dir: &Path, unused: Vec<PathBuf>, file_bytes: u64) -> io::Result<Self> {
+impl WalWriter {
+    /// `unused` are files that hold nothing. New ones will have about `segment_bytes`.
+    pub(super) fn start(dir: &Path, unused: Vec<PathBuf>, segment_bytes: u64) -> io::Result<Self> {
         let (jobs, receive) = mpsc::channel();
-        let written = Arc::new(AtomicU64::new(0));
-        let files = Files::new(dir, unused, file_bytes, heeds_synced_writes(dir));
-        let progress = Arc::clone(&written);
+        let written_bytes = Arc::new(AtomicU64::new(0));
+        let files = SegmentFiles::new(dir, unused, segment_bytes, supports_dsync_writes(dir));
+        let progress = Arc::clone(&written_bytes);
         let thread = std::thread::Builder::new().name("log-writer".to_owned());
         let thread = thread.spawn(move || run(files, &receive, &progress))?;
-        Ok(Self { jobs: Some(jobs), written, thread: Some(thread) })
+        Ok(Self { jobs: Some(jobs), written_bytes, thread: Some(thread) })
     }
 
-    pub(super) fn write(&self, job: Job) -> io::Result<()> {
+    pub(super) fn write(&self, job: WriteJob) -> io::Result<()> {
         let jobs = self.jobs.as_ref().expect("it is there until this is dropped");
         jobs.send(job).map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     /// How much of what was recorded can be read from the files.
-    pub(super) fn written(&self) -> u64 {
-        self.written.load(Ordering::Acquire)
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Acquire)
     }
 }
 
-impl Drop for Writer {
+impl Drop for WalWriter {
     fn drop(&mut self) {
         self.jobs = None;
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
@@ -95,25 +95,25 @@ impl Drop for Writer {
 
 /// The next job. While there is none, files that are too many are removed, one at a time: a sync that comes meanwhile
 /// waits for one removal at most.
-fn next_job(files: &mut Files, jobs: &Receiver<Job>) -> Option<Job> {
-    while files.has_too_many() {
-        match jobs.recv_timeout(QUIET) {
+fn next_job(files: &mut SegmentFiles, jobs: &Receiver<WriteJob>) -> Option<WriteJob> {
+    while files.has_excess_spares() {
+        match jobs.recv_timeout(IDLE_DELAY) {
             Ok(job) => return Some(job),
-            Err(RecvTimeoutError::Timeout) => files.remove_one(),
+            Err(RecvTimeoutError::Timeout) => files.remove_oldest_spare(),
             Err(RecvTimeoutError::Disconnected) => return None,
         }
     }
     jobs.recv().ok()
 }
 
-fn run(mut files: Files, jobs: &Receiver<Job>, written: &AtomicU64) {
+fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) {
     while let Some(job) = next_job(&mut files, jobs) {
         // Left out, the records are written and reported as synced.
         let durably = failpoint!("log::sync::before", step);
-        let result = durably.and_then(|durably| job.parts.iter().try_for_each(|part| files.write(part, durably)));
+        let result = durably.and_then(|durably| job.writes.iter().try_for_each(|part| files.write(part, durably)));
         let failed = result.is_err();
         if !failed {
-            written.store(job.written, Ordering::Release);
+            written.store(job.end_position, Ordering::Release);
         }
         job.done.report(result);
         if failed {
@@ -121,12 +121,12 @@ fn run(mut files: Files, jobs: &Receiver<Job>, written: &AtomicU64) {
             // stopped.
             return;
         }
-        files.free(job.freed);
+        files.recycle(job.freed);
     }
 }
 
 /// The file that is written.
-struct Open {
+struct OpenSegment {
     number: u64,
     file: File,
     /// Where the bytes end that were written.
@@ -137,60 +137,60 @@ struct Open {
     length: u64,
 }
 
-struct Files {
+struct SegmentFiles {
     dir: PathBuf,
     growth_bytes: u64,
     unused: Vec<PathBuf>,
     /// In order of their numbers.
     spares: VecDeque<u64>,
     /// One could not be removed: the others have to wait.
-    stuck: bool,
+    removal_failed: bool,
     /// The last removal may not outlast a power cut yet.
-    unsynced: bool,
-    open: Option<Open>,
+    has_unsynced_removal: bool,
+    open: Option<OpenSegment>,
     /// Direct writes are durable here, for all that is known.
     direct: bool,
     buffer: Vec<u8>,
 }
 
-impl Files {
-    fn new(dir: &Path, unused: Vec<PathBuf>, file_bytes: u64, direct: bool) -> Self {
+impl SegmentFiles {
+    fn new(dir: &Path, unused: Vec<PathBuf>, segment_bytes: u64, direct: bool) -> Self {
         Self {
             dir: dir.to_path_buf(),
-            growth_bytes: file_bytes.min(GROWTH_BYTES_MAX),
+            growth_bytes: segment_bytes.min(GROWTH_BYTES_MAX),
             unused,
             spares: VecDeque::new(),
-            stuck: false,
-            unsynced: false,
+            removal_failed: false,
+            has_unsynced_removal: false,
             open: None,
             direct,
             buffer: Vec::new(),
         }
     }
 
-    fn write(&mut self, part: &Part, durably: bool) -> io::Result<()> {
-        if part.begins {
-            self.begin(part.file)?;
+    fn write(&mut self, part: &SegmentWrite, durably: bool) -> io::Result<()> {
+        if part.starts_segment {
+            self.open_segment(part.segment)?;
         }
-        let mut open = self.open.take().filter(|open| open.number == part.file).expect("a file is begun first");
+        let mut open = self.open.take().filter(|open| open.number == part.segment).expect("a file is begun first");
         let start = open.end - open.tail.len() as u64;
         let end = open.end + part.bytes.len() as u64;
         // To where the file is long enough already, or is then.
         let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
-        if to > open.length && !part.begins {
+        if to > open.length && !part.starts_segment {
             // Doubled, until it has some size: most nodes write little.
             to = (end + open.length.min(self.growth_bytes)).next_multiple_of(BLOCK_BYTES as u64);
         }
         let length = usize::try_from(to - start).map_err(io::Error::other)?;
         self.buffer.clear();
         self.buffer.reserve(BLOCK_BYTES + length);
-        let skip = self.buffer.as_ptr().align_offset(BLOCK_BYTES);
-        self.buffer.resize(skip, 0);
+        let padding = self.buffer.as_ptr().align_offset(BLOCK_BYTES);
+        self.buffer.resize(padding, 0);
         self.buffer.extend_from_slice(&open.tail);
         self.buffer.extend_from_slice(&part.bytes);
-        self.buffer.resize(skip + length, 0);
-        self.write_blocks(&mut open, skip, start, durably)?;
-        let used = skip + usize::try_from(end - start).map_err(io::Error::other)?;
+        self.buffer.resize(padding + length, 0);
+        self.write_blocks(&mut open, padding, start, durably)?;
+        let used = padding + usize::try_from(end - start).map_err(io::Error::other)?;
         let partial = usize::try_from(end % BLOCK_BYTES as u64).map_err(io::Error::other)?;
         open.tail.clear();
         open.tail.extend_from_slice(&self.buffer[used - partial..used]);
@@ -203,16 +203,16 @@ impl Files {
     }
 
     /// Writes what the buffer holds from `skip` on.
-    fn write_blocks(&mut self, open: &mut Open, skip: usize, start: u64, durably: bool) -> io::Result<()> {
+    fn write_blocks(&mut self, open: &mut OpenSegment, padding: usize, start: u64, durably: bool) -> io::Result<()> {
         if !durably {
             return File::options()
                 .write(true)
-                .open(path_of(&self.dir, open.number))?
-                .write_all_at(&self.buffer[skip..], start);
+                .open(segment_path(&self.dir, open.number))?
+                .write_all_at(&self.buffer[padding..], start);
         }
         let mut done = 0;
-        while self.direct && skip + done < self.buffer.len() {
-            let bytes = [IoSlice::new(&self.buffer[skip + done..])];
+        while self.direct && padding + done < self.buffer.len() {
+            let bytes = [IoSlice::new(&self.buffer[padding + done..])];
             match rustix::io::pwritev2(&open.file, &bytes, start + done as u64, ReadWriteFlags::DSYNC) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => done += written,
@@ -222,7 +222,7 @@ impl Files {
                         "the log's file system does not support direct writes: using fsync after each write"
                     );
                     self.direct = false;
-                    open.file = File::options().write(true).open(path_of(&self.dir, open.number))?;
+                    open.file = File::options().write(true).open(segment_path(&self.dir, open.number))?;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -230,63 +230,63 @@ impl Files {
         if self.direct {
             return Ok(());
         }
-        open.file.write_all_at(&self.buffer[skip + done..], start + done as u64)?;
+        open.file.write_all_at(&self.buffer[padding + done..], start + done as u64)?;
         open.file.sync_data()
     }
 
     /// Opens a new file, or one that was freed.
-    fn begin(&mut self, number: u64) -> io::Result<()> {
+    fn open_segment(&mut self, number: u64) -> io::Result<()> {
         for path in self.unused.drain(..) {
             std::fs::remove_file(path)?;
         }
-        let path = path_of(&self.dir, number);
+        let path = segment_path(&self.dir, number);
         if let Some(oldest) = self.spares.pop_front() {
             // Those that are left follow each other.
-            wait_for_one(|| self.sync_removal())?;
-            std::fs::rename(path_of(&self.dir, oldest), &path)?;
+            retry_while_exhausted(|| self.sync_removal())?;
+            std::fs::rename(segment_path(&self.dir, oldest), &path)?;
         }
         let mut options = File::options();
         options.create(true).truncate(false).write(true);
         let direct = || options.clone().custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
         let open = || if self.direct { direct().or_else(|_| options.open(&path)) } else { options.open(&path) };
-        let file = wait_for_one(open)?;
-        wait_for_one(|| files::sync_dir(&self.dir))?;
+        let file = retry_while_exhausted(open)?;
+        retry_while_exhausted(|| files::sync_dir(&self.dir))?;
         let length = file.metadata()?.len();
-        self.open = Some(Open { number, file, end: 0, tail: Vec::new(), length });
+        self.open = Some(OpenSegment { number, file, end: 0, tail: Vec::new(), length });
         Ok(())
     }
 
     /// Keeps files for new ones.
-    fn free(&mut self, freed: Vec<u64>) {
-        self.stuck &= freed.is_empty();
+    fn recycle(&mut self, freed: Vec<u64>) {
+        self.removal_failed &= freed.is_empty();
         self.spares.extend(freed);
     }
 
-    fn has_too_many(&self) -> bool {
-        self.spares.len() > SPARES_MAX && !self.stuck
+    fn has_excess_spares(&self) -> bool {
+        self.spares.len() > SPARE_SEGMENTS_MAX && !self.removal_failed
     }
 
     /// Removes the oldest file that is not needed. The folder is synced before the next file goes. So the files that
     /// are left follow each other even after a power cut.
-    fn remove_one(&mut self) {
+    fn remove_oldest_spare(&mut self) {
         let Some(oldest) = self.spares.front() else { return };
-        let path = path_of(&self.dir, *oldest);
+        let path = segment_path(&self.dir, *oldest);
         // This does not wait for a free descriptor, because entries and votes wait behind it.
         let removed = self.sync_removal().and_then(|()| removal::remove(&path));
         if removed.is_ok() {
             self.spares.pop_front();
-            self.unsynced = true;
+            self.has_unsynced_removal = true;
         }
         if let Err(error) = removed.and_then(|()| self.sync_removal()) {
             tracing::warn!(%error, path = %path.display(), "failed to remove an obsolete log file");
-            self.stuck = true;
+            self.removal_failed = true;
         }
     }
 
     fn sync_removal(&mut self) -> io::Result<()> {
-        if self.unsynced {
+        if self.has_unsynced_removal {
             files::sync_dir(&self.dir)?;
-            self.unsynced = false;
+            self.has_unsynced_removal = false;
         }
         Ok(())
     }
@@ -300,20 +300,20 @@ mod tests {
 
     /// The same parts, into a file with direct writes and into one without.
     #[test]
-    fn all_ways_to_write_make_the_same_file() {
+    fn direct_and_buffered_writes_produce_identical_files() {
         let written = |direct: bool, durably: bool| {
             let dir = TempDir::new().unwrap();
-            let mut files = Files::new(dir.path(), Vec::new(), 1 << 20, direct);
+            let mut files = SegmentFiles::new(dir.path(), Vec::new(), 1 << 20, direct);
             let mut expected = Vec::new();
             for (step, length) in [4_096, 1, 4_095, 5_000, 300_000, 0, 140, 8_192].into_iter().enumerate() {
-                let part = Part { file: 1, begins: step == 0, bytes: vec![step as u8 + 1; length] };
+                let part = SegmentWrite { segment: 1, starts_segment: step == 0, bytes: vec![step as u8 + 1; length] };
                 expected.extend_from_slice(&part.bytes);
                 files.write(&part, durably).unwrap();
-                let found = std::fs::read(path_of(dir.path(), 1)).unwrap();
+                let found = std::fs::read(segment_path(dir.path(), 1)).unwrap();
                 assert!(found.starts_with(&expected), "step {step}, direct {direct}");
                 assert!(found[expected.len()..].iter().all(|byte| *byte == 0), "step {step}, direct {direct}");
             }
-            std::fs::read(path_of(dir.path(), 1)).unwrap()
+            std::fs::read(segment_path(dir.path(), 1)).unwrap()
         };
         let direct = written(true, true);
         assert!(direct == written(false, true) && direct == written(true, false));

@@ -10,8 +10,8 @@
 //! - **Long answers** that the client does not read: beyond their bound, an error takes their place ([`answers`]).
 //! - **Watches** have a few unsent messages in all, behind the answers ([`watches`]).
 
-mod answers;
 mod operations;
+mod response_queue;
 mod stream;
 mod watches;
 
@@ -27,31 +27,31 @@ use tonic::Status;
 
 use self::stream::StreamTask;
 use crate::accept::call_limits::CallPermit;
-use crate::auth::Caller;
-use crate::calls::Calls;
+use crate::auth::ClientContext;
+use crate::calls::CallHandler;
 
 /// Messages between the task and the connection.
-const MESSAGES_QUEUED_MAX: usize = 1;
+const QUEUED_MESSAGES_MAX: usize = 1;
 
 /// What goes back to the client.
-pub(crate) type Responses = ReceiverStream<Result<v1::ConnectResponse, Status>>;
+pub(crate) type ResponseStream = ReceiverStream<Result<v1::ConnectResponse, Status>>;
 
 /// Serves one stream until it ends, breaks, or `stop`. The permit is free again after that.
-pub(crate) fn serve<R>(
-    calls: Arc<Calls>,
+pub(crate) fn serve_stream<R>(
+    calls: Arc<CallHandler>,
     requests: R,
-    caller: Caller,
+    caller: ClientContext,
     permit: CallPermit,
     stop: CancellationToken,
-) -> Responses
+) -> ResponseStream
 where
     R: Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin + 'static,
 {
-    let (sender, responses) = mpsc::channel(MESSAGES_QUEUED_MAX);
+    let (sender, responses) = mpsc::channel(QUEUED_MESSAGES_MAX);
     runtime::spawn(async move {
         let mut task = StreamTask::new(calls, caller, permit);
         task.run(requests, sender, stop).await;
-        task.finish_submissions().await;
+        task.drain_submissions().await;
     });
     ReceiverStream::new(responses)
 }

@@ -3,18 +3,18 @@
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
 
-use super::answers::UnsentAnswer;
-use crate::auth::Caller;
-use crate::calls::{self, AcquireAnswer, Call, CallTime, Calls};
+use super::response_queue::PendingResponse;
+use crate::auth::ClientContext;
+use crate::calls::{self, CallHandler, CallTimer, CallTiming, GuardedResponse};
 use crate::error::CallError;
 
 /// The answer to a renewal of more leases counts as long.
-const SHORT_RENEWAL_LEASES_MAX: usize = 16;
+const SMALL_RENEWAL_LEASES_MAX: usize = 16;
 
 /// The name under which an operation is counted.
-pub(super) fn name(request: &Request) -> &'static str {
+pub(super) fn metric_label(request: &Request) -> &'static str {
     match request {
-        Request::Acquire(message) => calls::acquire_name(message),
+        Request::Acquire(message) => calls::acquire_call_label(message),
         Request::Cancel(_) => "cancel_acquire",
         Request::Release(_) => "release",
         Request::Renew(_) => "renew",
@@ -32,27 +32,32 @@ pub(super) fn name(request: &Request) -> &'static str {
 }
 
 /// Carries out any operation but acquires, releases and watches.
-pub(super) async fn perform(
-    calls: &Calls,
+pub(super) async fn execute(
+    calls: &CallHandler,
     id: u64,
-    call: Call,
+    call: CallTimer,
     request: Request,
-    time: CallTime,
-    caller: Caller,
-) -> UnsentAnswer {
-    let may_be_long = match &request {
+    time: CallTiming,
+    caller: ClientContext,
+) -> PendingResponse {
+    let may_be_large = match &request {
         Request::Get(_) | Request::List(_) | Request::GetSession(_) | Request::ListSessions(_) => true,
-        Request::Renew(renew) => renew.leases.len() > SHORT_RENEWAL_LEASES_MAX,
+        Request::Renew(renew) => renew.leases.len() > SMALL_RENEWAL_LEASES_MAX,
         _ => false,
     };
-    let body = body(calls, request, time, caller).await;
-    let is_long = may_be_long && body.is_ok();
+    let body = dispatch(calls, request, time, caller).await;
+    let is_large = may_be_large && body.is_ok();
     call.finish(&caller, &body);
-    let answer = UnsentAnswer::new(id, body.map(|body| (body, None)));
-    if is_long { answer.replaceable() } else { answer }
+    let pending = PendingResponse::new(id, body.map(|body| (body, None)));
+    if is_large { pending.mark_replaceable() } else { pending }
 }
 
-async fn body(calls: &Calls, request: Request, time: CallTime, caller: Caller) -> Result<Body, CallError> {
+async fn dispatch(
+    calls: &CallHandler,
+    request: Request,
+    time: CallTiming,
+    caller: ClientContext,
+) -> Result<Body, CallError> {
     Ok(match request {
         Request::Cancel(message) => Body::Cancel(calls.cancel_acquire(message, time, caller).await?),
         Request::Renew(message) => Body::Renew(calls.renew(message, time, caller).await?),
@@ -72,24 +77,24 @@ async fn body(calls: &Calls, request: Request, time: CallTime, caller: Caller) -
 }
 
 /// The answer to an acquire.
-pub(super) fn acquire_answer(
+pub(super) fn finish_acquire(
     id: u64,
-    call: Call,
-    caller: &Caller,
-    acquired: Result<AcquireAnswer, CallError>,
-) -> UnsentAnswer {
+    call: CallTimer,
+    caller: &ClientContext,
+    acquired: Result<GuardedResponse, CallError>,
+) -> PendingResponse {
     match &acquired {
-        Ok(acquired) => call.end(acquired.result()),
+        Ok(acquired) => call.finish_with_label(acquired.result_label()),
         Err(error) => call.fail(caller, error),
     }
     // A refusal lists holders, or a cycle of waits.
-    let may_be_long = acquired.as_ref().is_ok_and(AcquireAnswer::is_refused);
-    let answer = UnsentAnswer::new(
+    let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
+    let pending = PendingResponse::new(
         id,
         acquired.map(|acquired| {
             let (response, guard) = acquired.into_parts();
             (Body::Acquire(response), guard)
         }),
     );
-    if may_be_long { answer.replaceable() } else { answer }
+    if may_be_large { pending.mark_replaceable() } else { pending }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
-use leasehold_consensus::{Settled, Submissions, Submitted};
+use leasehold_consensus::{Completion, Submissions, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::answers::{UnsentAnswer, UnsentAnswers, error_body, wire_bytes_max};
-use super::operations::{self, acquire_answer};
-use super::watches::{Update, Watches};
+use super::operations::{self, finish_acquire};
+use super::response_queue::{PendingResponse, ResponseQueue, encoded_len_upper_bound, error_body};
+use super::watches::{StreamWatches, WatchUpdate};
 use crate::accept::call_limits::{CallPermit, REQUEST_BYTES_MAX};
-use crate::auth::Caller;
-use crate::calls::{Call, CallTime, Calls, CancelGuard, PendingRelease};
+use crate::auth::ClientContext;
+use crate::calls::{CallHandler, CallTimer, CallTiming, CancelGuard, PendingRelease};
 use crate::error::{CallError, status};
-use crate::metrics::Door;
+use crate::metrics::Api;
 
 /// A message of answers is sent once it is this long.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -34,9 +34,9 @@ const MESSAGE_OPERATIONS_MAX: usize = 16_384;
 
 /// An operation that is one command, and is answered with its outcome. Nearly all are, and a future for each would cost
 /// as much as all the rest.
-struct OneCommand {
+struct SingleCommandOperation {
     id: u64,
-    call: Call,
+    call: CallTimer,
     kind: CommandKind,
 }
 
@@ -46,47 +46,47 @@ enum CommandKind {
 }
 
 /// An operation that takes more than one command.
-type Running = Pin<Box<dyn Future<Output = Finished> + Send>>;
+type OperationFuture = Pin<Box<dyn Future<Output = FinishedOperation> + Send>>;
 
-struct Finished {
-    answer: UnsentAnswer,
+struct FinishedOperation {
+    response: PendingResponse,
     was_wait: bool,
 }
 
-impl From<UnsentAnswer> for Finished {
-    fn from(answer: UnsentAnswer) -> Self {
-        Self { answer, was_wait: false }
+impl From<PendingResponse> for FinishedOperation {
+    fn from(response: PendingResponse) -> Self {
+        Self { response, was_wait: false }
     }
 }
 
 pub(super) struct StreamTask {
-    calls: Arc<Calls>,
+    calls: Arc<CallHandler>,
     /// Operations that were read, and did not begin yet.
     queued: VecDeque<v1::Operation>,
-    submissions: Submissions<OneCommand>,
-    settled: Vec<Settled<OneCommand>>,
-    running: FuturesUnordered<Running>,
+    submissions: Submissions<SingleCommandOperation>,
+    completed: Vec<Completion<SingleCommandOperation>>,
+    running: FuturesUnordered<OperationFuture>,
     /// How many of `running` are acquires that may wait.
-    waits: usize,
-    unsent: UnsentAnswers,
-    watches: Watches,
+    waiting_acquires: usize,
+    responses: ResponseQueue,
+    watches: StreamWatches,
     /// The ids of all unanswered operations.
-    ids: HashSet<u64, RandomState>,
-    caller: Caller,
+    in_flight_ids: HashSet<u64, RandomState>,
+    caller: ClientContext,
     _permit: CallPermit,
 }
 
 impl StreamTask {
-    pub(super) fn new(calls: Arc<Calls>, caller: Caller, permit: CallPermit) -> Self {
+    pub(super) fn new(calls: Arc<CallHandler>, caller: ClientContext, permit: CallPermit) -> Self {
         Self {
             queued: VecDeque::new(),
             submissions: calls.node().submissions(),
-            settled: Vec::new(),
+            completed: Vec::new(),
             running: FuturesUnordered::new(),
-            waits: 0,
-            unsent: UnsentAnswers::new(Arc::clone(&calls)),
-            watches: Watches::default(),
-            ids: HashSet::default(),
+            waiting_acquires: 0,
+            responses: ResponseQueue::new(Arc::clone(&calls)),
+            watches: StreamWatches::default(),
+            in_flight_ids: HashSet::default(),
             calls,
             caller,
             _permit: permit,
@@ -101,27 +101,27 @@ impl StreamTask {
     ) where
         R: Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin,
     {
-        let mut gone = pin!(sender.closed());
+        let mut disconnected = pin!(sender.closed());
         let mut stopped = pin!(stop.cancelled());
-        let mut reading = true;
-        while reading || !self.is_idle() {
-            self.begin_queued();
+        let mut is_reading = true;
+        while is_reading || !self.is_idle() {
+            self.start_queued();
             tokio::select! {
                 biased;
-                () = &mut gone => return,
-                permit = sender.reserve(), if !self.unsent.is_empty() || self.watches.has_updates() => match permit {
+                () = &mut disconnected => return,
+                permit = sender.reserve(), if !self.responses.is_empty() || self.watches.has_updates() => match permit {
                     Ok(permit) => permit.send(Ok(self.next_message())),
                     Err(_) => return,
                 },
-                () = self.submissions.settle(&mut self.settled), if !self.submissions.is_empty() => {
-                    self.answer_settled();
+                () = self.submissions.wait_for_completions(&mut self.completed), if !self.submissions.is_empty() => {
+                    self.handle_completed_commands();
                 }
-                Some(finished) = self.running.next() => self.answer_finished(finished),
-                () = self.watches.wait_for_update(), if self.watches.may_wait() => {}
-                request = requests.next(), if reading && self.has_room() => match request {
+                Some(finished) = self.running.next() => self.handle_finished_operations(finished),
+                () = self.watches.wait_for_update(), if self.watches.should_poll() => {}
+                request = requests.next(), if is_reading && self.has_capacity() => match request {
                     Some(Ok(request)) => {
-                        if let Err(error) = self.queue(request) {
-                            let _unread = sender.try_send(Err(status::status(&error)));
+                        if let Err(error) = self.enqueue_operations(request) {
+                            let _unread = sender.try_send(Err(status::to_status(&error)));
                             return;
                         }
                     }
@@ -130,24 +130,24 @@ impl StreamTask {
                         let _unread = sender.try_send(Err(error));
                         return;
                     }
-                    None => reading = false,
+                    None => is_reading = false,
                 },
-                () = &mut stopped, if reading => reading = false,
+                () = &mut stopped, if is_reading => is_reading = false,
             }
         }
     }
 
     /// Waits for the outcomes of all acquires whose answers the client no longer hears. Only then is it known what
     /// there is to give up. All else ends at once.
-    pub(super) async fn finish_submissions(mut self) {
+    pub(super) async fn drain_submissions(mut self) {
         let mut submissions = std::mem::replace(&mut self.submissions, self.calls.node().submissions());
         drop(self);
-        let mut settled = Vec::new();
+        let mut completed = Vec::new();
         while !submissions.is_empty() {
-            submissions.settle(&mut settled).await;
-            for (OneCommand { kind, .. }, submitted) in settled.drain(..) {
+            submissions.wait_for_completions(&mut completed).await;
+            for (SingleCommandOperation { kind, .. }, submitted) in completed.drain(..) {
                 if let CommandKind::Acquire(mut guard) = kind {
-                    guard.note_outcome(&submitted.and_then(Submitted::certain));
+                    guard.record_outcome(&submitted.and_then(SubmitOutcome::into_certain));
                 }
             }
         }
@@ -156,23 +156,23 @@ impl StreamTask {
     fn is_idle(&self) -> bool {
         self.submissions.is_empty()
             && self.running.is_empty()
-            && self.unsent.is_empty()
+            && self.responses.is_empty()
             && self.queued.is_empty()
             && self.watches.is_empty()
     }
 
     /// Whether to read the next message.
-    fn has_room(&self) -> bool {
-        self.queued.is_empty() && self.unanswered() < self.calls.options().stream_operations_max
+    fn has_capacity(&self) -> bool {
+        self.queued.is_empty() && self.in_flight_count() < self.calls.options().stream_operations_max
     }
 
     /// Operations that began and have no answer that was sent. Waits are counted apart.
-    fn unanswered(&self) -> usize {
-        self.submissions.len() + self.running.len() - self.waits + self.unsent.len()
+    fn in_flight_count(&self) -> usize {
+        self.submissions.len() + self.running.len() - self.waiting_acquires + self.responses.len()
     }
 
     /// Takes in the operations of a message. An error ends the stream.
-    fn queue(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
+    fn enqueue_operations(&mut self, request: v1::ConnectRequest) -> Result<(), CallError> {
         let count = request.operations.len();
         if count > MESSAGE_OPERATIONS_MAX {
             let problem = format!("{count} in one message, but the limit is {MESSAGE_OPERATIONS_MAX}");
@@ -184,58 +184,58 @@ impl StreamTask {
         } else {
             // Only these operations fail. The stream has others, and waits, which need not end with them.
             let problem = format!("the message is {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}");
-            self.refuse_all(request.operations, &CallError::invalid("operations", problem));
+            self.reject_all(request.operations, &CallError::invalid("operations", problem));
         }
         Ok(())
     }
 
     /// Begins the operations that there is room for.
-    fn begin_queued(&mut self) {
+    fn start_queued(&mut self) {
         let max = self.calls.options().stream_operations_max;
-        while self.unanswered() < max {
+        while self.in_flight_count() < max {
             let Some(operation) = self.queued.pop_front() else { return };
-            self.begin(operation);
+            self.start_operation(operation);
         }
     }
 
-    fn begin(&mut self, operation: v1::Operation) {
+    fn start_operation(&mut self, operation: v1::Operation) {
         let id = operation.id;
         if let Some(Request::StopWatch(watch)) = operation.operation {
             return self.stop_watch(watch);
         }
-        if self.ids.contains(&id) {
-            return self.refuse_all(vec![operation], &CallError::DuplicateOperation { id });
+        if self.in_flight_ids.contains(&id) {
+            return self.reject_all(vec![operation], &CallError::DuplicateOperation { id });
         }
-        self.ids.insert(id);
+        self.in_flight_ids.insert(id);
         let Some(request) = operation.operation else {
-            return self.refuse(id, &CallError::invalid("operation", "missing"));
+            return self.reject(id, &CallError::invalid("operation", "missing"));
         };
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
         // A later attempt ends the wait of the one before, which is still counted if it came on this stream.
         let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
         let options = self.calls.options();
         let max = options.stream_waits_max;
-        if may_wait && self.waits >= if is_later_attempt { 2 * max } else { max } {
-            return self.refuse(id, &CallError::LimitReached { limit: "stream_waits_max", max });
+        if may_wait && self.waiting_acquires >= if is_later_attempt { 2 * max } else { max } {
+            return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
         }
         // A wait has its own bound.
         let timeout = (operation.timeout_ms != 0 && !may_wait).then(|| Duration::from_millis(operation.timeout_ms));
-        let time = CallTime::begin(timeout, options);
+        let time = CallTiming::start(timeout, options);
         let calls = Arc::clone(&self.calls);
-        self.caller.count();
+        self.caller.count_if_anonymous();
         if let Request::Watch(message) = request {
             if self.watches.len() >= options.stream_watches_max {
                 let max = options.stream_watches_max;
-                return self.refuse(id, &CallError::LimitReached { limit: "stream_watches_max", max });
+                return self.reject(id, &CallError::LimitReached { limit: "stream_watches_max", max });
             }
-            return self.watches.begin(id, calls, message, time, self.caller);
+            return self.watches.start(id, calls, message, time, self.caller);
         }
-        let call = Call::begun_at(time.begun(), Door::Connect, operations::name(&request));
+        let call = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
         match request {
-            Request::Acquire(message) => self.begin_acquire(id, call, message, time),
-            Request::Release(message) => match calls.check_release(message) {
+            Request::Acquire(message) => self.start_acquire(id, call, message, time),
+            Request::Release(message) => match calls.validate_release(message) {
                 Ok((release, pending)) => {
-                    let command = OneCommand { id, call, kind: CommandKind::Release(pending) };
+                    let command = SingleCommandOperation { id, call, kind: CommandKind::Release(pending) };
                     let release = Operation::Release(release);
                     self.submissions.submit(command, self.caller.principal, release, time.deadline());
                 }
@@ -244,114 +244,115 @@ impl StreamTask {
             request => {
                 let caller = self.caller;
                 self.running.push(Box::pin(async move {
-                    operations::perform(&calls, id, call, request, time, caller).await.into()
+                    operations::execute(&calls, id, call, request, time, caller).await.into()
                 }));
             }
         }
     }
 
-    fn begin_acquire(&mut self, id: u64, call: Call, message: v1::AcquireRequest, time: CallTime) {
+    fn start_acquire(&mut self, id: u64, call: CallTimer, message: v1::AcquireRequest, time: CallTiming) {
         let may_wait = message.wait_ms.is_some();
-        let checked = match self.calls.check_acquire(message, &self.caller) {
-            Ok(checked) => checked,
+        let validated = match self.calls.validate_acquire(message, &self.caller) {
+            Ok(validated) => validated,
             Err(error) => return self.fail(id, call, &error),
         };
-        if checked.is_one_command() {
-            let command = OneCommand { id, call, kind: CommandKind::Acquire(checked.guard) };
-            let acquire = Operation::Acquire(checked.acquire);
+        if validated.is_single_command() {
+            let command = SingleCommandOperation { id, call, kind: CommandKind::Acquire(validated.guard) };
+            let acquire = Operation::Acquire(validated.acquire);
             return self.submissions.submit(command, self.caller.principal, acquire, time.deadline());
         }
-        self.waits += usize::from(may_wait);
+        self.waiting_acquires += usize::from(may_wait);
         let (calls, caller) = (Arc::clone(&self.calls), self.caller);
         self.running.push(Box::pin(async move {
-            let answer = acquire_answer(id, call, &caller, calls.submit_acquire(checked, time, caller).await);
-            Finished { answer, was_wait: may_wait }
+            let response = finish_acquire(id, call, &caller, calls.submit_acquire(validated, time, caller).await);
+            FinishedOperation { response, was_wait: may_wait }
         }));
     }
 
     /// Answers the commands that have their outcomes.
-    fn answer_settled(&mut self) {
-        let mut settled = std::mem::take(&mut self.settled);
-        for (OneCommand { id, call, kind }, submitted) in settled.drain(..) {
+    fn handle_completed_commands(&mut self) {
+        let mut completed = std::mem::take(&mut self.completed);
+        for (SingleCommandOperation { id, call, kind }, submitted) in completed.drain(..) {
             match kind {
                 CommandKind::Acquire(guard) => {
-                    let outcome = submitted.and_then(Submitted::certain);
-                    let acquired = self.calls.answer_outcome(outcome, guard, &self.caller);
-                    self.unsent.push(acquire_answer(id, call, &self.caller, acquired));
+                    let outcome = submitted.and_then(SubmitOutcome::into_certain);
+                    let acquired = self.calls.response_for_outcome(outcome, guard, &self.caller);
+                    self.responses.push(finish_acquire(id, call, &self.caller, acquired));
                 }
                 CommandKind::Release(pending) if PendingRelease::lacks_reason(&submitted) => {
                     let (calls, caller) = (Arc::clone(&self.calls), self.caller);
                     self.running.push(Box::pin(async move {
-                        release_answer(id, call, &caller, calls.explain_release(pending, submitted).await).into()
+                        finish_release(id, call, &caller, calls.release_response_with_reasons(pending, submitted).await)
+                            .into()
                     }));
                 }
                 CommandKind::Release(pending) => {
-                    self.unsent.push(release_answer(id, call, &self.caller, pending.answer(submitted)));
+                    self.responses.push(finish_release(id, call, &self.caller, pending.into_response(submitted)));
                 }
             }
         }
-        self.settled = settled;
+        self.completed = completed;
     }
 
     /// Takes in an operation that has finished, and all others that have by now.
-    fn answer_finished(&mut self, first: Finished) {
+    fn handle_finished_operations(&mut self, first: FinishedOperation) {
         let mut next = Some(first);
-        while let Some(Finished { answer, was_wait }) = next {
-            self.waits -= usize::from(was_wait);
-            self.unsent.push(answer);
+        while let Some(FinishedOperation { response, was_wait }) = next {
+            self.waiting_acquires -= usize::from(was_wait);
+            self.responses.push(response);
             next = self.running.next().now_or_never().flatten();
         }
     }
 
-    fn fail(&mut self, id: u64, call: Call, error: &CallError) {
+    fn fail(&mut self, id: u64, call: CallTimer, error: &CallError) {
         call.fail(&self.caller, error);
-        self.refuse(id, error);
+        self.reject(id, error);
     }
 
     /// Ends a watch, and says so under its id. An id that is no watch's gets no answer.
     fn stop_watch(&mut self, watch: u64) {
         if self.watches.stop(watch) {
-            self.refuse(watch, &CallError::WatchStopped);
+            self.reject(watch, &CallError::WatchStopped);
         }
     }
 
     /// Refuses operations whose ids may belong to others.
-    fn refuse_all(&mut self, operations: Vec<v1::Operation>, error: &CallError) {
+    fn reject_all(&mut self, operations: Vec<v1::Operation>, error: &CallError) {
         for v1::Operation { id, .. } in operations {
-            let mut refused = UnsentAnswer::error(id, error);
-            refused.has_foreign_id = !self.ids.insert(id);
-            self.unsent.push(refused);
+            let mut rejection = PendingResponse::error(id, error);
+            rejection.has_duplicate_id = !self.in_flight_ids.insert(id);
+            self.responses.push(rejection);
         }
     }
 
-    fn refuse(&mut self, id: u64, error: &CallError) {
-        self.unsent.push(UnsentAnswer::error(id, error));
+    fn reject(&mut self, id: u64, error: &CallError) {
+        self.responses.push(PendingResponse::error(id, error));
     }
 
     /// As many answers as fit, and updates of watches. One update goes first, so that answers cannot keep watches back
     /// for ever.
     fn next_message(&mut self) -> v1::ConnectResponse {
-        let mut answers = Vec::with_capacity(self.unsent.len() + 1);
+        let mut answers = Vec::with_capacity(self.responses.len() + 1);
         let mut bytes = 0;
         if let Some(update) = self.watches.take_update() {
-            bytes += self.add_update(update, &mut answers);
+            bytes += self.append_update(update, &mut answers);
         }
         while bytes < MESSAGE_BYTES_MAX
-            && let Some(UnsentAnswer { answer, guard, has_foreign_id, .. }) = self.unsent.pop()
+            && let Some(PendingResponse { answer, guard, has_duplicate_id, .. }) = self.responses.pop()
         {
             if let Some(guard) = guard {
                 guard.disarm();
             }
-            if !has_foreign_id {
-                self.ids.remove(&answer.id);
+            if !has_duplicate_id {
+                self.in_flight_ids.remove(&answer.id);
             }
-            bytes += wire_bytes_max(&answer);
+            bytes += encoded_len_upper_bound(&answer);
             answers.push(answer);
         }
         while bytes < MESSAGE_BYTES_MAX
             && let Some(update) = self.watches.take_update()
         {
-            bytes += self.add_update(update, &mut answers);
+            bytes += self.append_update(update, &mut answers);
         }
         let node = self.calls.node();
         let leader = *node.leader().borrow() == Some(node.id());
@@ -359,12 +360,12 @@ impl StreamTask {
     }
 
     /// Adds an update of a watch to a message. Returns its length.
-    fn add_update(&mut self, update: Update, answers: &mut Vec<v1::Answer>) -> usize {
-        let Update { id, message, watcher } = update;
+    fn append_update(&mut self, update: WatchUpdate, answers: &mut Vec<v1::Answer>) -> usize {
+        let WatchUpdate { id, message, watcher } = update;
         let body = message.map_or_else(|error| error_body(&error), Body::Watch);
         match watcher {
             Some(watcher) => self.watches.resume(id, watcher),
-            None => drop(self.ids.remove(&id)),
+            None => drop(self.in_flight_ids.remove(&id)),
         }
         let answer = v1::Answer { id, answer: Some(body) };
         let bytes = answer.encoded_len();
@@ -373,12 +374,12 @@ impl StreamTask {
     }
 }
 
-fn release_answer(
+fn finish_release(
     id: u64,
-    call: Call,
-    caller: &Caller,
+    call: CallTimer,
+    caller: &ClientContext,
     released: Result<v1::ReleaseResponse, CallError>,
-) -> UnsentAnswer {
+) -> PendingResponse {
     call.finish(caller, &released);
-    UnsentAnswer::new(id, released.map(|released| (Body::Release(released), None)))
+    PendingResponse::new(id, released.map(|released| (Body::Release(released), None)))
 }

@@ -11,92 +11,92 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_proto::v1;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::Caller;
-use crate::calls::{CallTime, Calls, Watch};
+use crate::auth::ClientContext;
+use crate::calls::{AuthorizedWatch, CallHandler, CallTiming};
 use crate::error::CallError;
 
 /// Unsent messages of all watches of a stream. While there are so many, no watch is read.
-const UPDATES_MAX: usize = 4;
+const UNSENT_UPDATES_MAX: usize = 4;
 
 /// The next message of a watch, or why it ended.
-pub(super) struct Update {
+pub(super) struct WatchUpdate {
     pub(super) id: u64,
     pub(super) message: Result<v1::WatchResponse, CallError>,
     /// Resumes once the message is sent. None: it was the last one.
-    pub(super) watcher: Option<Watch>,
+    pub(super) watcher: Option<AuthorizedWatch>,
 }
 
 /// The next update of one watch. None: the watch was stopped.
-type NextUpdate = Pin<Box<dyn Future<Output = Option<Update>> + Send>>;
+type UpdateFuture = Pin<Box<dyn Future<Output = Option<WatchUpdate>> + Send>>;
 
 #[derive(Default)]
-pub(super) struct Watches {
+pub(super) struct StreamWatches {
     /// The updates that the watches wait for. That of a stopped watch stays until it is polled.
-    awaited: FuturesUnordered<NextUpdate>,
-    unsent: VecDeque<Update>,
+    update_futures: FuturesUnordered<UpdateFuture>,
+    unsent: VecDeque<WatchUpdate>,
     /// The watches that have not ended, by operation id.
-    running: BTreeMap<u64, CancellationToken>,
+    active: BTreeMap<u64, CancellationToken>,
 }
 
-impl Watches {
+impl StreamWatches {
     pub(super) fn len(&self) -> usize {
-        self.running.len()
+        self.active.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.unsent.is_empty()
+        self.active.is_empty() && self.unsent.is_empty()
     }
 
     pub(super) fn has_updates(&self) -> bool {
         !self.unsent.is_empty()
     }
 
-    /// Whether [`Watches::wait_for_update`] has something to wait for, and room for it.
-    pub(super) fn may_wait(&self) -> bool {
-        self.unsent.len() < UPDATES_MAX && !self.awaited.is_empty()
+    /// Whether [`StreamWatches::wait_for_update`] has something to wait for, and room for it.
+    pub(super) fn should_poll(&self) -> bool {
+        self.unsent.len() < UNSENT_UPDATES_MAX && !self.update_futures.is_empty()
     }
 
     /// Begins a watch under an id that no other operation has.
-    pub(super) fn begin(
+    pub(super) fn start(
         &mut self,
         id: u64,
-        calls: Arc<Calls>,
+        calls: Arc<CallHandler>,
         message: v1::WatchRequest,
-        time: CallTime,
-        caller: Caller,
+        time: CallTiming,
+        caller: ClientContext,
     ) {
         let stop = CancellationToken::new();
-        self.running.insert(id, stop.clone());
-        self.wait_for(stop, async move {
+        self.active.insert(id, stop.clone());
+        self.push_update_future(stop, async move {
             match calls.watch(message, time, caller).await {
-                Ok(watcher) => next(id, watcher).await,
+                Ok(watcher) => next_update(id, watcher).await,
                 Err(error) => {
-                    caller.note(&error, "watch");
-                    Update { id, message: Err(error), watcher: None }
+                    caller.audit_if_denied(&error, "watch");
+                    WatchUpdate { id, message: Err(error), watcher: None }
                 }
             }
         });
     }
 
     /// Goes on with a watch whose message was sent.
-    pub(super) fn resume(&mut self, id: u64, watcher: Watch) {
-        if let Some(stop) = self.running.get(&id) {
-            self.wait_for(stop.clone(), next(id, watcher));
+    pub(super) fn resume(&mut self, id: u64, watcher: AuthorizedWatch) {
+        if let Some(stop) = self.active.get(&id) {
+            self.push_update_future(stop.clone(), next_update(id, watcher));
         }
     }
 
     /// Waits for the next update of any watch.
     pub(super) async fn wait_for_update(&mut self) {
-        if let Some(Some(update)) = self.awaited.next().await {
+        if let Some(Some(update)) = self.update_futures.next().await {
             self.unsent.push_back(update);
         }
     }
 
-    /// An update to send. Unless it is the last one of its watch, call [`Watches::resume`] after it.
-    pub(super) fn take_update(&mut self) -> Option<Update> {
+    /// An update to send. Unless it is the last one of its watch, call [`StreamWatches::resume`] after it.
+    pub(super) fn take_update(&mut self) -> Option<WatchUpdate> {
         let update = self.unsent.pop_front()?;
         if update.watcher.is_none() {
-            self.running.remove(&update.id);
+            self.active.remove(&update.id);
         }
         Some(update)
     }
@@ -106,14 +106,18 @@ impl Watches {
         if self.unsent.iter().any(|update| update.id == id && update.watcher.is_none()) {
             return false;
         }
-        let Some(stop) = self.running.remove(&id) else { return false };
+        let Some(stop) = self.active.remove(&id) else { return false };
         stop.cancel();
         self.unsent.retain(|update| update.id != id);
         true
     }
 
-    fn wait_for(&mut self, stop: CancellationToken, update: impl Future<Output = Update> + Send + 'static) {
-        self.awaited.push(Box::pin(async move {
+    fn push_update_future(
+        &mut self,
+        stop: CancellationToken,
+        update: impl Future<Output = WatchUpdate> + Send + 'static,
+    ) {
+        self.update_futures.push(Box::pin(async move {
             let update = stop.run_until_cancelled(update).await;
             // The watch may have been stopped before this is polled. Then its client was told, and its id may belong to
             // another operation by now.
@@ -122,9 +126,9 @@ impl Watches {
     }
 }
 
-async fn next(id: u64, mut watcher: Watch) -> Update {
+async fn next_update(id: u64, mut watcher: AuthorizedWatch) -> WatchUpdate {
     match watcher.next().await {
-        Ok(message) => Update { id, message: Ok(message), watcher: Some(watcher) },
-        Err(error) => Update { id, message: Err(error), watcher: None },
+        Ok(message) => WatchUpdate { id, message: Ok(message), watcher: Some(watcher) },
+        Err(error) => WatchUpdate { id, message: Err(error), watcher: None },
     }
 }

@@ -10,39 +10,39 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
 use super::error::HttpError;
-use super::fields::{Fields, kind};
+use super::fields::{JsonFields, describe_type};
 
 /// The body of a request has at most so many bytes: 64 locks with long names need less.
 pub(super) const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// Reads the body of a request: an object, or nothing at all. Its type does not matter, as many programs send another
 /// one than they mean.
-pub(super) async fn read(request: Request, deadline: Instant) -> Result<Fields, HttpError> {
+pub(super) async fn read(request: Request, deadline: Instant) -> Result<JsonFields, HttpError> {
     let encoding = request.headers().get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        return Err(HttpError::Encoded);
+        return Err(HttpError::CompressedBody);
     }
     if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
-        return Err(HttpError::TooLong { max: BODY_BYTES_MAX });
+        return Err(HttpError::BodyTooLarge { max: BODY_BYTES_MAX });
     }
-    let body = timeout_at(deadline, request.extract::<Bytes, _>()).await.map_err(|_| HttpError::Slow)?;
+    let body = timeout_at(deadline, request.extract::<Bytes, _>()).await.map_err(|_| HttpError::BodyTimeout)?;
     let body = body.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => HttpError::TooLong { max: BODY_BYTES_MAX },
-        _ => HttpError::Broken(rejection.body_text()),
+        StatusCode::PAYLOAD_TOO_LARGE => HttpError::BodyTooLarge { max: BODY_BYTES_MAX },
+        _ => HttpError::IncompleteBody(rejection.body_text()),
     })?;
     parse(&body)
 }
 
 /// Reads an object in any encoding that editors and shells write.
-pub(super) fn parse(body: &[u8]) -> Result<Fields, HttpError> {
-    let text = settings::decode(body).map_err(|error| HttpError::NotJson(error.to_string()))?;
+pub(super) fn parse(body: &[u8]) -> Result<JsonFields, HttpError> {
+    let text = settings::decode_text(body).map_err(|error| HttpError::InvalidJson(error.to_string()))?;
     if text.trim().is_empty() {
-        return Ok(Fields::new(String::new(), Map::new()));
+        return Ok(JsonFields::new(String::new(), Map::new()));
     }
     match serde_json::from_str(&text) {
-        Ok(Value::Object(object)) => Ok(Fields::new(String::new(), object)),
-        Ok(other) => Err(HttpError::NotJson(format!("it is {}", kind(&other)))),
-        Err(error) => Err(HttpError::NotJson(error.to_string())),
+        Ok(Value::Object(object)) => Ok(JsonFields::new(String::new(), object)),
+        Ok(other) => Err(HttpError::InvalidJson(format!("it is {}", describe_type(&other)))),
+        Err(error) => Err(HttpError::InvalidJson(error.to_string())),
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_are_read_as_shells_and_editors_write_them() {
+    fn parse_accepts_bom_utf16_and_empty_body() {
         let json = r#"{"ttl_ms": 5}"#;
         let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         for body in [
@@ -60,23 +60,23 @@ mod tests {
             utf16(json),
             utf16(&format!("\u{feff}{json}")),
         ] {
-            assert_eq!(parse(&body).unwrap().whole("ttl_ms"), Ok(Some(5)), "{body:?}");
+            assert_eq!(parse(&body).unwrap().take_u64("ttl_ms"), Ok(Some(5)), "{body:?}");
         }
-        for nothing in ["", " \n", "{}"] {
-            parse(nothing.as_bytes()).unwrap().end().unwrap();
+        for empty in ["", " \n", "{}"] {
+            parse(empty.as_bytes()).unwrap().finish().unwrap();
         }
     }
 
     #[test]
-    fn what_is_no_object_is_refused_with_the_place() {
-        for (body, told) in [
+    fn non_object_body_is_rejected_with_cause() {
+        for (body, expected) in [
             (&b"lock=orders"[..], "line 1 column 1"),
             (b"{\"lock\": }", "line 1 column 10"),
             (b"[1]", "it is a list"),
             (b"{\"a\": \"\xff\"}", "UTF-8"),
         ] {
-            let refused = parse(body).unwrap_err().to_string();
-            assert!(refused.contains(told), "{refused}");
+            let error = parse(body).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
         assert!(parse("[".repeat(100_000).as_bytes()).is_err(), "deep nesting ends early");
     }

@@ -8,7 +8,7 @@ use leasehold_proto::v1;
 use parking_lot::Mutex;
 
 /// The most events in the cache. A new one replaces the one that has its slot.
-const SLOTS: u64 = 8_192;
+const SLOT_COUNT: u64 = 8_192;
 /// Longer texts are not cached, so that the cache stays below 20 MiB.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -18,26 +18,26 @@ pub(super) struct EventCache(Mutex<HashMap<u64, (v1::WatchEvent, String), Random
 
 impl EventCache {
     /// The texts of these events, one after the other. Calls `encode` for those that are not cached.
-    pub(super) fn text(
+    pub(super) fn encode_all(
         &self,
         events: Vec<v1::WatchEvent>,
         mut encode: impl FnMut(&v1::WatchEvent) -> String,
     ) -> String {
-        let (mut slots, mut all) = (self.0.lock(), String::new());
+        let (mut slots, mut output) = (self.0.lock(), String::new());
         for event in events {
             let revision = event.revision.map(|revision| (revision.index, revision.ordinal));
-            let slot = FixedState::default().hash_one((revision, &event.name, &event.lease)) % SLOTS;
+            let slot = FixedState::default().hash_one((revision, &event.name, &event.lease)) % SLOT_COUNT;
             if let Some((_, text)) = slots.get(&slot).filter(|(cached, _)| *cached == event) {
-                all.push_str(text);
+                output.push_str(text);
                 continue;
             }
             let text = encode(&event);
-            all.push_str(&text);
+            output.push_str(&text);
             if text.len() <= TEXT_BYTES_MAX {
                 slots.insert(slot, (event, text));
             }
         }
-        all
+        output
     }
 }
 
@@ -46,11 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_encoded_once_for_readers_that_see_the_same() {
+    fn identical_events_are_encoded_once() {
         let (cache, mut encoded) = (EventCache::default(), 0);
         for (lease, owner) in [("7", "a"), ("7", "a"), ("", "a"), ("", "a"), ("", "")] {
             let event = v1::WatchEvent { lease: lease.into(), owner: owner.into(), ..Default::default() };
-            let text = cache.text(vec![event], |event| {
+            let text = cache.encode_all(vec![event], |event| {
                 encoded += 1;
                 format!("{}/{}", event.lease, event.owner)
             });

@@ -1,7 +1,7 @@
 //! Takes and keeps locks, and gives them back. [`crate::calls`] does it: here, JSON becomes a message, and its answer
 //! JSON again.
 
-use leasehold_json::{GrantJson, HolderJson, StepJson, reason_name};
+use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson, reason_name};
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::error::HttpError;
-use super::fields::{Fields, kind};
-use super::{Answer, Handler};
+use super::fields::{JsonFields, describe_type};
+use super::{LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
 /// What has become of a hold.
@@ -20,49 +20,52 @@ pub(super) enum HoldJson<'a> {
     Held { locks: Vec<GrantJson<'a>>, ttl_ms: u64 },
     Waiting { ahead: u32, ttl_ms: u64 },
     Lost { reason: String, note: &'a str },
-    Refused(RefusedJson<'a>),
+    Refused(RejectionJson<'a>),
 }
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "reason", rename_all = "lowercase")]
-pub(super) enum RefusedJson<'a> {
+pub(super) enum RejectionJson<'a> {
     Held { name: &'a str, holders: Vec<HolderJson<'a>>, waiters: u32, delay_left_ms: u64 },
-    Deadlock { cycle: Vec<StepJson<'a>> },
+    Deadlock { cycle: Vec<DeadlockStepJson<'a>> },
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct ReleasedJson {
+pub(super) struct ReleaseJson {
     released: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
 }
 
-impl Handler<'_> {
-    pub(super) async fn hold(&self, fields: Fields) -> Result<Answer, HttpError> {
-        let message = hold_request(fields)?;
+impl RequestHandler<'_> {
+    pub(super) async fn hold(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let message = parse_hold_request(fields)?;
         // Who holds the locks already sends this to keep them, and must not be refused.
-        let only_waits = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
-        let _permit =
-            if only_waits { Some(self.lasting.permit(self.calls.standing(self.caller.who.principal))?) } else { None };
-        let state = self.calls.hold(message, self.time, self.caller.who).await?.state;
+        let is_waiter = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
+        let _permit = if is_waiter {
+            Some(self.long_lived.try_acquire(self.calls.quota_class(self.client.identity.principal))?)
+        } else {
+            None
+        };
+        let state = self.calls.hold(message, self.time, self.client.identity).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
-        Ok(Answer { result: result(&state), ..Answer::ok(&HoldJson::from(&state)) })
+        Ok(LabeledResponse { result_label: result_label(&state), ..LabeledResponse::ok(&HoldJson::from(&state)) })
     }
 
-    pub(super) async fn release(&self, fields: Fields) -> Result<Answer, HttpError> {
-        let ended = self.calls.end_hold(end_hold_request(fields)?, self.time, self.caller.who).await?;
-        Ok(Answer::ok(&ReleasedJson::from(ended)))
+    pub(super) async fn release(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let ended = self.calls.end_hold(parse_end_hold_request(fields)?, self.time, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&ReleaseJson::from(ended)))
     }
 }
 
-impl From<v1::EndHoldResponse> for ReleasedJson {
+impl From<v1::EndHoldResponse> for ReleaseJson {
     fn from(ended: v1::EndHoldResponse) -> Self {
         Self { released: ended.released, reason: (!ended.released).then(|| reason_or_unknown(ended.reason())) }
     }
 }
 
 /// The word by which an answer is counted.
-pub(super) fn result(state: &State) -> &'static str {
+pub(super) fn result_label(state: &State) -> &'static str {
     match state {
         State::Held(_) => "ok",
         State::Waiting(_) => "waiting",
@@ -86,85 +89,86 @@ impl<'a> From<&'a State> for HoldJson<'a> {
             State::Lost(lost) => Self::Lost { reason: reason_or_unknown(lost.reason()), note: &lost.note },
             State::Refused(refused) => Self::Refused(match &refused.reason {
                 Some(Reason::Deadlock(deadlock)) => {
-                    RefusedJson::Deadlock { cycle: deadlock.cycle.iter().map(Into::into).collect() }
+                    RejectionJson::Deadlock { cycle: deadlock.cycle.iter().map(Into::into).collect() }
                 }
-                Some(Reason::Held(held)) => RefusedJson::Held {
+                Some(Reason::Held(held)) => RejectionJson::Held {
                     name: &held.name,
                     holders: held.holders.iter().map(Into::into).collect(),
                     waiters: held.waiters,
                     delay_left_ms: held.delay_left_ms,
                 },
-                None => RefusedJson::Held { name: "", holders: Vec::new(), waiters: 0, delay_left_ms: 0 },
+                None => RejectionJson::Held { name: "", holders: Vec::new(), waiters: 0, delay_left_ms: 0 },
             }),
         }
     }
 }
 
-pub(super) fn end_hold_request(mut fields: Fields) -> Result<v1::EndHoldRequest, CallError> {
-    let id = fields.text("id")?;
-    fields.end()?;
+pub(super) fn parse_end_hold_request(mut fields: JsonFields) -> Result<v1::EndHoldRequest, CallError> {
+    let id = fields.take_string("id")?;
+    fields.finish()?;
     Ok(v1::EndHoldRequest { id })
 }
 
-pub(super) fn hold_request(mut fields: Fields) -> Result<v1::HoldRequest, CallError> {
+pub(super) fn parse_hold_request(mut fields: JsonFields) -> Result<v1::HoldRequest, CallError> {
     let message = v1::HoldRequest {
-        id: fields.text("id")?,
-        locks: locks(&mut fields)?,
-        ttl_ms: fields.whole("ttl_ms")?.unwrap_or_default(),
-        wait_ms: fields.whole("wait_ms")?,
-        token: fields.whole("token")?.unwrap_or_default(),
-        send: fields.small("send")?,
-        namespace: fields.text("namespace")?,
-        owner: fields.text("owner")?,
-        metadata: fields.text("metadata")?,
-        client: fields.text("client")?,
-        actor: fields.text("actor")?,
-        lock_delay_ms: fields.whole("lock_delay_ms")?.unwrap_or_default(),
+        id: fields.take_string("id")?,
+        locks: parse_locks(&mut fields)?,
+        ttl_ms: fields.take_u64("ttl_ms")?.unwrap_or_default(),
+        wait_ms: fields.take_u64("wait_ms")?,
+        token: fields.take_u64("token")?.unwrap_or_default(),
+        send: fields.take_u32("send")?,
+        namespace: fields.take_string("namespace")?,
+        owner: fields.take_string("owner")?,
+        metadata: fields.take_string("metadata")?,
+        client: fields.take_string("client")?,
+        actor: fields.take_string("actor")?,
+        lock_delay_ms: fields.take_u64("lock_delay_ms")?.unwrap_or_default(),
     };
-    fields.end()?;
+    fields.finish()?;
     Ok(message)
 }
 
 /// The locks in `lock` or `locks`. Each of the two may have one or several.
-fn locks(fields: &mut Fields) -> Result<Vec<v1::LockRequest>, CallError> {
+fn parse_locks(fields: &mut JsonFields) -> Result<Vec<v1::LockRequest>, CallError> {
     let (field, value) = match (fields.take("lock")?, fields.take("locks")?) {
-        (Some(_), Some(_)) => return Err(fields.bad("lock", "cannot be combined with `locks`".to_owned())),
+        (Some(_), Some(_)) => return Err(fields.field_error("lock", "cannot be combined with `locks`".to_owned())),
         (Some(one), None) => ("lock", one),
-        (None, Some(several)) => ("locks", several),
+        (None, Some(items)) => ("locks", items),
         (None, None) => return Ok(Vec::new()),
     };
     match value {
-        Value::Array(several) => {
-            let one = |(at, value)| lock(|| format!("{field}[{at}]"), value);
-            several.into_iter().enumerate().map(one).collect()
+        Value::Array(items) => {
+            let one = |(index, value)| parse_lock(|| format!("{field}[{index}]"), value);
+            items.into_iter().enumerate().map(one).collect()
         }
-        one => Ok(vec![lock(|| field.to_owned(), one)?]),
+        one => Ok(vec![parse_lock(|| field.to_owned(), one)?]),
     }
 }
 
 /// A name, or an object with a name and a mode.
-fn lock(place: impl Fn() -> String, value: Value) -> Result<v1::LockRequest, CallError> {
+fn parse_lock(field_path: impl Fn() -> String, value: Value) -> Result<v1::LockRequest, CallError> {
     let mut fields = match value {
         Value::String(name) => return Ok(v1::LockRequest { name, ..Default::default() }),
         Value::Number(name) if !name.is_f64() => {
             return Ok(v1::LockRequest { name: name.to_string(), ..Default::default() });
         }
-        Value::Object(object) => Fields::new(place() + ".", object),
+        Value::Object(object) => JsonFields::new(field_path() + ".", object),
         other => {
-            let problem = format!("must be a lock name or an object with a `name` field, not {}", kind(&other));
-            return Err(CallError::invalid(place(), problem));
+            let problem =
+                format!("must be a lock name or an object with a `name` field, not {}", describe_type(&other));
+            return Err(CallError::invalid(field_path(), problem));
         }
     };
-    let name = fields.text("name")?;
-    let (permits, limit) = (fields.small("permits")?, fields.small("limit")?);
-    let mode = match fields.text("mode")?.to_lowercase().trim_start_matches("mode_") {
+    let name = fields.take_string("name")?;
+    let (permits, limit) = (fields.take_u32("permits")?, fields.take_u32("limit")?);
+    let mode = match fields.take_string("mode")?.to_lowercase().trim_start_matches("mode_") {
         "" if permits != 0 || limit != 0 => v1::Mode::Permits,
         "" | "exclusive" => v1::Mode::Exclusive,
         "shared" => v1::Mode::Shared,
         "permits" => v1::Mode::Permits,
-        _ => return Err(fields.bad("mode", "must be one of exclusive, shared, permits".to_owned())),
+        _ => return Err(fields.field_error("mode", "must be one of exclusive, shared, permits".to_owned())),
     };
-    fields.end()?;
+    fields.finish()?;
     Ok(v1::LockRequest { name, mode: mode.into(), permits, limit })
 }
 
@@ -173,18 +177,18 @@ mod tests {
     use super::super::body::parse;
     use super::*;
 
-    fn read(json: &str) -> Result<v1::HoldRequest, String> {
-        hold_request(parse(json.as_bytes()).unwrap()).map_err(|error| error.to_string())
+    fn parse_request(json: &str) -> Result<v1::HoldRequest, String> {
+        parse_hold_request(parse(json.as_bytes()).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn one_lock_or_several_are_named_in_many_ways() {
+    fn lock_and_locks_accept_names_objects_and_lists() {
         for json in [r#"{"lock": "a"}"#, r#"{"locks": "a"}"#, r#"{"locks": ["a"]}"#, r#"{"Lock": {"name": "a"}}"#] {
-            let locks = read(json).unwrap().locks;
+            let locks = parse_request(json).unwrap().locks;
             assert_eq!((locks.len(), locks[0].name.as_str()), (1, "a"), "{json}");
         }
         let several = r#"{"locks": [7, {"name": "b", "mode": "Shared"}, {"name": "c", "permits": "1", "limit": 5}]}"#;
-        let locks = read(several).unwrap().locks;
+        let locks = parse_request(several).unwrap().locks;
         let modes: Vec<_> =
             locks.iter().map(|lock| (lock.name.as_str(), lock.mode(), lock.permits, lock.limit)).collect();
         let expected =
@@ -193,16 +197,16 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place_in_the_list() {
-        for (json, told) in [
+    fn errors_include_field_path() {
+        for (json, expected) in [
             (r#"{"locks": ["a", true]}"#, "locks[1]: must be a lock name or an object with a `name` field, not true"),
             (r#"{"locks": [{"name": "a", "mod": "shared"}]}"#, "locks[0].mod: not a known field: did you mean mode?"),
             (r#"{"locks": [{"name": "a", "mode": "read"}]}"#, "locks[0].mode: must be one of"),
             (r#"{"lock": "a", "locks": ["b"]}"#, "lock: cannot be combined with"),
             (r#"{"lock": "a", "ttl": 5}"#, "ttl: not a known field: did you mean ttl_ms?"),
         ] {
-            let refused = read(json).unwrap_err();
-            assert!(refused.starts_with(told), "{json}: {refused}");
+            let message = parse_request(json).unwrap_err();
+            assert!(message.starts_with(expected), "{json}: {message}");
         }
     }
 }

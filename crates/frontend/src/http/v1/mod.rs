@@ -4,16 +4,16 @@
 //! refused. All else goes through [`crate::calls`], as in the other doors.
 
 mod body;
-mod caller;
+mod client;
 pub(crate) mod connect;
 mod error;
 mod event_cache;
 mod events;
 mod fields;
+mod force_release;
 mod hold;
-mod lasting;
-mod look;
-mod take_away;
+mod long_lived;
+mod reads;
 
 use std::sync::Arc;
 
@@ -26,171 +26,180 @@ use axum::routing::any;
 use leasehold_consensus::clock::deadline_after;
 use serde::Serialize;
 
-use self::caller::HttpCaller;
+use self::client::HttpClient;
 use self::error::HttpError;
-pub(crate) use self::error::refusal;
+pub(crate) use self::error::forbidden_response;
 use self::event_cache::EventCache;
-use self::fields::Fields;
-use self::lasting::Lasting;
+use self::fields::JsonFields;
+use self::long_lived::LongLivedLimiter;
 use crate::accept::connections::Peer;
-use crate::calls::{Call, CallTime, Calls};
-use crate::metrics::Door;
+use crate::calls::{CallHandler, CallTimer, CallTiming};
+use crate::metrics::Api;
 
-const JSON: &str = "application/json";
+const JSON_CONTENT_TYPE: &str = "application/json";
 /// What describes the API to programs.
-const DESCRIPTION: &str = include_str!("openapi.json");
-const DESCRIPTION_NAME: &str = "openapi.json";
+const OPENAPI_SPEC: &str = include_str!("openapi.json");
+const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The calls, by their names behind `/v1/`.
-const CALLS: [(&str, Asked); 10] = [
-    ("hold", Asked::Hold),
-    ("release", Asked::Release),
-    ("locks", Asked::Locks),
-    ("lock", Asked::Lock),
-    ("history", Asked::History),
-    ("sessions", Asked::Sessions),
-    ("events", Asked::Events),
-    ("cluster", Asked::Cluster),
-    ("force-release", Asked::ForceRelease),
-    ("session/close", Asked::CloseSession),
+const ENDPOINTS: [(&str, Endpoint); 10] = [
+    ("hold", Endpoint::Hold),
+    ("release", Endpoint::Release),
+    ("locks", Endpoint::ListLocks),
+    ("lock", Endpoint::GetLock),
+    ("history", Endpoint::History),
+    ("sessions", Endpoint::ListSessions),
+    ("events", Endpoint::Events),
+    ("cluster", Endpoint::ClusterStatus),
+    ("force-release", Endpoint::ForceRelease),
+    ("session/close", Endpoint::CloseSession),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum Endpoint {
     Hold,
     Release,
-    Locks,
-    Lock,
+    ListLocks,
+    GetLock,
     History,
-    Sessions,
+    ListSessions,
     Events,
-    Cluster,
+    ClusterStatus,
     ForceRelease,
     CloseSession,
 }
 
 /// What all requests share.
-struct Api {
-    calls: Arc<Calls>,
-    lasting: Lasting,
+struct HttpApiState {
+    calls: Arc<CallHandler>,
+    long_lived: LongLivedLimiter,
     event_cache: Arc<EventCache>,
 }
 
 /// Handles one request. It has a method for each call.
-struct Handler<'a> {
-    calls: &'a Arc<Calls>,
-    lasting: &'a Lasting,
+struct RequestHandler<'a> {
+    calls: &'a Arc<CallHandler>,
+    long_lived: &'a LongLivedLimiter,
     event_cache: &'a Arc<EventCache>,
-    time: CallTime,
-    caller: &'a HttpCaller,
+    time: CallTiming,
+    client: &'a HttpClient,
 }
 
 /// An answer, and the word by which it is counted.
-struct Answer {
-    result: &'static str,
+struct LabeledResponse {
+    result_label: &'static str,
     response: Response,
 }
 
-impl Answer {
+impl LabeledResponse {
     fn ok<T: Serialize>(value: &T) -> Self {
-        Self { result: "ok", response: json(StatusCode::OK, value) }
+        Self { result_label: "ok", response: json_response(StatusCode::OK, value) }
     }
 }
 
 /// A value as JSON, on a line of its own for those who read it in a terminal.
-fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
+fn json_response<T: Serialize>(status: StatusCode, value: &T) -> Response {
     // This cannot fail: no answer has a map with other keys than text.
     let mut text = serde_json::to_vec(value).unwrap_or_default();
     text.push(b'\n');
-    (status, [(CONTENT_TYPE, JSON)], text).into_response()
+    (status, [(CONTENT_TYPE, JSON_CONTENT_TYPE)], text).into_response()
 }
 
 /// The routes under `/v1/`.
-pub(crate) fn routes(calls: Arc<Calls>) -> Router {
-    let lasting = Lasting::new(calls.options().connections_max);
+pub(crate) fn routes(calls: Arc<CallHandler>) -> Router {
+    let long_lived = LongLivedLimiter::new(calls.options().connections_max);
     Router::new()
         .route("/v1/", any(serve))
         .route("/v1/{*call}", any(serve))
         .layer(DefaultBodyLimit::max(body::BODY_BYTES_MAX))
-        .with_state(Arc::new(Api { calls, lasting, event_cache: Arc::default() }))
+        .with_state(Arc::new(HttpApiState { calls, long_lived, event_cache: Arc::default() }))
 }
 
-async fn serve(State(api): State<Arc<Api>>, ConnectInfo(peer): ConnectInfo<Peer>, request: Request) -> Response {
+async fn serve(
+    State(api): State<Arc<HttpApiState>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+) -> Response {
     let name = request.uri().path().trim_start_matches("/v1/").trim_end_matches('/');
-    if name == DESCRIPTION_NAME {
-        return ([(CONTENT_TYPE, JSON)], DESCRIPTION).into_response();
+    if name == OPENAPI_FILE_NAME {
+        return ([(CONTENT_TYPE, JSON_CONTENT_TYPE)], OPENAPI_SPEC).into_response();
     }
-    let asked = CALLS.iter().find(|(known, _)| *known == name).map(|(_, asked)| *asked);
-    let asked = match asked {
-        _ if request.uri().query().is_some() => Err(HttpError::InUrl),
-        None if name == connect::NAME => return connect::accept(&api.calls, peer, request).into_response(),
-        None => Err(HttpError::UnknownCall),
-        Some(_) if request.method() != Method::POST => Err(HttpError::NotPost),
-        Some(asked) => Ok(asked),
+    let endpoint = ENDPOINTS.iter().find(|(path, _)| *path == name).map(|(_, endpoint)| *endpoint);
+    let endpoint = match endpoint {
+        _ if request.uri().query().is_some() => Err(HttpError::QueryNotSupported),
+        None if name == connect::ENDPOINT_NAME => return connect::accept(&api.calls, peer, request).into_response(),
+        None => Err(HttpError::UnknownEndpoint),
+        Some(_) if request.method() != Method::POST => Err(HttpError::MethodNotAllowed),
+        Some(endpoint) => Ok(endpoint),
     };
-    match asked {
-        Ok(asked) => api.serve(asked, peer, request).await.unwrap_or_else(IntoResponse::into_response),
+    match endpoint {
+        Ok(endpoint) => api.serve(endpoint, peer, request).await.unwrap_or_else(IntoResponse::into_response),
         Err(error) => error.into_response(),
     }
 }
 
-impl Api {
+impl HttpApiState {
     /// Reads a request, answers it, and counts it.
-    async fn serve(&self, asked: Asked, peer: Peer, request: Request) -> Result<Response, HttpError> {
-        let caller = HttpCaller::of(peer, request.headers(), &self.calls);
-        if asked != Asked::Cluster {
-            caller.who.count();
+    async fn serve(&self, endpoint: Endpoint, peer: Peer, request: Request) -> Result<Response, HttpError> {
+        let client = HttpClient::authenticate(peer, request.headers(), &self.calls);
+        if endpoint != Endpoint::ClusterStatus {
+            client.identity.count_if_anonymous();
         }
         let fields = body::read(request, deadline_after(self.calls.options().call_default)).await;
-        let waits = fields.as_ref().is_ok_and(|fields| fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0));
-        let call = Call::begin(Door::Http, asked.counted_as(waits));
-        let answer = async { self.answer(asked, fields?, &caller).await };
+        let may_wait = fields.as_ref().is_ok_and(|fields| fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0));
+        let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait));
+        let answer = async { self.dispatch(endpoint, fields?, &client).await };
         match answer.await {
-            Ok(Answer { result, response }) => {
-                call.end(result);
+            Ok(LabeledResponse { result_label, response }) => {
+                call.finish_with_label(result_label);
                 Ok(response)
             }
             Err(error) => {
-                error.count(call, &caller.who);
+                error.record_failure(call, &client.identity);
                 Err(error)
             }
         }
     }
 
-    async fn answer(&self, asked: Asked, fields: Fields, caller: &HttpCaller) -> Result<Answer, HttpError> {
-        let time = CallTime::begin(None, self.calls.options());
-        let Self { calls, lasting, event_cache } = self;
-        let handler = Handler { calls, lasting, event_cache, time, caller };
+    async fn dispatch(
+        &self,
+        endpoint: Endpoint,
+        fields: JsonFields,
+        client: &HttpClient,
+    ) -> Result<LabeledResponse, HttpError> {
+        let time = CallTiming::start(None, self.calls.options());
+        let Self { calls, long_lived, event_cache } = self;
+        let handler = RequestHandler { calls, long_lived, event_cache, time, client };
         // This future is moved several times per request, so the rare calls are boxed to keep it small.
-        match asked {
-            Asked::Hold => handler.hold(fields).await,
-            Asked::Release => handler.release(fields).await,
-            Asked::Locks => Box::pin(handler.locks(fields)).await,
-            Asked::Lock => Box::pin(handler.lock(fields)).await,
-            Asked::History => Box::pin(handler.history(fields)).await,
-            Asked::Sessions => Box::pin(handler.sessions(fields)).await,
-            Asked::Events => Box::pin(handler.events(fields)).await,
-            Asked::Cluster => Box::pin(handler.cluster(fields)).await,
-            Asked::ForceRelease => Box::pin(handler.force_release(fields)).await,
-            Asked::CloseSession => Box::pin(handler.close_session(fields)).await,
+        match endpoint {
+            Endpoint::Hold => handler.hold(fields).await,
+            Endpoint::Release => handler.release(fields).await,
+            Endpoint::ListLocks => Box::pin(handler.list_locks(fields)).await,
+            Endpoint::GetLock => Box::pin(handler.get_lock(fields)).await,
+            Endpoint::History => Box::pin(handler.history(fields)).await,
+            Endpoint::ListSessions => Box::pin(handler.list_sessions(fields)).await,
+            Endpoint::Events => Box::pin(handler.events(fields)).await,
+            Endpoint::ClusterStatus => Box::pin(handler.cluster_status(fields)).await,
+            Endpoint::ForceRelease => Box::pin(handler.force_release(fields)).await,
+            Endpoint::CloseSession => Box::pin(handler.close_session(fields)).await,
         }
     }
 }
 
-impl Asked {
+impl Endpoint {
     /// The name in metrics, as the other doors have it. Holds that wait have their own, because their times say nothing
     /// of the node.
-    fn counted_as(self, waits: bool) -> &'static str {
+    fn metric_label(self, may_wait: bool) -> &'static str {
         match self {
-            Self::Hold if waits => "hold_wait",
+            Self::Hold if may_wait => "hold_wait",
             Self::Hold => "hold",
             Self::Release => "end_hold",
-            Self::Locks => "list",
-            Self::Lock => "get",
+            Self::ListLocks => "list",
+            Self::GetLock => "get",
             Self::History => "history",
-            Self::Sessions => "list_sessions",
+            Self::ListSessions => "list_sessions",
             Self::Events => "watch",
-            Self::Cluster => "status",
+            Self::ClusterStatus => "status",
             Self::ForceRelease => "force_release",
             Self::CloseSession => "close_lease",
         }

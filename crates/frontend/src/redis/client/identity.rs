@@ -5,20 +5,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use leasehold_redis::{ClientCommand, Hello, Protocol, Reply};
 
-use super::super::accounts::{Account, find_token};
+use super::super::accounts::{Account, find_account_by_token};
 use super::super::info;
 use super::super::server::RedisServer;
-use super::{Client, error};
-use crate::auth::looks_like_ours;
-use crate::options::USER_DEFAULT;
+use super::{RedisClient, error_reply};
+use crate::auth::has_token_prefix;
+use crate::options::DEFAULT_USER;
 
-impl Client {
+impl RedisClient {
     /// Anybody may choose the protocol: those who look for a node do so before they ask.
-    pub(super) async fn hello(&mut self, server: &RedisServer, hello: &Hello) -> Reply {
+    pub(super) async fn handle_hello(&mut self, server: &RedisServer, hello: &Hello) -> Reply {
         let account = match &hello.auth {
-            Some((user, password)) => match self.log_in(server, user, password).await {
+            Some((user, password)) => match self.authenticate(server, user, password).await {
                 Some(account) => Some(account),
-                None => return wrong_password(),
+                None => return wrong_password_reply(),
             },
             None => self.account.clone(),
         };
@@ -38,7 +38,7 @@ impl Client {
             pair("version", Reply::text(info::REDIS_VERSION)),
             pair("proto", Reply::Integer(protocol)),
             // It tells how many clients there were.
-            pair("id", Reply::Integer(if self.needs_login() { 0 } else { self.id_number() })),
+            pair("id", Reply::Integer(if self.needs_auth() { 0 } else { self.id_as_i64() })),
             pair("mode", Reply::text("standalone")),
             pair("role", Reply::text("master")),
             pair("modules", Reply::Array(Vec::new())),
@@ -46,27 +46,27 @@ impl Client {
     }
 
     /// The account of a password or token. A token needs no user, so any is taken.
-    async fn log_in(&self, server: &RedisServer, user: &[u8], password: &[u8]) -> Option<Arc<Account>> {
+    async fn authenticate(&self, server: &RedisServer, user: &[u8], password: &[u8]) -> Option<Arc<Account>> {
         let by_password = server.accounts().find(user, password);
-        if by_password.is_some() && !takes_only_tokens(server, password) {
+        if by_password.is_some() && !requires_token(server, password) {
             return by_password;
         }
-        find_token(server.calls(), password, self.time(server)).await
+        find_account_by_token(server.calls(), password, self.call_time(server)).await
     }
 
-    pub(super) async fn auth(&mut self, server: &RedisServer, user: Option<&[u8]>, password: &[u8]) -> Reply {
-        if user.is_none() && server.accounts().open().is_some() && !takes_only_tokens(server, password) {
-            return error(
+    pub(super) async fn handle_auth(&mut self, server: &RedisServer, user: Option<&[u8]>, password: &[u8]) -> Reply {
+        if user.is_none() && server.accounts().default_account().is_some() && !requires_token(server, password) {
+            return error_reply(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
                  configuration is correct?",
             );
         }
-        match self.log_in(server, user.unwrap_or(USER_DEFAULT.as_bytes()), password).await {
+        match self.authenticate(server, user.unwrap_or(DEFAULT_USER.as_bytes()), password).await {
             Some(account) => {
                 self.set_account(Some(account));
                 Reply::ok()
             }
-            None => wrong_password(),
+            None => wrong_password_reply(),
         }
     }
 
@@ -78,7 +78,7 @@ impl Client {
         self.account = account;
     }
 
-    pub(super) fn client(&mut self, command: &ClientCommand, account: &Account) -> Reply {
+    pub(super) fn handle_client_command(&mut self, command: &ClientCommand, account: &Account) -> Reply {
         match command {
             ClientCommand::SetInfo { attribute, value } => {
                 let field = if attribute == "lib-name" { &mut self.library_name } else { &mut self.library_version };
@@ -91,7 +91,7 @@ impl Client {
             }
             ClientCommand::GetName if self.name.is_empty() => Reply::Nil,
             ClientCommand::GetName => Reply::Bulk(self.name.clone()),
-            ClientCommand::Id => Reply::Integer(self.id_number()),
+            ClientCommand::Id => Reply::Integer(self.id_as_i64()),
             ClientCommand::Info => {
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
                 Reply::text(format!(
@@ -107,18 +107,18 @@ impl Client {
         }
     }
 
-    fn id_number(&self) -> i64 {
+    fn id_as_i64(&self) -> i64 {
         i64::try_from(self.id).unwrap_or(i64::MAX)
     }
 }
 
-fn wrong_password() -> Reply {
-    error("WRONGPASS invalid username-password pair or user is disabled.")
+fn wrong_password_reply() -> Reply {
+    error_reply("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
 /// Whether only a token can log in. Without passwords, the default user takes any, but a token that was revoked must
 /// not be one, and where callers need a token, nothing else is.
-fn takes_only_tokens(server: &RedisServer, password: &[u8]) -> bool {
-    let is_required = || server.calls().node().state().access_required();
-    server.accounts().open().is_some() && (looks_like_ours(password) || is_required())
+fn requires_token(server: &RedisServer, password: &[u8]) -> bool {
+    let is_required = || server.calls().node().state().is_token_required();
+    server.accounts().default_account().is_some() && (has_token_prefix(password) || is_required())
 }

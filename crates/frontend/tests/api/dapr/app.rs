@@ -11,20 +11,20 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::server::{Server, soon};
+use crate::server::{Server, with_timeout};
 
 pub(super) const STORE: &str = "lockstore";
 
 /// One port of Dapr's API, and the headers that the application sends.
 #[derive(Debug, Clone)]
 pub(super) enum App {
-    Grpc { at: SocketAddr, headers: Vec<(&'static str, String)> },
-    Http { at: SocketAddr, headers: Vec<(&'static str, String)> },
+    Grpc { address: SocketAddr, headers: Vec<(&'static str, String)> },
+    Http { address: SocketAddr, headers: Vec<(&'static str, String)> },
 }
 
 /// Why a call failed.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum CallError {
     Grpc(Status),
     /// Status and body.
     Http(u16, String),
@@ -32,34 +32,34 @@ pub(super) enum Failed {
 
 /// An answer of HTTP.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     pub(super) status: u16,
     pub(super) body: String,
 }
 
 /// The options of a node with a store for all callers.
 pub(super) fn options() -> FrontendOptions {
-    with(DaprOptions { stores: vec![DaprStore::open_to_all(STORE)], ..DaprOptions::default() })
+    options_with(DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE)], ..DaprOptions::default() })
 }
 
-pub(super) fn with(dapr: DaprOptions) -> FrontendOptions {
+pub(super) fn options_with(dapr: DaprOptions) -> FrontendOptions {
     FrontendOptions { dapr, ..FrontendOptions::default() }
 }
 
 /// The same application over both transports.
-pub(super) fn both(server: &Server) -> [App; 2] {
-    [App::Grpc { at: server.client, headers: Vec::new() }, App::Http { at: server.http, headers: Vec::new() }]
+pub(super) fn grpc_and_http_apps(server: &Server) -> [App; 2] {
+    [App::Grpc { address: server.client, headers: Vec::new() }, App::Http { address: server.http, headers: Vec::new() }]
 }
 
 /// Sends text as it stands, and reads all that comes.
-pub(super) async fn exchange(at: SocketAddr, request: &[u8]) -> Answer {
-    let mut stream = TcpStream::connect(at).await.unwrap();
+pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> HttpResponse {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    soon(stream.read_to_string(&mut answer)).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Answer { status, body: body.to_owned() }
+    HttpResponse { status, body: body.to_owned() }
 }
 
 pub(super) fn post(path: &str, headers: &[(&'static str, String)], body: &str) -> Vec<u8> {
@@ -70,30 +70,30 @@ pub(super) fn post(path: &str, headers: &[(&'static str, String)], body: &str) -
     format!("{head}{body}").into_bytes()
 }
 
-pub(super) async fn get(at: SocketAddr, path: &str) -> Answer {
-    exchange(at, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
+pub(super) async fn get(address: SocketAddr, path: &str) -> HttpResponse {
+    exchange(address, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
 }
 
 /// Waits until the node says that it is healthy, as applications do before they call.
-pub(super) async fn healthy(at: SocketAddr) {
+pub(super) async fn wait_until_healthy(address: SocketAddr) {
     for path in ["/v1.0/healthz", "/v1.0/healthz/outbound"] {
         // The node checks its health only now and then.
-        let answer = soon(async {
+        let response = with_timeout(async {
             loop {
-                let answer = get(at, path).await;
-                if answer.status != 500 {
-                    return answer;
+                let response = get(address, path).await;
+                if response.status != 500 {
+                    return response;
                 }
             }
         });
-        let answer = answer.await;
-        assert_eq!((answer.status, answer.body.as_str()), (204, ""), "{path}");
+        let response = response.await;
+        assert_eq!((response.status, response.body.as_str()), (204, ""), "{path}");
     }
 }
 
 impl App {
     /// With one more header.
-    pub(super) fn saying(&self, name: &'static str, value: &str) -> Self {
+    pub(super) fn with_header(&self, name: &'static str, value: &str) -> Self {
         let mut app = self.clone();
         let (Self::Grpc { headers, .. } | Self::Http { headers, .. }) = &mut app;
         headers.push((name, value.to_owned()));
@@ -108,8 +108,8 @@ impl App {
         request
     }
 
-    fn client(at: SocketAddr) -> DaprClient<Channel> {
-        DaprClient::new(Endpoint::from_shared(format!("http://{at}")).unwrap().connect_lazy())
+    fn client(address: SocketAddr) -> DaprClient<Channel> {
+        DaprClient::new(Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy())
     }
 
     pub(super) async fn try_lock_in(
@@ -118,49 +118,51 @@ impl App {
         resource: &str,
         owner: &str,
         seconds: i32,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, CallError> {
         match self {
-            Self::Grpc { at, headers } => {
+            Self::Grpc { address, headers } => {
                 let message = dapr::TryLockRequest {
                     store_name: store.into(),
                     resource_id: resource.into(),
                     lock_owner: owner.into(),
                     expiry_in_seconds: seconds,
                 };
-                let answer = soon(Self::client(*at).try_lock_alpha1(Self::request(headers, message))).await;
-                answer.map(|answer| answer.into_inner().success).map_err(Failed::Grpc)
+                let response =
+                    with_timeout(Self::client(*address).try_lock_alpha1(Self::request(headers, message))).await;
+                response.map(|response| response.into_inner().success).map_err(CallError::Grpc)
             }
-            Self::Http { at, headers } => {
-                let (resource, owner) = (json(resource), json(owner));
+            Self::Http { address, headers } => {
+                let (resource, owner) = (json_string(resource), json_string(owner));
                 let body = format!(r#"{{"resourceId":{resource},"lockOwner":{owner},"expiryInSeconds":{seconds}}}"#);
-                let answer = exchange(*at, &post(&format!("/v1.0-alpha1/lock/{store}"), headers, &body)).await;
-                match (answer.status, answer.body.as_str()) {
+                let response = exchange(*address, &post(&format!("/v1.0-alpha1/lock/{store}"), headers, &body)).await;
+                match (response.status, response.body.as_str()) {
                     (200, r#"{"success":true}"#) => Ok(true),
                     (200, r#"{"success":false}"#) => Ok(false),
-                    _ => Err(Failed::Http(answer.status, answer.body)),
+                    _ => Err(CallError::Http(response.status, response.body)),
                 }
             }
         }
     }
 
-    pub(super) async fn unlock_in(&self, store: &str, resource: &str, owner: &str) -> Result<i32, Failed> {
+    pub(super) async fn unlock_in(&self, store: &str, resource: &str, owner: &str) -> Result<i32, CallError> {
         match self {
-            Self::Grpc { at, headers } => {
+            Self::Grpc { address, headers } => {
                 let message = dapr::UnlockRequest {
                     store_name: store.into(),
                     resource_id: resource.into(),
                     lock_owner: owner.into(),
                 };
-                let answer = soon(Self::client(*at).unlock_alpha1(Self::request(headers, message))).await;
-                answer.map(|answer| answer.into_inner().status).map_err(Failed::Grpc)
+                let response =
+                    with_timeout(Self::client(*address).unlock_alpha1(Self::request(headers, message))).await;
+                response.map(|response| response.into_inner().status).map_err(CallError::Grpc)
             }
-            Self::Http { at, headers } => {
-                let body = format!(r#"{{"resourceId":{},"lockOwner":{}}}"#, json(resource), json(owner));
-                let answer = exchange(*at, &post(&format!("/v1.0-alpha1/unlock/{store}"), headers, &body)).await;
-                let status = answer.body.strip_prefix(r#"{"status":"#).and_then(|rest| rest.strip_suffix('}'));
-                match (answer.status, status) {
+            Self::Http { address, headers } => {
+                let body = format!(r#"{{"resourceId":{},"lockOwner":{}}}"#, json_string(resource), json_string(owner));
+                let response = exchange(*address, &post(&format!("/v1.0-alpha1/unlock/{store}"), headers, &body)).await;
+                let status = response.body.strip_prefix(r#"{"status":"#).and_then(|rest| rest.strip_suffix('}'));
+                match (response.status, status) {
                     (200, Some(status)) => Ok(status.parse().unwrap()),
-                    _ => Err(Failed::Http(answer.status, answer.body)),
+                    _ => Err(CallError::Http(response.status, response.body)),
                 }
             }
         }
@@ -175,33 +177,33 @@ impl App {
     }
 
     /// What the node says of itself, as its id.
-    pub(super) async fn metadata_id(&self) -> Result<String, Failed> {
+    pub(super) async fn metadata_id(&self) -> Result<String, CallError> {
         match self {
-            Self::Grpc { at, headers } => {
+            Self::Grpc { address, headers } => {
                 let request = Self::request(headers, dapr::GetMetadataRequest {});
-                let answer = soon(Self::client(*at).get_metadata(request)).await;
-                answer.map(|answer| answer.into_inner().id).map_err(Failed::Grpc)
+                let response = with_timeout(Self::client(*address).get_metadata(request)).await;
+                response.map(|response| response.into_inner().id).map_err(CallError::Grpc)
             }
-            Self::Http { at, headers } => {
+            Self::Http { address, headers } => {
                 let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
                 let request =
                     format!("GET /v1.0/metadata HTTP/1.1\r\nhost: test\r\nconnection: close\r\n{headers}\r\n");
-                let answer = exchange(*at, request.as_bytes()).await;
-                let value: serde_json::Value = serde_json::from_str(&answer.body).unwrap_or_default();
-                let id = value["id"].as_str().filter(|_| answer.status == 200);
-                id.map(str::to_owned).ok_or(Failed::Http(answer.status, answer.body))
+                let response = exchange(*address, request.as_bytes()).await;
+                let value: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
+                let id = value["id"].as_str().filter(|_| response.status == 200);
+                id.map(str::to_owned).ok_or(CallError::Http(response.status, response.body))
             }
         }
     }
 }
 
-fn json(text: &str) -> String {
+fn json_string(text: &str) -> String {
     serde_json::to_string(text).unwrap()
 }
 
-impl Failed {
+impl CallError {
     /// Checks that the error is this one. Returns its message.
-    pub(super) fn expect(self, grpc: Code, http: u16, code: &str) -> String {
+    pub(super) fn assert_code(self, grpc: Code, http: u16, code: &str) -> String {
         match self {
             Self::Grpc(status) => {
                 assert_eq!(status.code(), grpc, "{status:?}");

@@ -5,23 +5,23 @@ use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_client::DaprClient;
 use leasehold_proto::dapr::unlock_response::Status;
 
-use super::app::{App, both, exchange, get, healthy, options, post};
-use crate::server::{Server, acquire, soon};
+use super::app::{App, exchange, get, grpc_and_http_apps, options, post, wait_until_healthy};
+use crate::server::{Server, acquire, with_timeout};
 
 const SUCCESS: i32 = Status::Success as i32;
 const DOES_NOT_EXIST: i32 = Status::LockDoesNotExist as i32;
 const BELONGS_TO_OTHERS: i32 = Status::LockBelongsToOthers as i32;
 
 /// Tries until it gets the lock.
-async fn until_free(app: &App, resource: &str, owner: &str) {
-    soon(async { while !app.try_lock(resource, owner, 60).await {} }).await;
+async fn lock_when_free(app: &App, resource: &str, owner: &str) {
+    with_timeout(async { while !app.try_lock(resource, owner, 60).await {} }).await;
 }
 
 /// Takes longer than 5 s: leases have to run out, over gRPC and over HTTP.
 #[tokio::test]
-async fn the_conformance_cases_hold_over_both() {
+async fn conformance_cases_pass_over_grpc_and_http() {
     let server = Server::start_with(options()).await;
-    for (number, app) in both(&server).into_iter().enumerate() {
+    for (number, app) in grpc_and_http_apps(&server).into_iter().enumerate() {
         let (k1, k2) = (format!("k1-{number}"), format!("k2-{number}"));
         assert!(app.try_lock(&k1, "owner-1", 15).await);
         assert!(app.try_lock(&k2, "owner-2", 3).await, "another name is another lock");
@@ -32,36 +32,36 @@ async fn the_conformance_cases_hold_over_both() {
         assert_eq!(app.unlock(&k1, "owner-1").await, SUCCESS);
         assert_eq!(app.unlock(&k1, "owner-1").await, DOES_NOT_EXIST);
         assert!(app.try_lock(&k1, "owner-2", 15).await, "a released name is anybody's");
-        until_free(&app, &k2, "owner-1").await;
+        lock_when_free(&app, &k2, "owner-1").await;
         assert_eq!(app.unlock(&k2, "owner-2").await, BELONGS_TO_OTHERS, "it expired, and is another's now");
     }
 }
 
 #[tokio::test]
-async fn both_transports_and_the_native_api_mean_the_same_lock() {
+async fn both_transports_and_native_api_share_locks() {
     let server = Server::start_with(options()).await;
-    let [grpc, http] = both(&server);
+    let [grpc, http] = grpc_and_http_apps(&server);
     assert!(grpc.try_lock("r", "a", 60).await);
     let lock = server.get("lock||default||r").await;
     let holder = &lock.holders[0];
     assert_eq!(holder.owner, "a");
     assert!(holder.left_ms <= 60_000 && holder.left_ms > 50_000, "{holder:?}");
-    let told = &holder.metadata;
-    assert!(told.starts_with("dapr-grpc store=lockstore app=default 127.0.0.1:"), "{told}");
+    let metadata = &holder.metadata;
+    assert!(metadata.starts_with("dapr-grpc store=lockstore app=default 127.0.0.1:"), "{metadata}");
     assert!(!http.try_lock("r", "b", 60).await);
     assert_eq!(http.unlock("r", "a").await, SUCCESS);
     assert!(http.try_lock("r", "b", 60).await);
-    let told = server.get("lock||default||r").await.holders[0].metadata.clone();
-    assert!(told.starts_with("dapr-http store=lockstore app=default 127.0.0.1:"), "{told}");
+    let metadata = server.get("lock||default||r").await.holders[0].metadata.clone();
+    assert!(metadata.starts_with("dapr-http store=lockstore app=default 127.0.0.1:"), "{metadata}");
 
-    let taken = server.take(acquire("lock||default||n", None)).await;
+    let taken = server.acquire_now(acquire("lock||default||n", None)).await;
     assert!(!grpc.try_lock("n", "a", 60).await, "held through the native API");
     assert_eq!(grpc.unlock("n", "tester").await, SUCCESS, "the owner is the authority here");
     assert!(server.get("lock||default||n").await.holders.is_empty(), "token {} was released", taken.token);
 }
 
 #[tokio::test]
-async fn bodies_come_in_every_form_that_protobuf_allows() {
+async fn body_accepts_all_protobuf_json_forms() {
     let server = Server::start_with(options()).await;
     let bodies = [
         r#"{"resourceId":"a","lockOwner":"o","expiryInSeconds":60}"#,
@@ -69,8 +69,8 @@ async fn bodies_come_in_every_form_that_protobuf_allows() {
         r#"{"resourceId":"c","lockOwner":"o","expiryInSeconds":6e1,"more":{"x":[1]},"storeName":null}"#,
     ];
     for body in bodies {
-        let answer = exchange(server.http, &post("/v1.0-alpha1/lock/lockstore", &[], body)).await;
-        assert_eq!((answer.status, answer.body.as_str()), (200, r#"{"success":true}"#), "{body}");
+        let response = exchange(server.http, &post("/v1.0-alpha1/lock/lockstore", &[], body)).await;
+        assert_eq!((response.status, response.body.as_str()), (200, r#"{"success":true}"#), "{body}");
     }
     let unlock = post("/v1.0-alpha1/unlock/lock%73tore", &[], r#"{"resourceId":"a","lockOwner":"o"}"#);
     assert_eq!(exchange(server.http, &unlock).await.body, r#"{"status":0}"#);
@@ -78,9 +78,9 @@ async fn bodies_come_in_every_form_that_protobuf_allows() {
 
 /// An SDK sends this if its configured address ends in a slash.
 #[tokio::test]
-async fn doubled_slashes_count_as_one() {
+async fn repeated_slashes_in_path_are_collapsed() {
     let server = Server::start_with(options()).await;
-    healthy(server.http).await;
+    wait_until_healthy(server.http).await;
     for path in ["//v1.0/healthz", "//v1.0/healthz/outbound", "/v1.0///healthz//outbound?x=//"] {
         assert_eq!(get(server.http, path).await.status, 204, "{path}");
     }
@@ -92,8 +92,8 @@ async fn doubled_slashes_count_as_one() {
         ("/v1.0-alpha1//lock//lockstore", r#"{"success":false}"#),
         ("//v1.0-alpha1/unlock/lockstore", r#"{"status":0}"#),
     ] {
-        let answer = exchange(server.http, &post(path, &[], body)).await;
-        assert_eq!((answer.status, answer.body.as_str()), (200, expected), "{path}");
+        let response = exchange(server.http, &post(path, &[], body)).await;
+        assert_eq!((response.status, response.body.as_str()), (200, expected), "{path}");
     }
     for path in ["//", "//v1.0/nothing", "/v1.0/nothing"] {
         assert_eq!(get(server.http, path).await.status, 404, "{path}");
@@ -101,31 +101,31 @@ async fn doubled_slashes_count_as_one() {
 }
 
 #[tokio::test]
-async fn what_sdks_ask_before_they_call_is_answered() {
+async fn health_and_metadata_endpoints_match_sidecar() {
     let server = Server::start_with(options()).await;
-    healthy(server.http).await;
-    let told = get(server.http, "/v1.0/metadata").await;
+    wait_until_healthy(server.http).await;
+    let metadata = get(server.http, "/v1.0/metadata").await;
     let expected = format!(
         r#"{{"id":"default","runtimeVersion":"{}","components":[{{"name":"lockstore","type":"lock.leasehold","version":"v1","capabilities":[]}}],"extended":{{"leaseholdNodeId":"1"}}}}"#,
         env!("CARGO_PKG_VERSION")
     );
-    assert_eq!((told.status, told.body), (200, expected));
-    let answer =
+    assert_eq!((metadata.status, metadata.body), (200, expected));
+    let response =
         DaprClient::new(server.channel()).get_metadata(dapr::GetMetadataRequest {}).await.unwrap().into_inner();
-    assert_eq!((answer.id.as_str(), answer.runtime_version.as_str()), ("default", env!("CARGO_PKG_VERSION")));
-    assert_eq!(answer.registered_components[0].name, "lockstore");
-    assert_eq!(answer.extended_metadata["leaseholdNodeId"], "1");
+    assert_eq!((response.id.as_str(), response.runtime_version.as_str()), ("default", env!("CARGO_PKG_VERSION")));
+    assert_eq!(response.registered_components[0].name, "lockstore");
+    assert_eq!(response.extended_metadata["leaseholdNodeId"], "1");
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_ready_says_so_as_a_sidecar_would() {
+async fn unready_node_returns_sidecar_health_errors() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     for (path, code) in
         [("/v1.0/healthz", "ERR_HEALTH_NOT_READY"), ("/v1.0/healthz/outbound", "ERR_OUTBOUND_HEALTH_NOT_READY")]
     {
-        let answer = get(server.http, path).await;
-        let told: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
-        assert_eq!((answer.status, told["errorCode"].as_str()), (500, Some(code)));
-        assert!(told["message"].as_str().unwrap().contains("not ready"), "{told}");
+        let response = get(server.http, path).await;
+        let error: serde_json::Value = serde_json::from_str(&response.body).unwrap();
+        assert_eq!((response.status, error["errorCode"].as_str()), (500, Some(code)));
+        assert!(error["message"].as_str().unwrap().contains("not ready"), "{error}");
     }
 }

@@ -1,8 +1,8 @@
 //! Dapr's lock API: the same behaviour over gRPC and over HTTP.
 
 mod app;
-mod callers;
 mod conformance;
+mod disconnects;
 mod errors;
-mod gone;
-mod pages;
+mod identity;
+mod origins;

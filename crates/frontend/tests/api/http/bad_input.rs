@@ -4,11 +4,11 @@ use leasehold_frontend::FrontendOptions;
 use leasehold_platform::net::{Plaintext, Security};
 use leasehold_platform::tls::{ClusterSecret, NodeTls};
 
-use super::client::{exchange, head_of, request};
+use super::client::{exchange, request, response_head};
 use crate::server::Server;
 
 #[tokio::test]
-async fn what_is_meant_is_understood() {
+async fn nonstandard_request_forms_are_accepted() {
     let server = Server::start().await;
     let form = "content-type: application/x-www-form-urlencoded\r\n";
     for (line, headers, body) in [
@@ -16,16 +16,16 @@ async fn what_is_meant_is_understood() {
         ("POST /v1/locks/", "content-type: text/plain\r\n", "\u{feff}{\"PAGE-SIZE\": 5.0}\r\n"),
         ("POST /v1/locks", "", ""),
     ] {
-        let answer = exchange(server.http, &request(line, headers, body.as_bytes())).await;
-        assert_eq!(answer.status, 200, "{line} {body}: {answer:?}");
+        let response = exchange(server.http, &request(line, headers, body.as_bytes())).await;
+        assert_eq!(response.status, 200, "{line} {body}: {response:?}");
     }
 }
 
 #[tokio::test]
-async fn a_slip_is_named() {
+async fn malformed_request_gets_specific_error() {
     let server = Server::start().await;
     let long = format!(r#"{{"name": "{}"}}"#, "a".repeat(300_000));
-    for (line, headers, body, status, reason, told) in [
+    for (line, headers, body, status, reason, expected) in [
         ("GET /v1/locks", "", "", 405, "NOT_POST", "use POST"),
         ("PUT /v1/hold", "", "{}", 405, "NOT_POST", "curl -d"),
         ("POST /v1/lokcs", "", "{}", 404, "UNKNOWN_CALL", "/v1/locks"),
@@ -62,34 +62,34 @@ async fn a_slip_is_named() {
         ),
         ("POST /v1/locks", "origin: https://evil.example\r\n", "{}", 403, "FOREIGN_PAGE", "http-origins"),
     ] {
-        let answer = exchange(server.http, &request(line, headers, body.as_bytes())).await;
-        assert_eq!((answer.status, answer.reason()), (status, reason), "{line} {}", &body[..body.len().min(80)]);
-        assert!(answer.message().contains(told), "{answer:?}");
+        let response = exchange(server.http, &request(line, headers, body.as_bytes())).await;
+        assert_eq!((response.status, response.reason()), (status, reason), "{line} {}", &body[..body.len().min(80)]);
+        assert!(response.message().contains(expected), "{response:?}");
     }
 }
 
 /// A browser asks before a page of another site sends JSON, and lets it read the answer only if that names its origin.
 #[tokio::test]
-async fn a_page_that_is_listed_can_use_the_api() {
+async fn cors_allows_only_listed_origins() {
     let http_origins = vec!["https://locks.example.org".to_owned()];
     let server = Server::start_with(FrontendOptions { http_origins, ..FrontendOptions::default() }).await;
     let allowed = "access-control-allow-origin: https://locks.example.org";
-    let asks = "origin: https://locks.example.org\r\naccess-control-request-method: POST\r\n";
-    let head = head_of(server.http, &request("OPTIONS /v1/locks", asks, b"")).await;
+    let preflight_headers = "origin: https://locks.example.org\r\naccess-control-request-method: POST\r\n";
+    let head = response_head(server.http, &request("OPTIONS /v1/locks", preflight_headers, b"")).await;
     assert!(head.starts_with("http/1.1 204") && head.contains(allowed) && head.contains("content-type"), "{head}");
-    let sends = "origin: https://locks.example.org\r\ncontent-type: application/json\r\n";
-    let answer = exchange(server.http, &request("POST /v1/locks", sends, b"{}")).await;
-    assert!(answer.status == 200 && answer.head.contains(allowed), "{answer:?}");
-    let foreign = asks.replace("locks", "evil");
-    let head = head_of(server.http, &request("OPTIONS /v1/locks", &foreign, b"")).await;
+    let post_headers = "origin: https://locks.example.org\r\ncontent-type: application/json\r\n";
+    let response = exchange(server.http, &request("POST /v1/locks", post_headers, b"{}")).await;
+    assert!(response.status == 200 && response.head.contains(allowed), "{response:?}");
+    let foreign = preflight_headers.replace("locks", "evil");
+    let head = response_head(server.http, &request("OPTIONS /v1/locks", &foreign, b"")).await;
     assert!(head.starts_with("http/1.1 403") && !head.contains("allow-origin"), "{head}");
 }
 
 #[tokio::test]
-async fn a_port_that_takes_only_tls_says_so() {
+async fn tls_only_port_rejects_plaintext() {
     let tls = NodeTls::of_secrets(&[ClusterSecret::generate().unwrap()], Vec::new()).unwrap();
     let security = Some(Security::new(tls, Plaintext::Refused));
     let server = Server::start_with(FrontendOptions { security, ..FrontendOptions::default() }).await;
-    let refused = exchange(server.http, &request("POST /v1/locks", "", b"{}")).await;
-    assert_eq!((refused.status, refused.reason()), (403, "ONLY_TLS"));
+    let rejected = exchange(server.http, &request("POST /v1/locks", "", b"{}")).await;
+    assert_eq!((rejected.status, rejected.reason()), (403, "ONLY_TLS"));
 }

@@ -7,21 +7,21 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::schema::flaw;
-use crate::server::{Server, soon};
+use super::schema::find_violation;
+use crate::server::{Server, with_timeout};
 
 /// What a node says of its API.
-pub(super) static DESCRIPTION: LazyLock<Value> =
+pub(super) static OPENAPI_SPEC: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap());
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct JsonResponse {
     pub(super) status: u16,
     pub(super) head: String,
     pub(super) json: Value,
 }
 
-impl Answer {
+impl JsonResponse {
     pub(super) fn reason(&self) -> &str {
         self.json["reason"].as_str().unwrap_or_else(|| panic!("no reason: {self:?}"))
     }
@@ -40,57 +40,57 @@ pub(super) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
 }
 
 /// Sends bytes as they stand, and reads all that comes.
-async fn send(at: SocketAddr, request: &[u8]) -> String {
-    let mut stream = TcpStream::connect(at).await.unwrap();
+async fn send(address: SocketAddr, request: &[u8]) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
     let mut text = String::new();
-    soon(stream.read_to_string(&mut text)).await.unwrap();
+    with_timeout(stream.read_to_string(&mut text)).await.unwrap();
     text
 }
 
 /// The head of an answer, in lower case.
-pub(super) async fn head_of(at: SocketAddr, request: &[u8]) -> String {
-    send(at, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
+pub(super) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
+    send(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
 }
 
 /// The answer to a request that is sent as it stands.
-pub(super) async fn exchange(at: SocketAddr, request: &[u8]) -> Answer {
-    let text = send(at, request).await;
+pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonResponse {
+    let text = send(address, request).await;
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     let json = serde_json::from_str(body).unwrap_or_else(|_| panic!("no JSON: {text:?}"));
-    Answer { status, head: head.to_lowercase(), json }
+    JsonResponse { status, head: head.to_lowercase(), json }
 }
 
 /// A call of somebody who has a token, or none.
-pub(super) async fn call_as(server: &Server, token: &str, name: &str, body: &Value) -> Answer {
+pub(super) async fn call_as(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
     let header = if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
     let sent = request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
-    let answer = exchange(server.http, &sent).await;
-    let post = &DESCRIPTION["paths"][format!("/v1/{name}")]["post"];
-    let which = if answer.status == 200 { "200" } else { "default" };
-    let schema = &referred(&post["responses"][which])["content"]["application/json"]["schema"];
-    assert_eq!(flaw(&DESCRIPTION, schema, &answer.json, name), None, "{answer:?}");
-    answer
+    let response = exchange(server.http, &sent).await;
+    let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];
+    let status_key = if response.status == 200 { "200" } else { "default" };
+    let schema = &resolve_ref(&post["responses"][status_key])["content"]["application/json"]["schema"];
+    assert_eq!(find_violation(&OPENAPI_SPEC, schema, &response.json, name), None, "{response:?}");
+    response
 }
 
 /// What a `$ref` stands for.
-pub(super) fn referred(value: &'static Value) -> &'static Value {
+pub(super) fn resolve_ref(value: &'static Value) -> &'static Value {
     match value["$ref"].as_str() {
-        Some(place) => DESCRIPTION.pointer(place.trim_start_matches('#')).unwrap(),
+        Some(pointer) => OPENAPI_SPEC.pointer(pointer.trim_start_matches('#')).unwrap(),
         None => value,
     }
 }
 
-pub(super) async fn call(server: &Server, name: &str, body: Value) -> Answer {
+pub(super) async fn call(server: &Server, name: &str, body: Value) -> JsonResponse {
     call_as(server, "", name, &body).await
 }
 
 /// The answer to a call that must work.
-pub(super) async fn done(server: &Server, name: &str, body: Value) -> Value {
-    let answer = call(server, name, body).await;
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.json
+pub(super) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
+    let response = call(server, name, body).await;
+    assert_eq!(response.status, 200, "{response:?}");
+    response.json
 }
 
 /// A new id for each number.

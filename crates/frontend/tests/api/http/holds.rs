@@ -2,43 +2,43 @@
 
 use serde_json::{Value, json};
 
-use super::client::{call, done, hold, id};
-use crate::server::{Server, soon};
+use super::client::{call, call_ok, hold, id};
+use crate::server::{Server, with_timeout};
 
 /// A request that waits in line.
-fn wait(number: u64, lock: &str) -> Value {
+fn waiting_hold(number: u64, lock: &str) -> Value {
     json!({"id": id(number), "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000})
 }
 
 #[tokio::test]
-async fn one_request_takes_and_keeps_a_lock() {
+async fn same_request_acquires_and_renews_lock() {
     let server = Server::start().await;
-    let held = done(&server, "hold", hold(1, "orders")).await;
+    let held = call_ok(&server, "hold", hold(1, "orders")).await;
     assert_eq!((&held["state"], &held["locks"][0]["name"]), (&json!("held"), &json!("orders")));
     let token = held["locks"][0]["token"].clone();
     let again = json!({"id": id(1).to_uppercase(), "lock": "orders", "ttl_ms": 60_000, "token": token, "send": 2});
-    assert_eq!(done(&server, "hold", again).await["locks"][0]["token"], token, "it is kept");
+    assert_eq!(call_ok(&server, "hold", again).await["locks"][0]["token"], token, "it is kept");
 
-    let refused = done(&server, "hold", hold(2, "orders")).await;
-    assert_eq!((&refused["state"], &refused["reason"]), (&json!("refused"), &json!("held")));
-    assert_eq!(refused["holders"][0]["token"], token);
-    let shown = [refused.to_string(), done(&server, "lock", json!({"name": "orders"})).await.to_string()].concat();
+    let rejected = call_ok(&server, "hold", hold(2, "orders")).await;
+    assert_eq!((&rejected["state"], &rejected["reason"]), (&json!("refused"), &json!("held")));
+    assert_eq!(rejected["holders"][0]["token"], token);
+    let shown = [rejected.to_string(), call_ok(&server, "lock", json!({"name": "orders"})).await.to_string()].concat();
     assert!(!shown.contains(&id(1)), "who knows the id could release the lock: {shown}");
 
-    assert_eq!(done(&server, "release", json!({"id": id(1)})).await, json!({"released": true}));
-    let lost = done(&server, "hold", hold(1, "orders")).await;
+    assert_eq!(call_ok(&server, "release", json!({"id": id(1)})).await, json!({"released": true}));
+    let lost = call_ok(&server, "hold", hold(1, "orders")).await;
     assert_eq!((&lost["state"], &lost["reason"]), (&json!("lost"), &json!("released")));
 }
 
 #[tokio::test]
-async fn the_next_in_line_is_told_when_it_has_the_lock() {
+async fn waiter_is_granted_lock_after_release() {
     let server = Server::start().await;
-    done(&server, "hold", hold(1, "a")).await;
+    call_ok(&server, "hold", hold(1, "a")).await;
     let next = async {
         loop {
-            let answer = done(&server, "hold", wait(2, "a")).await;
-            if answer["state"] != "waiting" {
-                return answer;
+            let response = call_ok(&server, "hold", waiting_hold(2, "a")).await;
+            if response["state"] != "waiting" {
+                return response;
             }
         }
     };
@@ -46,14 +46,14 @@ async fn the_next_in_line_is_told_when_it_has_the_lock() {
         while server.queue_length("a") == 0 {
             tokio::task::yield_now().await;
         }
-        done(&server, "release", json!({"id": id(1)})).await
+        call_ok(&server, "release", json!({"id": id(1)})).await
     };
-    let (granted, _) = soon(async { tokio::join!(next, release) }).await;
+    let (granted, _) = with_timeout(async { tokio::join!(next, release) }).await;
     assert_eq!(granted["state"], "held");
 }
 
 #[tokio::test]
-async fn a_bad_hold_names_its_field() {
+async fn invalid_hold_reports_field() {
     let server = Server::start().await;
     for (body, field) in [
         (json!({"lock": "a"}), "id"),
@@ -62,8 +62,8 @@ async fn a_bad_hold_names_its_field() {
         (json!({"id": id(1), "lock": "a", "ttl_ms": 1}), "ttl_ms"),
         (json!({"id": id(1), "lock": {"name": "a", "mode": "permits"}}), "lock"),
     ] {
-        let refused = call(&server, "hold", body.clone()).await;
-        assert_eq!((refused.status, refused.reason()), (400, "INVALID_FIELD"), "{body}");
-        assert!(refused.message().starts_with(field) && !refused.message().contains("sesame"), "{refused:?}");
+        let rejected = call(&server, "hold", body.clone()).await;
+        assert_eq!((rejected.status, rejected.reason()), (400, "INVALID_FIELD"), "{body}");
+        assert!(rejected.message().starts_with(field) && !rejected.message().contains("sesame"), "{rejected:?}");
     }
 }

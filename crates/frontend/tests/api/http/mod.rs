@@ -1,12 +1,12 @@
 //! Leasehold's own API over HTTP.
 
-mod anything;
 mod bad_input;
 mod client;
-mod description;
 mod events;
 mod holds;
-mod looks;
+mod openapi;
 mod operators;
+mod random_input;
+mod reads;
 mod schema;
 mod websocket;

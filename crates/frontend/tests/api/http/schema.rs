@@ -4,56 +4,63 @@
 use serde_json::{Map, Value};
 
 /// Words that say nothing of what is valid here.
-const NOTES: [&str; 4] = ["description", "default", "maximum", "maxItems"];
+const IGNORED_KEYWORDS: [&str; 4] = ["description", "default", "maximum", "maxItems"];
 
 /// What is wrong with a value. None: nothing is.
-pub(super) fn flaw(root: &Value, schema: &Value, value: &Value, place: &str) -> Option<String> {
-    let schema = schema.as_object().unwrap_or_else(|| panic!("{place}: no schema: {schema}"));
-    let mut flaws = schema.iter().map(|(word, rule)| match (word.as_str(), rule) {
+pub(super) fn find_violation(root: &Value, schema: &Value, value: &Value, path: &str) -> Option<String> {
+    let schema = schema.as_object().unwrap_or_else(|| panic!("{path}: no schema: {schema}"));
+    let mut violations = schema.iter().map(|(keyword, rule)| match (keyword.as_str(), rule) {
         ("$ref", rule) => {
             let named = root.pointer(rule.as_str()?.trim_start_matches('#'));
-            flaw(root, named.unwrap_or_else(|| panic!("{rule} is not there")), value, place)
+            find_violation(root, named.unwrap_or_else(|| panic!("{rule} is not there")), value, path)
         }
         ("oneOf", Value::Array(choices)) => {
-            let flaws: Vec<_> = choices.iter().filter_map(|choice| flaw(root, choice, value, place)).collect();
-            (flaws.len() + 1 != choices.len()).then(|| format!("{place}: not one of {}: {flaws:?}", choices.len()))
+            let violations: Vec<_> =
+                choices.iter().filter_map(|choice| find_violation(root, choice, value, path)).collect();
+            (violations.len() + 1 != choices.len())
+                .then(|| format!("{path}: not one of {}: {violations:?}", choices.len()))
         }
-        ("const", rule) => (rule != value).then(|| format!("{place}: {value} is not {rule}")),
-        ("enum", Value::Array(words)) => (!words.contains(value)).then(|| format!("{place}: {value} is new")),
+        ("const", rule) => (rule != value).then(|| format!("{path}: {value} is not {rule}")),
+        ("enum", Value::Array(variants)) => (!variants.contains(value)).then(|| format!("{path}: {value} is new")),
         ("type", Value::Array(types)) => {
-            (!types.iter().any(|name| is(value, name))).then(|| format!("{place}: {value} is none of {types:?}"))
+            (!types.iter().any(|name| has_type(value, name))).then(|| format!("{path}: {value} is none of {types:?}"))
         }
-        ("type", name) => (!is(value, name)).then(|| format!("{place}: {value} is no {name}")),
+        ("type", name) => (!has_type(value, name)).then(|| format!("{path}: {value} is no {name}")),
         ("pattern", Value::String(pattern)) if pattern == "^[0-9]+$" => {
             let text = value.as_str()?;
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-            (!is_number).then(|| format!("{place}: {text} is no number"))
+            (!is_number).then(|| format!("{path}: {text} is no number"))
         }
         ("items", rule) => {
             let items = value.as_array()?.iter().enumerate();
-            items.map(|(at, item)| flaw(root, rule, item, &format!("{place}[{at}]"))).find_map(|flaw| flaw)
+            items.map(|(at, item)| find_violation(root, rule, item, &format!("{path}[{at}]"))).find_map(|flaw| flaw)
         }
         ("required", Value::Array(names)) => {
             let object = value.as_object()?;
-            let lacking = names.iter().find(|name| !object.contains_key(name.as_str().unwrap()));
-            lacking.map(|name| format!("{place}: {name} is missing"))
+            let missing = names.iter().find(|name| !object.contains_key(name.as_str().unwrap()));
+            missing.map(|name| format!("{path}: {name} is missing"))
         }
-        ("properties", Value::Object(known)) => properties(root, known, value.as_object()?, place),
+        ("properties", Value::Object(known)) => find_property_violation(root, known, value.as_object()?, path),
         ("additionalProperties", Value::Bool(false)) => None,
-        (note, _) if NOTES.contains(&note) => None,
-        (other, _) => panic!("{place}: what does {other} mean?"),
+        (annotation, _) if IGNORED_KEYWORDS.contains(&annotation) => None,
+        (other, _) => panic!("{path}: what does {other} mean?"),
     });
-    flaws.find_map(|flaw| flaw)
+    violations.find_map(|flaw| flaw)
 }
 
-fn properties(root: &Value, known: &Map<String, Value>, object: &Map<String, Value>, place: &str) -> Option<String> {
+fn find_property_violation(
+    root: &Value,
+    known: &Map<String, Value>,
+    object: &Map<String, Value>,
+    path: &str,
+) -> Option<String> {
     object.iter().find_map(|(name, value)| match known.get(name) {
-        Some(schema) => flaw(root, schema, value, &format!("{place}.{name}")),
-        None => Some(format!("{place}: {name} is not described")),
+        Some(schema) => find_violation(root, schema, value, &format!("{path}.{name}")),
+        None => Some(format!("{path}: {name} is not described")),
     })
 }
 
-fn is(value: &Value, name: &Value) -> bool {
+fn has_type(value: &Value, name: &Value) -> bool {
     match name.as_str().unwrap() {
         "null" => value.is_null(),
         "boolean" => value.is_boolean(),
@@ -66,10 +73,11 @@ fn is(value: &Value, name: &Value) -> bool {
 }
 
 #[test]
-fn flaws_are_found() {
+fn schema_violations_are_detected() {
     let root = serde_json::json!({"a": {"type": "object", "required": ["n"], "properties": {"n": {"type": ["integer", "null"]}}}});
-    let found =
-        |value: &str| flaw(&root, &serde_json::json!({"$ref": "#/a"}), &serde_json::from_str(value).unwrap(), "x");
+    let found = |value: &str| {
+        find_violation(&root, &serde_json::json!({"$ref": "#/a"}), &serde_json::from_str(value).unwrap(), "x")
+    };
     assert_eq!((found(r#"{"n": 1}"#), found(r#"{"n": null}"#)), (None, None));
     for wrong in ["[]", "{}", r#"{"n": "1"}"#, r#"{"n": 1, "m": 1}"#] {
         assert!(found(wrong).is_some(), "{wrong}");

@@ -13,8 +13,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role as Side;
 
-use super::client::{done, exchange, hold, id, request};
-use crate::server::{Server, eventually, soon};
+use super::client::{call_ok, exchange, hold, id, request};
+use crate::server::{Server, eventually, with_timeout};
 
 struct Socket(WebSocketStream<TcpStream>);
 
@@ -30,7 +30,7 @@ impl Socket {
         stream.write_all(upgrade.as_bytes()).await.unwrap();
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            head.push(soon(stream.read_u8()).await.unwrap().into());
+            head.push(with_timeout(stream.read_u8()).await.unwrap().into());
         }
         match head[9..12].parse().unwrap() {
             101 => assert!(head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "{head}"),
@@ -52,7 +52,7 @@ impl Socket {
     }
 
     async fn message(&mut self) -> Value {
-        serde_json::from_str(soon(self.0.next()).await.unwrap().unwrap().to_text().unwrap()).unwrap()
+        serde_json::from_str(with_timeout(self.0.next()).await.unwrap().unwrap().to_text().unwrap()).unwrap()
     }
 
     /// The next responses, by number.
@@ -72,7 +72,7 @@ impl Socket {
     }
 
     async fn close_code(&mut self) -> u16 {
-        match soon(self.0.next()).await {
+        match with_timeout(self.0.next()).await {
             Some(Ok(Message::Close(Some(frame)))) => frame.code.into(),
             other => panic!("expected a close frame, got {other:?}"),
         }
@@ -84,10 +84,10 @@ fn long_poll(number: u64, lock: &str) -> Value {
 }
 
 #[tokio::test]
-async fn each_request_of_a_message_gets_its_own_response() {
+async fn each_request_in_batch_gets_own_response() {
     let server = Server::start().await;
     let mut socket = Socket::open(&server).await;
-    done(&server, "hold", hold(9, "taken")).await;
+    call_ok(&server, "hold", hold(9, "taken")).await;
     socket
         .send([
             (1, "hold", hold(1, "a")),
@@ -103,7 +103,7 @@ async fn each_request_of_a_message_gets_its_own_response() {
         Value::from_iter(responses.values().map(|one| one["status"].clone())),
         json!([200, 200, 400, 404, 400, 200])
     );
-    assert_eq!(responses[&1]["body"]["locks"], done(&server, "hold", hold(1, "a")).await["locks"]);
+    assert_eq!(responses[&1]["body"]["locks"], call_ok(&server, "hold", hold(1, "a")).await["locks"]);
     assert!(responses[&3]["body"]["message"].as_str().unwrap().contains("did you mean ttl_ms?"));
     assert_eq!(responses[&6]["body"], json!({"released": true}));
     assert_eq!(socket.call("hold", hold(7, "a")).await["state"], "refused");
@@ -127,7 +127,7 @@ async fn locks_and_queue_positions_outlive_the_connection() {
     eventually("queued behind", || server.queue_length("a") == 2).await;
     second.send([(1, "hold", renewal), (2, "hold", long_poll(2, "a"))]).await;
     assert_eq!(second.call("hold", hold(4, "b")).await["state"], "held", "long polls hold up nothing");
-    done(&server, "release", json!({"id": id(1)})).await;
+    call_ok(&server, "release", json!({"id": id(1)})).await;
     let pushed = second.responses(2).await;
     assert_eq!((&pushed[&1]["body"]["state"], &pushed[&2]["body"]["state"]), (&json!("lost"), &json!("held")));
 }
@@ -147,9 +147,9 @@ async fn limits_reject_waiters_but_never_a_renewal() {
 }
 
 #[tokio::test]
-async fn the_upgrade_needs_a_valid_token_and_a_known_origin() {
+async fn upgrade_requires_valid_token_and_listed_origin() {
     let server = Server::start().await;
-    server.grant("app", "lht_app", Role::Use, &["default"]).await;
+    server.grant_access("app", "lht_app", Role::Use, &["default"]).await;
     let mut anonymous = Socket::open(&server).await;
     server.change_access(ChangeAccess::Require { on: true }).await;
     anonymous.send([(1, "hold", hold(1, "a"))]).await;
@@ -182,7 +182,7 @@ async fn the_upgrade_needs_a_valid_token_and_a_known_origin() {
 }
 
 #[tokio::test]
-async fn a_malformed_message_closes_the_connection() {
+async fn malformed_message_closes_connection() {
     let server = Server::start().await;
     for (text, code) in
         [("{}".to_owned(), 1007), (r#"[{"call":"hold"}]"#.to_owned(), 1007), (" ".repeat(262_145), 1009)]
@@ -197,15 +197,15 @@ async fn a_malformed_message_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_disconnected() {
+async fn client_that_does_not_read_is_disconnected() {
     let server = Server::start_with(FrontendOptions { stream_unread_bytes_max: 1, ..FrontendOptions::default() }).await;
     let mut socket = Socket::open(&server).await;
     let requests = Value::from_iter((0..5_000).map(|n| json!({"n": n, "call": "other"}))).to_string();
-    soon(async { while socket.0.send(Message::text(&requests)).await.is_ok() {} }).await;
+    with_timeout(async { while socket.0.send(Message::text(&requests)).await.is_ok() {} }).await;
 }
 
 #[tokio::test]
-async fn only_an_idle_connection_times_out() {
+async fn only_idle_connection_times_out() {
     let idle_max = Duration::from_secs(2);
     let server = Server::start_with(FrontendOptions { idle_max, ..FrontendOptions::default() }).await;
     let (mut idle, mut busy) = (Socket::open(&server).await, Socket::open(&server).await);
@@ -215,13 +215,13 @@ async fn only_an_idle_connection_times_out() {
         }
     };
     tokio::select! {
-        ended = soon(idle.0.next()) => assert!(!matches!(ended, Some(Ok(Message::Text(_))))),
+        ended = with_timeout(idle.0.next()) => assert!(!matches!(ended, Some(Ok(Message::Text(_))))),
         () = working => {}
     }
 }
 
 #[tokio::test]
-async fn a_stopping_node_ends_long_polls_before_it_closes() {
+async fn shutdown_completes_long_polls_before_closing() {
     let mut server = Server::start().await;
     let mut socket = Socket::open(&server).await;
     socket.call("hold", hold(1, "a")).await;

@@ -12,8 +12,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::resp::{Resp, Value};
-use crate::server::{Server, soon};
+use super::resp::{RespClient, Value};
+use crate::server::{Server, with_timeout};
 
 /// Its calls return `None` if they are denied, and panic on any other error.
 pub(super) struct Client<'a> {
@@ -33,9 +33,9 @@ impl<'a> Client<'a> {
     }
 
     /// Issues a token, and returns its client.
-    pub(super) async fn granted(server: &'a Server, name: &str, role: Role, namespace: &str) -> Self {
+    pub(super) async fn with_new_token(server: &'a Server, name: &str, role: Role, namespace: &str) -> Self {
         let token = format!("lht_{name}");
-        server.grant(name, &token, role, &[namespace]).await;
+        server.grant_access(name, &token, role, &[namespace]).await;
         Self { token, ..Self::anonymous(server) }
     }
 
@@ -54,8 +54,9 @@ impl<'a> Client<'a> {
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.unwrap();
         let path = format!("/{package}.{method}").parse().unwrap();
-        let mut responses = soon(grpc.server_streaming(request, path, ProstCodec::default())).await?.into_inner();
-        Ok(soon(responses.message()).await?.expect("a response"))
+        let mut responses =
+            with_timeout(grpc.server_streaming(request, path, ProstCodec::default())).await?.into_inner();
+        Ok(with_timeout(responses.message()).await?.expect("a response"))
     }
 
     pub(super) async fn grpc<A, B>(&self, method: &str, message: A) -> Option<B>
@@ -68,8 +69,8 @@ impl<'a> Client<'a> {
     }
 
     /// One operation on a `Connect` stream.
-    pub(super) async fn stream(&self, asked: Asked) -> Option<Body> {
-        let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(asked) }];
+    pub(super) async fn stream(&self, operation: Asked) -> Option<Body> {
+        let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(operation) }];
         let mut response: v1::ConnectResponse =
             self.grpc("LockService/Connect", v1::ConnectRequest { operations }).await?;
         match response.answers.remove(0).answer.unwrap() {
@@ -91,13 +92,13 @@ impl<'a> Client<'a> {
         let mut stream = BufReader::new(TcpStream::connect(self.server.http).await.unwrap());
         stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
         let mut response = String::new();
-        soon(stream.read_line(&mut response)).await.unwrap();
+        with_timeout(stream.read_line(&mut response)).await.unwrap();
         // On a busy machine, a node may be not ready for a moment.
         let status =
             response.split(' ').nth(1).map(|status| if (path, status) == ("/readyz", "503") { "200" } else { status });
         let status = status.unwrap().to_owned();
         if path != "/v1/events" {
-            soon(stream.read_to_string(&mut response)).await.unwrap();
+            with_timeout(stream.read_to_string(&mut response)).await.unwrap();
         }
         assert!(["200", "401", "403"].contains(&status.as_str()), "{path}: {response}");
         (status == "200").then_some(response)
@@ -105,11 +106,11 @@ impl<'a> Client<'a> {
 
     /// One command on a new connection. A client whose `AUTH` fails sends it all the same.
     pub(super) async fn redis(&self, words: &[&str]) -> Option<Value> {
-        let mut redis = Resp::to(self.server).await;
+        let mut redis = RespClient::connect_to(self.server).await;
         if !self.token.is_empty() {
             redis.call(&format!("AUTH {}", self.token)).await;
         }
-        match redis.call_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await {
+        match redis.call_args(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await {
             Value::Error(error) => {
                 assert!(["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.starts_with(code)), "{error}");
                 None

@@ -13,10 +13,10 @@ use tonic::transport::Endpoint;
 
 use super::client::Client;
 use super::probes::{Api, Probe, STORE, next_number};
-use crate::server::{Server, soon};
+use crate::server::{Server, with_timeout};
 
-const PAGE: &str = include_str!("../../../../../docs/security.md");
-const HEAD: &str =
+const SECURITY_DOC: &str = include_str!("../../../../../docs/security.md");
+const TABLE_HEADER: &str =
     "| Operation | Calls | No valid token | Other namespace | `read` | `use` | `admin` | `admin` for `*` | Secret |";
 
 /// A row of the table.
@@ -28,18 +28,19 @@ struct Row {
 }
 
 fn table() -> Vec<Row> {
-    let lines = PAGE.lines().skip_while(|line| *line != HEAD).skip(2).take_while(|line| line.starts_with('|'));
+    let lines =
+        SECURITY_DOC.lines().skip_while(|line| *line != TABLE_HEADER).skip(2).take_while(|line| line.starts_with('|'));
     let row = |line: &'static str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         Row { operation: cells[0], calls: cells[1].split('`').skip(1).step_by(2).collect(), cells: cells[2..].to_vec() }
     };
     let rows: Vec<Row> = lines.map(row).collect();
-    assert!(!rows.is_empty(), "docs/security.md has no table that begins with {HEAD}");
+    assert!(!rows.is_empty(), "docs/security.md has no table that begins with {TABLE_HEADER}");
     rows
 }
 
 #[test]
-fn the_table_has_every_call() {
+fn permission_table_lists_every_call() {
     let methods = |proto: &'static str| {
         proto.lines().filter_map(|line| Some(line.trim().strip_prefix("rpc ")?.split_once('(')?.0.to_owned()))
     };
@@ -49,9 +50,9 @@ fn the_table_has_every_call() {
         include_str!("../../../../../proto/leasehold/v1/cluster.proto"),
         include_str!("../../../../../proto/dapr/proto/runtime/v1/dapr.proto"),
     ];
-    let of_access = methods(include_str!("../../../../../proto/leasehold/v1/access.proto"));
+    let access_methods = methods(include_str!("../../../../../proto/leasehold/v1/access.proto"));
     let openapi: Value = serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap();
-    let calls = protos.into_iter().flat_map(methods).chain(of_access.map(|method| format!("Access.{method}")));
+    let calls = protos.into_iter().flat_map(methods).chain(access_methods.map(|method| format!("Access.{method}")));
     let calls = calls.chain(openapi["paths"].as_object().unwrap().keys().cloned());
     // `Connect` only carries other calls.
     let listed: BTreeSet<&str> = table().into_iter().flat_map(|row| row.calls).chain(["Connect"]).collect();
@@ -60,11 +61,11 @@ fn the_table_has_every_call() {
 }
 
 /// Where the results of one client differ from its column.
-async fn differences(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
+async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
     for Row { operation, calls, cells } in table() {
         let holders = if operation.contains(" own ") { vec![client, other] } else { vec![other] };
-        for (call, api) in calls.iter().flat_map(|call| Api::of(call).iter().map(move |api| (call, *api))) {
+        for (call, api) in calls.iter().flat_map(|call| Api::for_call(call).iter().map(move |api| (call, *api))) {
             let is_cluster_wide = operation.contains("cluster");
             let probe = Probe { client, holders: &holders, api, is_cluster_wide, number: next_number() };
             let documented = match cells[column] {
@@ -74,7 +75,7 @@ async fn differences(client: &Client<'_>, column: usize, other: &Client<'_>) -> 
                 other => panic!("{operation}: {other:?} is not yes, no or gRPC"),
             };
             if probe.succeeds(call).await != documented {
-                let credential = HEAD.split('|').nth(column + 3).unwrap().trim();
+                let credential = TABLE_HEADER.split('|').nth(column + 3).unwrap().trim();
                 differences.push(format!("{operation}: {call} over {api:?}, {credential}: not {:?}", cells[column]));
             }
         }
@@ -83,23 +84,24 @@ async fn differences(client: &Client<'_>, column: usize, other: &Client<'_>) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_credential_can_do_what_the_table_says_and_denied_calls_write_no_log_entry() {
+async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
     let secrets = [ClusterSecret::generate().unwrap()];
     let security = Some(Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), Plaintext::Taken));
-    let dapr = DaprOptions { stores: vec![DaprStore::open_to_all(STORE)], ..DaprOptions::default() };
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE)], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { security, dapr, ..FrontendOptions::default() }).await;
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(&secrets).unwrap());
-    let channel =
-        soon(dialer.connect(&Endpoint::from_shared(format!("http://{}", server.client)).unwrap())).await.unwrap();
-    let other = Client::granted(&server, "other", Role::Use, "default").await;
+    let channel = with_timeout(dialer.connect(&Endpoint::from_shared(format!("http://{}", server.client)).unwrap()))
+        .await
+        .unwrap();
+    let other = Client::with_new_token(&server, "other", Role::Use, "default").await;
     let clients = [
         (0, Client::anonymous(&server)),
-        (0, Client::granted(&server, "revoked", Role::Admin, "*").await),
-        (1, Client::granted(&server, "elsewhere", Role::Admin, "billing").await),
-        (2, Client::granted(&server, "reader", Role::Read, "default").await),
-        (3, Client::granted(&server, "user", Role::Use, "default").await),
-        (4, Client::granted(&server, "admin", Role::Admin, "default").await),
-        (5, Client::granted(&server, "root", Role::Admin, "*").await),
+        (0, Client::with_new_token(&server, "revoked", Role::Admin, "*").await),
+        (1, Client::with_new_token(&server, "elsewhere", Role::Admin, "billing").await),
+        (2, Client::with_new_token(&server, "reader", Role::Read, "default").await),
+        (3, Client::with_new_token(&server, "user", Role::Use, "default").await),
+        (4, Client::with_new_token(&server, "admin", Role::Admin, "default").await),
+        (5, Client::with_new_token(&server, "root", Role::Admin, "*").await),
         // Over HTTP and Redis, it sends the secret as its token.
         (6, Client { server: &server, channel, token: secrets[0].line() }),
     ];
@@ -107,12 +109,13 @@ async fn every_credential_can_do_what_the_table_says_and_denied_calls_write_no_l
     server.change_access(ChangeAccess::Require { on: true }).await;
     let required_at = *server.node.applied().borrow();
 
-    let found = join_all(clients.iter().map(|(column, client)| differences(client, *column, &other))).await.concat();
+    let found =
+        join_all(clients.iter().map(|(column, client)| find_mismatches(client, *column, &other))).await.concat();
     assert!(found.is_empty(), "{}", found.join("\n"));
 
     drop((clients, other));
-    let (folder, mut dump) = (server.shut_down().await, Vec::new());
-    dump_log(&folder.path().join("node"), &mut dump).unwrap();
+    let (dir, mut dump) = (server.shut_down().await, Vec::new());
+    dump_log(&dir.path().join("node"), &mut dump).unwrap();
     for line in String::from_utf8(dump).unwrap().lines() {
         let entry: Value = serde_json::from_str(line).unwrap();
         let is_anonymous = |command: &Value| command["principal"].is_null() && command["operation"] != "Tick";

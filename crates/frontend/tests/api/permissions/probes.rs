@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::client::{Client, is_denial};
 use super::resp::{Value, bulk};
-use crate::server::{acquire, granted, open_session, release, renewal, session_id};
+use crate::server::{acquire, expect_granted, open_session, release, renewal, session_id};
 
 pub(super) const STORE: &str = "store";
 const OWNER: &str = "tester";
@@ -29,7 +29,7 @@ pub(super) enum Api {
 }
 
 impl Api {
-    pub(super) fn of(call: &str) -> &'static [Self] {
+    pub(super) fn for_call(call: &str) -> &'static [Self] {
         match call {
             _ if call.starts_with('/') => &[Self::Http],
             _ if call == call.to_uppercase() => &[Self::Redis],
@@ -73,21 +73,26 @@ impl Probe<'_> {
     /// Whether the call had its effect, or returned what it asked for.
     pub(super) async fn succeeds(&self, call: &str) -> bool {
         let succeeded = match self.api {
-            Api::Grpc | Api::Stream => Box::pin(self.locks(call)).await,
-            Api::Http => Box::pin(self.http(call)).await,
-            Api::Redis => Box::pin(self.redis(call)).await,
+            Api::Grpc | Api::Stream => Box::pin(self.call_lock_service(call)).await,
+            Api::Http => Box::pin(self.call_http(call)).await,
+            Api::Redis => Box::pin(self.call_redis(call)).await,
         };
         succeeded.unwrap_or(false)
     }
 
     /// The lock of this probe, as Dapr names it.
-    fn name(&self) -> String {
+    fn lock_name(&self) -> String {
         format!("lock||app||{}", self.number)
     }
 
     async fn is_held(&self) -> bool {
         self.client.server.node.read_barrier(deadline_after(Duration::from_secs(30))).await.unwrap();
-        self.client.server.node.state().lock_head("default", &self.name(), 0).is_some_and(|lock| lock.holder_count > 0)
+        self.client
+            .server
+            .node
+            .state()
+            .lock_truncated("default", &self.lock_name(), 0)
+            .is_some_and(|lock| lock.holder_count > 0)
     }
 
     fn request_id(&self) -> Option<v1::RequestId> {
@@ -95,11 +100,11 @@ impl Probe<'_> {
     }
 
     fn hold_request(&self) -> v1::HoldRequest {
-        let locks = acquire(&self.name(), None).locks;
+        let locks = acquire(&self.lock_name(), None).locks;
         v1::HoldRequest { id: session_id(self.number), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
-    async fn prepare<A, B>(&self, method: &str, request: A) -> B
+    async fn call_as_holder<A, B>(&self, method: &str, request: A) -> B
     where
         A: prost::Message + Clone + 'static,
         B: prost::Message + Default + 'static,
@@ -113,72 +118,74 @@ impl Probe<'_> {
     }
 
     /// Acquires the lock, and returns its fencing token and its lease.
-    async fn held(&self) -> (u64, String) {
-        let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire(&self.name(), None) };
-        let granted = granted(self.prepare("LockService/Acquire", request).await);
+    async fn acquire_lock(&self) -> (u64, String) {
+        let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire(&self.lock_name(), None) };
+        let granted = expect_granted(self.call_as_holder("LockService/Acquire", request).await);
         (granted.grants[0].token, granted.lease)
     }
 
-    async fn session(&self) -> String {
-        let _: v1::OpenSessionResponse = self.prepare("LockService/OpenSession", open_session(self.number)).await;
+    async fn prepare_session(&self) -> String {
+        let _: v1::OpenSessionResponse =
+            self.call_as_holder("LockService/OpenSession", open_session(self.number)).await;
         session_id(self.number)
     }
 
-    async fn hold(&self) -> String {
-        let _: v1::HoldResponse = self.prepare("HoldService/Hold", self.hold_request()).await;
+    async fn prepare_hold(&self) -> String {
+        let _: v1::HoldResponse = self.call_as_holder("HoldService/Hold", self.hold_request()).await;
         session_id(self.number)
     }
 
-    async fn locks(&self, call: &str) -> Option<bool> {
-        let name = self.name();
+    async fn call_lock_service(&self, call: &str) -> Option<bool> {
+        let name = self.lock_name();
         Some(match call {
-            "Acquire" => !granted(send!(self, "Acquire", Acquire, acquire(&name, None))).grants.is_empty(),
+            "Acquire" => !expect_granted(send!(self, "Acquire", Acquire, acquire(&name, None))).grants.is_empty(),
             "OpenSession" => send!(self, "OpenSession", OpenSession, open_session(self.number)).ttl_ms > 0,
             "CancelAcquire" => {
-                self.held().await;
+                self.acquire_lock().await;
                 let cancel = v1::CancelAcquireRequest { request_id: self.request_id(), attempt: 1 };
                 send!(self, "CancelAcquire", Cancel, cancel).undid_grant
             }
-            "Release" => send!(self, "Release", Release, release(&name, self.held().await.0)).released,
+            "Release" => send!(self, "Release", Release, release(&name, self.acquire_lock().await.0)).released,
             "Renew" => {
-                let renew = renewal(vec![v1::RenewLease { lease: self.held().await.1, ..Default::default() }]);
+                let renew = renewal(vec![v1::RenewLease { lease: self.acquire_lock().await.1, ..Default::default() }]);
                 send!(self, "Renew", Renew, renew).leases[0].alive
             }
             "CloseLease" => {
-                send!(self, "CloseLease", CloseLease, v1::CloseLeaseRequest { lease: self.session().await }).closed
+                send!(self, "CloseLease", CloseLease, v1::CloseLeaseRequest { lease: self.prepare_session().await })
+                    .closed
             }
             "SetValue" => {
-                let set = v1::SetValueRequest { name, token: self.held().await.0, ..Default::default() };
+                let set = v1::SetValueRequest { name, token: self.acquire_lock().await.0, ..Default::default() };
                 send!(self, "SetValue", SetValue, set).set
             }
             "ForceRelease" => {
-                let (token, reason) = (self.held().await.0, "stuck".to_owned());
+                let (token, reason) = (self.acquire_lock().await.0, "stuck".to_owned());
                 let force = v1::ForceReleaseRequest { name, token, reason, ..Default::default() };
                 send!(self, "ForceRelease", ForceRelease, force).released
             }
             "Get" => send!(self, "Get", Get, v1::GetRequest { name, ..Default::default() }).lock.is_some(),
             "List" => {
-                self.held().await;
+                self.acquire_lock().await;
                 !send!(self, "List", List, v1::ListRequest { prefix: name, ..Default::default() }).locks.is_empty()
             }
             "CheckToken" => {
-                let check = v1::CheckTokenRequest { name, token: self.held().await.0, ..Default::default() };
+                let check = v1::CheckTokenRequest { name, token: self.acquire_lock().await.0, ..Default::default() };
                 send!(self, "CheckToken", CheckToken, check).current
             }
             "GetSession" => {
-                let get = v1::GetSessionRequest { session: self.session().await, stale: false };
+                let get = v1::GetSessionRequest { session: self.prepare_session().await, stale: false };
                 send!(self, "GetSession", GetSession, get).session.is_some()
             }
             "ListSessions" => {
-                self.session().await;
+                self.prepare_session().await;
                 !send!(self, "ListSessions", ListSessions, v1::ListSessionsRequest::default()).sessions.is_empty()
             }
             "Watch" => send!(self, "Watch", Watch, v1::WatchRequest::default()).from.is_some(),
-            _ => return Box::pin(self.other_services(call)).await,
+            _ => return Box::pin(self.call_other_service(call)).await,
         })
     }
 
-    async fn other_services(&self, call: &str) -> Option<bool> {
+    async fn call_other_service(&self, call: &str) -> Option<bool> {
         let client = self.client;
         let namespace = if self.is_cluster_wide { "" } else { "default" }.to_owned();
         let (store_name, resource_id, lock_owner) = (STORE.to_owned(), self.number.to_string(), OWNER.to_owned());
@@ -191,7 +198,7 @@ impl Probe<'_> {
                 self.is_held().await
             }
             "EndHold" => {
-                let end = v1::EndHoldRequest { id: self.hold().await };
+                let end = v1::EndHoldRequest { id: self.prepare_hold().await };
                 client.grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
             }
             "Status" => !client.grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),
@@ -211,12 +218,12 @@ impl Probe<'_> {
                 client.grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
             }
             "History" => {
-                let history = v1::HistoryRequest { name: self.name(), ..Default::default() };
+                let history = v1::HistoryRequest { name: self.lock_name(), ..Default::default() };
                 client.grpc::<_, ()>("LockService/History", history).await.is_some()
             }
             "Access.Change" => {
-                let (name, role) = (self.name(), v1::AccessRole::Read.into());
-                let token_sha256 = TokenHash::of(name.as_bytes()).0.to_vec();
+                let (name, role) = (self.lock_name(), v1::AccessRole::Read.into());
+                let token_sha256 = TokenHash::from_token(name.as_bytes()).0.to_vec();
                 let grant = v1::GrantAccess { name, token_sha256, role, namespaces: vec![namespace + "*"] };
                 let change = v1::ChangeAccessRequest { change: Some(v1::change_access_request::Change::Grant(grant)) };
                 client.grpc::<_, ()>("AccessService/Change", change).await.is_some()
@@ -227,7 +234,7 @@ impl Probe<'_> {
                 client.grpc::<_, dapr::TryLockResponse>("Dapr/TryLockAlpha1", lock).await?.success
             }
             "UnlockAlpha1" => {
-                self.held().await;
+                self.acquire_lock().await;
                 let unlock = dapr::UnlockRequest { store_name, resource_id, lock_owner };
                 client.grpc::<_, dapr::UnlockResponse>("Dapr/UnlockAlpha1", unlock).await?.status == 0
             }
@@ -235,24 +242,25 @@ impl Probe<'_> {
         })
     }
 
-    async fn http(&self, call: &str) -> Option<bool> {
-        let name = self.name();
-        let of_dapr = json!({"resourceId": self.number.to_string(), "lockOwner": OWNER, "expiryInSeconds": 60});
+    async fn call_http(&self, call: &str) -> Option<bool> {
+        let name = self.lock_name();
+        let dapr_body = json!({"resourceId": self.number.to_string(), "lockOwner": OWNER, "expiryInSeconds": 60});
         let (body, expected) = match call {
             "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
             "/v1/cluster" => (Some(json!({})), "peer_address"),
             "/v1/locks" | "/v1/sessions" | "/v1/events" => (Some(json!({})), ""),
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
             "/v1/hold" => (Some(json!({"id": session_id(self.number), "lock": name})), r#""held""#),
-            "/v1/release" => (Some(json!({"id": self.hold().await})), r#""released":true"#),
-            "/v1/force-release" => {
-                (Some(json!({"name": name, "token": self.held().await.0, "reason": "stuck"})), r#""released":true"#)
-            }
-            "/v1/session/close" => (Some(json!({"session": self.session().await})), r#""closed":true"#),
-            "/v1.0-alpha1/lock" => (Some(of_dapr), r#""success":true"#),
+            "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
+            "/v1/force-release" => (
+                Some(json!({"name": name, "token": self.acquire_lock().await.0, "reason": "stuck"})),
+                r#""released":true"#,
+            ),
+            "/v1/session/close" => (Some(json!({"session": self.prepare_session().await})), r#""closed":true"#),
+            "/v1.0-alpha1/lock" => (Some(dapr_body), r#""success":true"#),
             "/v1.0-alpha1/unlock" => {
-                self.held().await;
-                (Some(of_dapr), r#""status":0"#)
+                self.acquire_lock().await;
+                (Some(dapr_body), r#""status":0"#)
             }
             _ => panic!("no probe for {call}"),
         };
@@ -261,10 +269,10 @@ impl Probe<'_> {
     }
 
     /// A token for another namespace succeeds in that one, which does not count.
-    async fn redis(&self, call: &str) -> Option<bool> {
-        let (client, name) = (self.client, self.name());
+    async fn call_redis(&self, call: &str) -> Option<bool> {
+        let (client, name) = (self.client, self.lock_name());
         if !["PING", "SET"].contains(&call) {
-            self.held().await;
+            self.acquire_lock().await;
         }
         Some(match call {
             "PING" => client.redis(&["PING"]).await.is_some(),

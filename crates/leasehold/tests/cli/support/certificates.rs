@@ -5,12 +5,12 @@ use std::fs;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     directory: TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     pub(crate) fn new() -> Self {
         let (directory, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
         let mut params = CertificateParams::default();
@@ -21,7 +21,7 @@ impl Authority {
     }
 
     /// The path of the CA's certificate.
-    pub(crate) fn pem(&self) -> String {
+    pub(crate) fn pem_path(&self) -> String {
         self.path("ca.pem")
     }
 
@@ -33,7 +33,7 @@ impl Authority {
         let (certificate_path, key_path) = (self.path(&format!("{name}.pem")), self.path(&format!("{name}.key")));
         fs::write(&certificate_path, params.signed_by(&key, &self.issuer).unwrap().pem()).unwrap();
         fs::write(&key_path, key.serialize_pem()).unwrap();
-        ["--tls-cert", &certificate_path, "--tls-key", &key_path, "--tls-ca", &self.pem()].map(str::to_owned)
+        ["--tls-cert", &certificate_path, "--tls-key", &key_path, "--tls-ca", &self.pem_path()].map(str::to_owned)
     }
 
     fn path(&self, name: &str) -> String {

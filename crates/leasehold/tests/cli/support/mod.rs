@@ -18,8 +18,8 @@ pub(crate) mod processes;
 pub(crate) mod pty;
 
 /// Long enough for a machine that does ten other things; a test that waits so long has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The binary, without what the environment says.
 pub(crate) fn leasehold() -> Command {
@@ -44,20 +44,20 @@ pub(crate) fn leasehold() -> Command {
 }
 
 /// A `PATH` that has the binary first. Scripts call it by name, because its path may need quoting.
-pub(crate) fn search_path() -> String {
+pub(crate) fn path_with_binary() -> String {
     let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }
 
 /// What a run of the binary came to.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct RunOutput {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Run {
+impl RunOutput {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -68,7 +68,7 @@ fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap())
 }
 
-impl From<Output> for Run {
+impl From<Output> for RunOutput {
     fn from(output: Output) -> Self {
         Self {
             code: exit_code(output.status),
@@ -79,13 +79,13 @@ impl From<Output> for Run {
 }
 
 /// The names in a JSON object, in their order.
-pub(crate) fn keys(value: &Value) -> Vec<&str> {
+pub(crate) fn sorted_keys(value: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = value.as_object().unwrap().keys().map(String::as_str).collect();
     keys.sort_unstable();
     keys
 }
 
-pub(crate) fn run(command: &mut Command) -> Run {
+pub(crate) fn run(command: &mut Command) -> RunOutput {
     command.output().unwrap().into()
 }
 
@@ -110,87 +110,87 @@ pub(crate) fn mock_server(respond: impl Fn(&TcpStream) + Send + Sync + 'static) 
 }
 
 /// Waits for something that has no way to tell.
-pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
-    eventually_or(|| what.to_owned(), holds);
+pub(crate) fn eventually(description: &str, condition: impl FnMut() -> bool) {
+    eventually_with_message(|| description.to_owned(), condition);
 }
 
 /// The same; `what` is asked for when it has failed.
-pub(crate) fn eventually_or(what: impl Fn() -> String, mut holds: impl FnMut() -> bool) {
+pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut condition: impl FnMut() -> bool) {
     let clock = Clock::system();
     let start = clock.now();
-    while !holds() {
-        assert!(clock.now().since(start) < PATIENCE, "{}: not within {PATIENCE:?}", what());
-        std::thread::sleep(LOOK_EVERY);
+    while !condition() {
+        assert!(clock.now().since(start) < TIMEOUT, "{}: not within {TIMEOUT:?}", description());
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Nodes of one cluster.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub(crate) struct Cluster {
     nodes: Vec<Child>,
     /// How each was started, without the flags of the test.
     arguments: Vec<Vec<String>>,
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     /// Of all nodes, as `--endpoints` takes them.
-    pub(crate) endpoint: String,
+    pub(crate) endpoints: String,
     /// The file by which the binary reaches them over TLS.
-    pub(crate) secret: Option<String>,
+    pub(crate) secret_file: Option<String>,
 }
 
-impl Server {
+impl Cluster {
     /// Starts one, a cluster of its own, and waits until it leads.
     pub(crate) fn start() -> Self {
-        Self::led(Self::start_some_of(1, 1, &[]))
+        Self::wait_for_leader(Self::start_subset(1, 1, &[]))
     }
 
     /// Starts a cluster of three.
-    pub(crate) fn start_three() -> Self {
-        Self::led(Self::start_some_of(3, 3, &[]))
+    pub(crate) fn start_three_nodes() -> Self {
+        Self::wait_for_leader(Self::start_subset(3, 3, &[]))
     }
 
     /// Starts one with these flags.
-    pub(crate) fn start_with(flags: &[&str]) -> Self {
-        Self::led(Self::start_some_of(1, 1, flags))
+    pub(crate) fn start_with_flags(flags: &[&str]) -> Self {
+        Self::wait_for_leader(Self::start_subset(1, 1, flags))
     }
 
     /// Starts a cluster with this secret from the start.
     pub(crate) fn start_secured(count: usize, secret: &str) -> Self {
-        let mut server = Self::start_some_of(count, count, &["--secret-file", secret]);
-        server.secret = Some(secret.to_owned());
-        Self::led(server)
+        let mut cluster = Self::start_subset(count, count, &["--secret-file", secret]);
+        cluster.secret_file = Some(secret.to_owned());
+        Self::wait_for_leader(cluster)
     }
 
-    fn led(server: Self) -> Self {
+    fn wait_for_leader(cluster: Self) -> Self {
         eventually("a leader", || {
-            let status = server.run(["cluster", "status", "-o", "json"]);
+            let status = cluster.run(["cluster", "status", "-o", "json"]);
             status.code == 0 && status.json()["leader"].is_u64()
         });
-        server
+        cluster
     }
 
     /// Starts the first `count` of `all` nodes that want to form a cluster, without the others.
-    pub(crate) fn start_some_of(count: usize, all: usize, flags: &[&str]) -> Self {
+    pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
         // Another process may take a port between our look and the node's bind: then it is tried again.
         for _ in 0..10 {
-            let listeners: Vec<_> = (0..3 * all).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+            let listeners: Vec<_> = (0..3 * total).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
             let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
             let addresses: Vec<String> = listeners.iter().map(address).collect();
             drop(listeners);
-            let folder = tempfile::tempdir().unwrap();
-            let (client, peer, http) = (&addresses[..all], &addresses[all..2 * all], &addresses[2 * all..]);
+            let dir = tempfile::tempdir().unwrap();
+            let (client, peer, http) = (&addresses[..total], &addresses[total..2 * total], &addresses[2 * total..]);
             let listed: Vec<String> = (1..).zip(peer).map(|(id, peer)| format!("{id}={peer}")).collect();
             let arguments = |at: usize| {
                 let id = (at + 1).to_string();
-                let data_dir = folder.path().join(format!("data-{id}")).to_str().unwrap().to_owned();
+                let data_dir = dir.path().join(format!("data-{id}")).to_str().unwrap().to_owned();
                 let serve = ["serve", "--node-id", &id, "--bootstrap", "--peers", &listed.join(",")].map(str::to_owned);
                 let listen = ["--listen", &client[at], "--peer-listen", &peer[at], "--http-listen", &http[at]];
                 serve.into_iter().chain(listen.map(str::to_owned)).chain(["--data-dir".to_owned(), data_dir]).collect()
             };
             let arguments: Vec<Vec<String>> = (0..count).map(arguments).collect();
-            let nodes = start_nodes(&folder, &arguments, flags);
-            let mut server = Self { nodes, arguments, endpoint: client[..count].join(","), folder, secret: None };
-            if server.nodes.iter_mut().zip(client).all(|(node, client)| listens(node, client)) {
-                return server;
+            let nodes = start_nodes(&dir, &arguments, flags);
+            let mut cluster = Self { nodes, arguments, endpoints: client[..count].join(","), dir, secret_file: None };
+            if cluster.nodes.iter_mut().zip(client).all(|(node, client)| wait_until_listening(node, client)) {
+                return cluster;
             }
         }
         panic!("no node starts");
@@ -198,7 +198,7 @@ impl Server {
 
     /// The data folder of the first node.
     pub(crate) fn data_dir(&self) -> String {
-        self.folder.path().join("data-1").to_str().unwrap().to_owned()
+        self.dir.path().join("data-1").to_str().unwrap().to_owned()
     }
 
     /// All ports of all nodes, those for peers and HTTP included.
@@ -211,40 +211,40 @@ impl Server {
     /// The binary, talking to these nodes.
     pub(crate) fn command<const N: usize>(&self, arguments: [&str; N]) -> Command {
         let mut command = leasehold();
-        command.args(arguments).env("LEASEHOLD_ENDPOINTS", &self.endpoint);
-        if let Some(secret) = &self.secret {
+        command.args(arguments).env("LEASEHOLD_ENDPOINTS", &self.endpoints);
+        if let Some(secret) = &self.secret_file {
             command.env("LEASEHOLD_SECRET_FILE", secret);
         }
         command
     }
 
-    pub(crate) fn run<const N: usize>(&self, arguments: [&str; N]) -> Run {
+    pub(crate) fn run<const N: usize>(&self, arguments: [&str; N]) -> RunOutput {
         run(&mut self.command(arguments))
     }
 
     /// To one node, by its id.
     pub(crate) fn signal_node(&self, id: usize, signal: Signal) {
-        send(&self.nodes[id - 1], signal);
+        send_signal(&self.nodes[id - 1], signal);
     }
 
     /// To all nodes.
     pub(crate) fn signal(&self, signal: Signal) {
-        self.nodes.iter().for_each(|node| send(node, signal));
+        self.nodes.iter().for_each(|node| send_signal(node, signal));
     }
 
     /// Ends the first node as an operator would, and waits for that.
-    pub(crate) fn stop(&mut self) -> i32 {
-        send(&self.nodes[0], Signal::TERM);
+    pub(crate) fn stop_first_node(&mut self) -> i32 {
+        send_signal(&self.nodes[0], Signal::TERM);
         self.nodes[0].wait().unwrap().code().unwrap()
     }
 
     /// Ends each node in its turn, and returns what they have logged.
-    pub(crate) fn end_one_by_one(&mut self, signal: Signal) -> Vec<String> {
+    pub(crate) fn stop_all_and_read_logs(&mut self, signal: Signal) -> Vec<String> {
         for node in &mut self.nodes {
-            send(node, signal);
+            send_signal(node, signal);
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
-        let log = |id| std::fs::read_to_string(self.folder.path().join(format!("log-{id}"))).unwrap();
+        let log = |id| std::fs::read_to_string(self.dir.path().join(format!("log-{id}"))).unwrap();
         (1..=self.nodes.len()).map(log).collect()
     }
 
@@ -254,22 +254,22 @@ impl Server {
         for node in &mut self.nodes {
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
-        self.nodes = start_nodes(&self.folder, &self.arguments, flags);
-        Self::led(self)
+        self.nodes = start_nodes(&self.dir, &self.arguments, flags);
+        Self::wait_for_leader(self)
     }
 
     /// Ends one node as an operator would, and starts it again on its data, with these flags.
-    pub(crate) fn replace_node(&mut self, id: usize, flags: &[&str]) {
+    pub(crate) fn restart_node_without_waiting(&mut self, id: usize, flags: &[&str]) {
         let node = &mut self.nodes[id - 1];
-        send(node, Signal::TERM);
+        send_signal(node, Signal::TERM);
         assert_eq!(node.wait().unwrap().code(), Some(0));
-        let log = std::fs::File::options().append(true).open(self.folder.path().join(format!("log-{id}"))).unwrap();
+        let log = std::fs::File::options().append(true).open(self.dir.path().join(format!("log-{id}"))).unwrap();
         *node = leasehold().args(&self.arguments[id - 1]).args(flags).stderr(log).spawn().unwrap();
     }
 
     /// Does the same, and waits until all nodes are up.
     pub(crate) fn restart_node(&mut self, id: usize, flags: &[&str]) {
-        self.replace_node(id, flags);
+        self.restart_node_without_waiting(id, flags);
         eventually("all nodes", || {
             let status = self.run(["cluster", "status", "-o", "json"]);
             if status.code != 0 {
@@ -286,12 +286,12 @@ impl Server {
     }
 
     /// How many wait for `name`.
-    pub(crate) fn waiters(&self, name: &str) -> usize {
+    pub(crate) fn waiter_count(&self, name: &str) -> usize {
         self.get(name)["waiters"].as_array().unwrap().len()
     }
 
     /// How many hold `name`.
-    pub(crate) fn holders(&self, name: &str) -> usize {
+    pub(crate) fn holder_count(&self, name: &str) -> usize {
         self.get(name)["holders"].as_array().unwrap().len()
     }
 
@@ -304,16 +304,16 @@ impl Server {
     }
 }
 
-fn start_nodes(folder: &TempDir, arguments: &[Vec<String>], flags: &[&str]) -> Vec<Child> {
+fn start_nodes(dir: &TempDir, arguments: &[Vec<String>], flags: &[&str]) -> Vec<Child> {
     let start = |(id, arguments): (usize, &Vec<String>)| {
-        let log = std::fs::File::create(folder.path().join(format!("log-{id}"))).unwrap();
+        let log = std::fs::File::create(dir.path().join(format!("log-{id}"))).unwrap();
         leasehold().args(arguments).args(flags).stderr(log).spawn().unwrap()
     };
     (1..).zip(arguments).map(start).collect()
 }
 
 /// Waits until a node takes connections; false if it has ended.
-fn listens(node: &mut Child, client: &str) -> bool {
+fn wait_until_listening(node: &mut Child, client: &str) -> bool {
     let mut ended = None;
     eventually("the port", || {
         ended = node.try_wait().unwrap();
@@ -322,7 +322,7 @@ fn listens(node: &mut Child, client: &str) -> bool {
     ended.is_none()
 }
 
-impl Drop for Server {
+impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
             // It has ended already, or ends now.
@@ -332,7 +332,7 @@ impl Drop for Server {
     }
 }
 
-pub(crate) fn send(process: &Child, signal: Signal) {
+pub(crate) fn send_signal(process: &Child, signal: Signal) {
     kill_process(Pid::from_child(process), signal).unwrap();
 }
 
@@ -344,29 +344,29 @@ pub(crate) fn is_alive(pid: i32) -> bool {
 
 /// A run of the binary that goes on.
 #[derive(Debug)]
-pub(crate) struct Going {
-    pub(crate) process: Child,
+pub(crate) struct BackgroundProcess {
+    pub(crate) child: Child,
     stdout: Option<BufReader<ChildStdout>>,
     started: Moment,
     clock: Clock,
 }
 
-impl Going {
+impl BackgroundProcess {
     pub(crate) fn start(command: &mut Command) -> Self {
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let stdout = Some(BufReader::new(process.stdout.take().unwrap()));
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let stdout = Some(BufReader::new(child.stdout.take().unwrap()));
         let clock = Clock::system();
-        Self { process, stdout, started: clock.now(), clock }
+        Self { child, stdout, started: clock.now(), clock }
     }
 
-    pub(crate) fn line(&mut self) -> String {
+    pub(crate) fn read_line(&mut self) -> String {
         let mut line = String::new();
         self.stdout.as_mut().unwrap().read_line(&mut line).unwrap();
         line.trim_end().to_owned()
     }
 
     /// Reads up to the line that contains `text`.
-    pub(crate) fn line_with(&mut self, text: &str) -> String {
+    pub(crate) fn read_line_containing(&mut self, text: &str) -> String {
         loop {
             let mut line = String::new();
             let read = self.stdout.as_mut().unwrap().read_line(&mut line).unwrap();
@@ -378,7 +378,7 @@ impl Going {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        send(&self.process, signal);
+        send_signal(&self.child, signal);
     }
 
     /// What it writes, for the caller to read or to close.
@@ -387,27 +387,27 @@ impl Going {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.process.id()
+        self.child.id()
     }
 
-    pub(crate) fn age(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.clock.now().since(self.started)
     }
 
     /// Waits for its end.
-    pub(crate) fn end(mut self) -> Run {
+    pub(crate) fn wait(mut self) -> RunOutput {
         let mut stdout = String::new();
         if let Some(mut rest) = self.stdout.take() {
             rest.read_to_string(&mut stdout).unwrap();
         }
         let mut stderr = String::new();
-        self.process.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
-        let code = exit_code(self.process.wait().unwrap());
-        Run { code, stdout, stderr }
+        self.child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        let code = exit_code(self.child.wait().unwrap());
+        RunOutput { code, stdout, stderr }
     }
 }
 
 /// Reports a test that did not run. It writes past the harness, which hides what a passing test prints.
-pub(crate) fn report_skipped(why: &str) {
-    std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes()).unwrap();
+pub(crate) fn report_skipped(reason: &str) {
+    std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
 }

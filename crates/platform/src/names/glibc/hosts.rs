@@ -2,18 +2,18 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::config::{Family, words};
+use super::config::{AddressFamily, split_fields};
 
 /// Returns the addresses of all lines that list `host`, in the order of the file.
-pub(super) fn find(text: &str, host: &str, family: Family) -> Vec<IpAddr> {
+pub(super) fn find_addresses(text: &str, host: &str, family: AddressFamily) -> Vec<IpAddr> {
     let address = |line| {
-        let mut words = words(line);
+        let mut words = split_fields(line);
         let address = words.next()?;
         words.find(|name| name.eq_ignore_ascii_case(host))?;
         match (family, address.parse().ok()?) {
-            (Family::V4, IpAddr::V6(address)) if address.is_loopback() => Some(Ipv4Addr::LOCALHOST.into()),
-            (Family::V4, IpAddr::V6(address)) => address.to_ipv4_mapped().map(IpAddr::V4),
-            (Family::V6, IpAddr::V4(_)) => None,
+            (AddressFamily::V4, IpAddr::V6(address)) if address.is_loopback() => Some(Ipv4Addr::LOCALHOST.into()),
+            (AddressFamily::V4, IpAddr::V6(address)) => address.to_ipv4_mapped().map(IpAddr::V4),
+            (AddressFamily::V6, IpAddr::V4(_)) => None,
             (_, address) => Some(address),
         }
     };

@@ -14,12 +14,12 @@ use tokio::time::timeout;
 use super::resolv_conf::ResolvConf;
 
 /// The longest wait before a datagram is first sent again. Each further wait is twice as long.
-const RESEND_MAX: Duration = Duration::from_secs(1);
+const RETRANSMIT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The UDP payload size that glibc advertises.
-const EDNS_BYTES: u16 = 1_200;
+const EDNS_PAYLOAD_BYTES: u16 = 1_200;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum QueryOutcome {
     /// The answer section has records. There is no address if a CNAME is all that it has.
     Records(Vec<IpAddr>),
     /// NXDOMAIN, or no record of this type.
@@ -27,27 +27,27 @@ pub(super) enum Outcome {
     ServFail,
     /// Any other error, or a referral from a server that does not recurse.
     Rejected,
-    Silent,
+    NoResponse,
 }
 
 /// Waits for a response without a timeout. An error means that the server is unreachable.
-pub(super) async fn query(conf: &ResolvConf, server: SocketAddr, question: Query) -> io::Result<Outcome> {
+pub(super) async fn query(conf: &ResolvConf, server: SocketAddr, question: Query) -> io::Result<QueryOutcome> {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
     request.add_query(question);
     if conf.edns0 {
-        request.edns.insert(Edns::new()).set_max_payload(EDNS_BYTES);
+        request.edns.insert(Edns::new()).set_max_payload(EDNS_PAYLOAD_BYTES);
     }
     if !conf.use_vc {
-        let response = over_udp(server, &request, RESEND_MAX.min(conf.timeout(0) / 2)).await?;
+        let response = query_udp(server, &request, RETRANSMIT_DELAY_MAX.min(conf.timeout(0) / 2)).await?;
         if !response.is_truncated {
             return Ok(response.outcome);
         }
     }
-    Ok(over_tcp(server, &request).await?.outcome)
+    Ok(query_tcp(server, &request).await?.outcome)
 }
 
-async fn over_udp(server: SocketAddr, request: &Message, mut resend_after: Duration) -> io::Result<Response> {
+async fn query_udp(server: SocketAddr, request: &Message, mut resend_after: Duration) -> io::Result<Response> {
     let any = if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(server).await?;
@@ -70,7 +70,7 @@ async fn over_udp(server: SocketAddr, request: &Message, mut resend_after: Durat
     }
 }
 
-async fn over_tcp(server: SocketAddr, request: &Message) -> io::Result<Response> {
+async fn query_tcp(server: SocketAddr, request: &Message) -> io::Result<Response> {
     let encoded = request.to_vec().map_err(io::Error::other)?;
     let length = u16::try_from(encoded.len()).map_err(io::Error::other)?;
     let mut stream = TcpStream::connect(server).await?;
@@ -85,7 +85,7 @@ async fn over_tcp(server: SocketAddr, request: &Message) -> io::Result<Response>
 }
 
 struct Response {
-    outcome: Outcome,
+    outcome: QueryOutcome,
     is_truncated: bool,
 }
 
@@ -106,12 +106,12 @@ impl Response {
             ResponseCode::NoError if counts.answers > 0 => {
                 let records = (0..counts.answers).map_while(|_| Record::read(&mut decoder).ok());
                 let records = records.filter(|record| record.dns_class == DNSClass::IN);
-                Outcome::Records(records.filter_map(|record| record.data.ip_addr()).collect())
+                QueryOutcome::Records(records.filter_map(|record| record.data.ip_addr()).collect())
             }
-            ResponseCode::NoError if is_referral => Outcome::Rejected,
-            ResponseCode::NoError | ResponseCode::NXDomain => Outcome::NoRecords,
-            ResponseCode::ServFail => Outcome::ServFail,
-            _ => Outcome::Rejected,
+            ResponseCode::NoError if is_referral => QueryOutcome::Rejected,
+            ResponseCode::NoError | ResponseCode::NXDomain => QueryOutcome::NoRecords,
+            ResponseCode::ServFail => QueryOutcome::ServFail,
+            _ => QueryOutcome::Rejected,
         };
         Some(Self { outcome, is_truncated: metadata.truncation && !is_error })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::names::literal::parse_ipv4;
 
-pub(super) const PORT: u16 = 53;
+pub(super) const DNS_PORT: u16 = 53;
 const SERVERS_MAX: usize = 3;
 
 /// The fields are the options of resolv.conf(5).
@@ -33,7 +33,7 @@ impl ResolvConf {
                 ("nameserver", Some(address)) => conf.servers.extend(parse_server(address)),
                 ("domain", Some(domain)) => conf.search = vec![domain.to_owned()],
                 ("search", Some(_)) => conf.search = words.map(str::to_owned).collect(),
-                ("options", _) => words.for_each(|option| conf.set(option)),
+                ("options", _) => words.for_each(|option| conf.apply_option(option)),
                 _ => {}
             }
         }
@@ -43,7 +43,7 @@ impl ResolvConf {
             let domains = domains.split([' ', '\t']).enumerate().filter(|(at, domain)| *at == 0 || !domain.is_empty());
             conf.search = domains.map(|(_, domain)| domain.to_owned()).collect();
         }
-        options.split_ascii_whitespace().for_each(|option| conf.set(option));
+        options.split_ascii_whitespace().for_each(|option| conf.apply_option(option));
         conf
     }
 
@@ -53,7 +53,7 @@ impl ResolvConf {
         Duration::from_secs(((self.timeout_secs << position) / shares).max(1) as u64)
     }
 
-    fn set(&mut self, option: &str) {
+    fn apply_option(&mut self, option: &str) {
         let (name, value) = option.split_once(':').unwrap_or((option, ""));
         let digits = value.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
         let number: usize = digits.parse().unwrap_or(0);
@@ -74,9 +74,9 @@ impl ResolvConf {
 
 fn parse_server(address: &str) -> Option<SocketAddr> {
     if let Some(ip) = parse_ipv4(address) {
-        return Some((ip, PORT).into());
+        return Some((ip, DNS_PORT).into());
     }
     let (ip, scope) = address.split_once('%').unwrap_or((address, "0"));
     let scope = scope.parse().or_else(|_| nix::net::if_::if_nametoindex(scope)).unwrap_or(0);
-    Some(SocketAddrV6::new(ip.parse().ok()?, PORT, 0, scope).into())
+    Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, scope).into())
 }

@@ -3,22 +3,22 @@
 //! The compiler of .proto files needs 40 crates. So its output lies in the repository, and other builds need none of
 //! them. You need no protoc on the machine.
 
-mod sums;
+mod checksums;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use protox::Compiler;
 
-const CLIENT_API: [&str; 4] =
+const CLIENT_PROTO_FILES: [&str; 4] =
     ["leasehold/v1/lock.proto", "leasehold/v1/cluster.proto", "leasehold/v1/access.proto", "leasehold/v1/hold.proto"];
-const DAPR_API: [&str; 1] = ["dapr/proto/runtime/v1/dapr.proto"];
-const PEER_API: [&str; 1] = ["leasehold/peer/v1/peer.proto"];
+const DAPR_PROTO_FILES: [&str; 1] = ["dapr/proto/runtime/v1/dapr.proto"];
+const PEER_PROTO_FILES: [&str; 1] = ["leasehold/peer/v1/peer.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let root = own.join("../../proto");
-    let out = own.join("src/generated");
+    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = crate_dir.join("../../proto");
+    let out = crate_dir.join("src/generated");
     let compile = |files: &[&str]| -> Result<Compiler, protox::Error> {
         let mut compiler = Compiler::new([&root])?;
         compiler
@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
 
     // Reflection shows only what clients may call, and not the messages between nodes.
-    let client = compile(&CLIENT_API)?;
+    let client = compile(&CLIENT_PROTO_FILES)?;
     std::fs::write(out.join("leasehold.bin"), client.encode_file_descriptor_set())?;
     // The call named Connect would collide with a generated `connect` constructor.
     tonic_prost_build::configure()
@@ -37,12 +37,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         .out_dir(&out)
         .compile_fds(client.file_descriptor_set())?;
 
-    let dapr = compile(&DAPR_API)?;
+    let dapr = compile(&DAPR_PROTO_FILES)?;
     std::fs::write(out.join("dapr.bin"), dapr.encode_file_descriptor_set())?;
     tonic_prost_build::configure().build_transport(false).out_dir(&out).compile_fds(dapr.file_descriptor_set())?;
 
-    let peer = compile(&PEER_API)?;
+    let peer = compile(&PEER_PROTO_FILES)?;
     tonic_prost_build::configure().bytes(".leasehold.peer.v1").out_dir(&out).compile_fds(peer.file_descriptor_set())?;
-    std::fs::write(out.join("made-from"), sums::text(own)?)?;
+    std::fs::write(out.join("made-from"), checksums::manifest(crate_dir)?)?;
     Ok(())
 }

@@ -1,64 +1,78 @@
 //! The built-in functions.
 
-use super::{Interpreter, Stop, VALUE_BYTES};
+use super::{Abort, Interpreter, VALUE_BYTES};
 use crate::script::{
     ast::Builtin,
-    number::{self, DIGITS_IN_TEXT},
-    value::{Origin, Table, Text, Value},
+    number::{self, STRING_PRECISION},
+    value::{LuaString, Origin, Table, Value},
 };
 
 impl Interpreter<'_> {
-    pub(super) fn builtin(&mut self, line: u32, builtin: Builtin, arguments: &[Value]) -> Result<Vec<Value>, Stop> {
+    pub(super) fn call_builtin(
+        &mut self,
+        line: u32,
+        builtin: Builtin,
+        arguments: &[Value],
+    ) -> Result<Vec<Value>, Abort> {
         let value = match builtin {
-            Builtin::Call => self.call(line, arguments)?,
-            Builtin::ProtectedCall => self.protected_call(line, arguments)?,
-            Builtin::StatusReply => self.single_field("ok", arguments)?,
-            Builtin::ErrorReply => self.single_field("err", arguments)?,
-            Builtin::ToNumber => self.number_of(line, arguments)?,
-            Builtin::ToString => self.string_of(line, self.argument(line, "tostring", arguments)?)?,
-            Builtin::Type => Value::text(self.argument(line, "type", arguments)?.type_name()),
-            Builtin::Unpack => return self.unpack(line, arguments),
-            Builtin::Sub => self.sub(line, arguments)?,
-            Builtin::Len => Value::Number(self.text_argument(line, "len", arguments, 0)?.bytes.len() as f64),
-            Builtin::Lower => self.mapped(line, "lower", arguments, <[u8]>::to_ascii_lowercase)?,
-            Builtin::Upper => self.mapped(line, "upper", arguments, <[u8]>::to_ascii_uppercase)?,
-            Builtin::Format => self.format(line, arguments)?,
+            Builtin::Call => self.redis_call(line, arguments)?,
+            Builtin::ProtectedCall => self.redis_pcall(line, arguments)?,
+            Builtin::StatusReply => self.status_or_error_table("ok", arguments)?,
+            Builtin::ErrorReply => self.status_or_error_table("err", arguments)?,
+            Builtin::ToNumber => self.builtin_tonumber(line, arguments)?,
+            Builtin::ToString => self.builtin_tostring(line, self.first_argument(line, "tostring", arguments)?)?,
+            Builtin::Type => Value::client_string(self.first_argument(line, "type", arguments)?.type_name()),
+            Builtin::Unpack => return self.builtin_unpack(line, arguments),
+            Builtin::Sub => self.builtin_sub(line, arguments)?,
+            Builtin::Len => Value::Number(self.string_argument(line, "len", arguments, 0)?.bytes.len() as f64),
+            Builtin::Lower => self.map_string(line, "lower", arguments, <[u8]>::to_ascii_lowercase)?,
+            Builtin::Upper => self.map_string(line, "upper", arguments, <[u8]>::to_ascii_uppercase)?,
+            Builtin::Format => self.builtin_format(line, arguments)?,
             Builtin::Insert => {
-                self.insert(line, arguments)?;
+                self.builtin_insert(line, arguments)?;
                 return Ok(Vec::new());
             }
-            Builtin::Min => self.extreme(line, "min", arguments, f64::min)?,
-            Builtin::Max => self.extreme(line, "max", arguments, f64::max)?,
+            Builtin::Min => self.min_or_max(line, "min", arguments, f64::min)?,
+            Builtin::Max => self.min_or_max(line, "max", arguments, f64::max)?,
             Builtin::Floor => Value::Number(self.number_argument(line, "floor", arguments, 0)?.floor()),
         };
         Ok(vec![value])
     }
 
-    fn argument<'v>(&self, line: u32, function: &str, arguments: &'v [Value]) -> Result<&'v Value, Stop> {
-        let missing = || self.error(line, format_args!("bad argument #1 to '{function}' (value expected)"));
+    fn first_argument<'v>(&self, line: u32, function: &str, arguments: &'v [Value]) -> Result<&'v Value, Abort> {
+        let missing = || self.runtime_error(line, format_args!("bad argument #1 to '{function}' (value expected)"));
         arguments.first().ok_or_else(missing)
     }
 
-    fn bad_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize, expected: &str) -> Stop {
+    fn bad_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize, expected: &str) -> Abort {
         let got = arguments.get(index).map_or("no value", Value::type_name);
         let number = index + 1;
-        self.error(line, format_args!("bad argument #{number} to '{function}' ({expected} expected, got {got})"))
+        self.runtime_error(
+            line,
+            format_args!("bad argument #{number} to '{function}' ({expected} expected, got {got})"),
+        )
     }
 
-    fn number_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<f64, Stop> {
-        let number = arguments.get(index).and_then(Value::number);
+    fn number_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<f64, Abort> {
+        let number = arguments.get(index).and_then(Value::to_number);
         number.ok_or_else(|| self.bad_argument(line, function, arguments, index, "number"))
     }
 
-    fn text_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize) -> Result<Text, Stop> {
+    fn string_argument(
+        &self,
+        line: u32,
+        function: &str,
+        arguments: &[Value],
+        index: usize,
+    ) -> Result<LuaString, Abort> {
         match arguments.get(index) {
-            Some(Value::Text(text)) => Ok(text.clone()),
-            Some(Value::Number(number)) => Ok(text_of(*number)),
+            Some(Value::String(text)) => Ok(text.clone()),
+            Some(Value::Number(number)) => Ok(number_to_string(*number)),
             _ => Err(self.bad_argument(line, function, arguments, index, "string")),
         }
     }
 
-    fn table_argument(&self, line: u32, function: &str, arguments: &[Value]) -> Result<usize, Stop> {
+    fn table_argument(&self, line: u32, function: &str, arguments: &[Value]) -> Result<usize, Abort> {
         match arguments.first() {
             Some(Value::Table(table)) => Ok(*table),
             _ => Err(self.bad_argument(line, function, arguments, 0, "table")),
@@ -66,51 +80,51 @@ impl Interpreter<'_> {
     }
 
     /// `redis.status_reply` and `redis.error_reply`.
-    fn single_field(&mut self, field: &'static str, arguments: &[Value]) -> Result<Value, Stop> {
-        let [Value::Text(text)] = arguments else {
+    fn status_or_error_table(&mut self, field: &'static str, arguments: &[Value]) -> Result<Value, Abort> {
+        let [Value::String(text)] = arguments else {
             // In Redis, this error is a value and does not end the script.
-            return self.table_of("err", Value::text("ERR wrong number or type of arguments"));
+            return self.single_field_table("err", Value::client_string("ERR wrong number or type of arguments"));
         };
         let mut text = text.clone();
         if field == "err" {
             // An error begins with a code. A text of one word has none.
             let bytes = text.bytes.strip_prefix(b"-").unwrap_or(&text.bytes);
             let prefix = if bytes.contains(&b' ') { &b""[..] } else { b"ERR " };
-            self.take_memory(prefix.len() + bytes.len())?;
+            self.charge_memory(prefix.len() + bytes.len())?;
             text.bytes = [prefix, bytes].concat().into();
         }
-        self.table_of(field, Value::Text(text))
+        self.single_field_table(field, Value::String(text))
     }
 
     /// A table with one named field.
-    pub(super) fn table_of(&mut self, field: &'static str, value: Value) -> Result<Value, Stop> {
+    pub(super) fn single_field_table(&mut self, field: &'static str, value: Value) -> Result<Value, Abort> {
         let table = self.new_table(Table::default())?;
-        self.set_field(0, &table, &Value::text(field), value)?;
+        self.set_field(0, &table, &Value::client_string(field), value)?;
         Ok(table)
     }
 
-    fn number_of(&self, line: u32, arguments: &[Value]) -> Result<Value, Stop> {
-        let value = self.argument(line, "tonumber", arguments)?;
+    fn builtin_tonumber(&self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+        let value = self.first_argument(line, "tonumber", arguments)?;
         match arguments.get(1) {
             None | Some(Value::Nil) => {}
             Some(Value::Number(10.0)) => {}
-            Some(_) => return Err(self.not_understood(line, "'tonumber' with a base other than 10")),
+            Some(_) => return Err(self.unsupported(line, "'tonumber' with a base other than 10")),
         }
-        Ok(value.number().map_or(Value::Nil, Value::Number))
+        Ok(value.to_number().map_or(Value::Nil, Value::Number))
     }
 
-    fn string_of(&self, line: u32, value: &Value) -> Result<Value, Stop> {
+    fn builtin_tostring(&self, line: u32, value: &Value) -> Result<Value, Abort> {
         match value {
-            Value::Text(text) => Ok(Value::Text(text.clone())),
-            Value::Number(number) => Ok(Value::Text(text_of(*number))),
-            Value::Nil => Ok(Value::text("nil")),
-            Value::Boolean(true) => Ok(Value::text("true")),
-            Value::Boolean(false) => Ok(Value::text("false")),
-            other => Err(self.not_understood(line, format_args!("'tostring' of a {}", other.type_name()))),
+            Value::String(text) => Ok(Value::String(text.clone())),
+            Value::Number(number) => Ok(Value::String(number_to_string(*number))),
+            Value::Nil => Ok(Value::client_string("nil")),
+            Value::Boolean(true) => Ok(Value::client_string("true")),
+            Value::Boolean(false) => Ok(Value::client_string("false")),
+            other => Err(self.unsupported(line, format_args!("'tostring' of a {}", other.type_name()))),
         }
     }
 
-    fn unpack(&mut self, line: u32, arguments: &[Value]) -> Result<Vec<Value>, Stop> {
+    fn builtin_unpack(&mut self, line: u32, arguments: &[Value]) -> Result<Vec<Value>, Abort> {
         let table = self.table_argument(line, "unpack", arguments)?;
         let from = if arguments.len() > 1 { self.number_argument(line, "unpack", arguments, 1)? } else { 1.0 };
         let length = self.tables[table].len();
@@ -118,47 +132,47 @@ impl Interpreter<'_> {
         let mut values = Vec::new();
         let mut index = from.floor();
         while index <= to {
-            self.step(1)?;
-            self.take_memory(VALUE_BYTES)?;
+            self.charge_steps(1)?;
+            self.charge_memory(VALUE_BYTES)?;
             values.push(self.tables[table].get(&Value::Number(index)));
             index += 1.0;
         }
         Ok(values)
     }
 
-    fn sub(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Stop> {
-        let text = self.text_argument(line, "sub", arguments, 0)?;
+    fn builtin_sub(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+        let text = self.string_argument(line, "sub", arguments, 0)?;
         let from = self.number_argument(line, "sub", arguments, 1)?;
         let to = if arguments.len() > 2 { self.number_argument(line, "sub", arguments, 2)? } else { -1.0 };
         let length = text.bytes.len() as f64;
-        let place = |index: f64| if index < 0.0 { (length + index + 1.0).max(0.0) } else { index };
-        let (from, to) = (place(from.trunc()).max(1.0), place(to.trunc()).min(length));
+        let absolute = |index: f64| if index < 0.0 { (length + index + 1.0).max(0.0) } else { index };
+        let (from, to) = (absolute(from.trunc()).max(1.0), absolute(to.trunc()).min(length));
         let bytes = if from <= to { text.bytes.slice(from as usize - 1..to as usize) } else { Default::default() };
-        Ok(Value::Text(Text { bytes, origin: text.origin.derived() }))
+        Ok(Value::String(LuaString { bytes, origin: text.origin.derived() }))
     }
 
-    fn mapped(
+    fn map_string(
         &mut self,
         line: u32,
         function: &str,
         arguments: &[Value],
         map: fn(&[u8]) -> Vec<u8>,
-    ) -> Result<Value, Stop> {
-        let text = self.text_argument(line, function, arguments, 0)?;
-        self.take_memory(text.bytes.len())?;
-        self.step_bytes(text.bytes.len())?;
-        Ok(Value::Text(Text { bytes: map(&text.bytes).into(), origin: text.origin.derived() }))
+    ) -> Result<Value, Abort> {
+        let text = self.string_argument(line, function, arguments, 0)?;
+        self.charge_memory(text.bytes.len())?;
+        self.charge_steps_for_bytes(text.bytes.len())?;
+        Ok(Value::String(LuaString { bytes: map(&text.bytes).into(), origin: text.origin.derived() }))
     }
 
     /// `%s`, `%d` and `%%`.
-    fn format(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Stop> {
-        let format = self.text_argument(line, "format", arguments, 0)?;
-        self.step_bytes(format.bytes.len())?;
+    fn builtin_format(&mut self, line: u32, arguments: &[Value]) -> Result<Value, Abort> {
+        let format = self.string_argument(line, "format", arguments, 0)?;
+        self.charge_steps_for_bytes(format.bytes.len())?;
         let mut origin = format.origin.derived();
         let (mut out, mut next) = (Vec::new(), 1);
         let mut bytes = format.bytes.iter();
         while let Some(byte) = bytes.next() {
-            self.take_memory(1)?;
+            self.charge_memory(1)?;
             if *byte != b'%' {
                 out.push(*byte);
                 continue;
@@ -169,51 +183,53 @@ impl Interpreter<'_> {
                     continue;
                 }
                 Some(b's') if next >= arguments.len() => {
-                    return Err(self.error(line, format_args!("bad argument #{} to 'format' (no value)", next + 1)));
+                    return Err(
+                        self.runtime_error(line, format_args!("bad argument #{} to 'format' (no value)", next + 1))
+                    );
                 }
                 Some(b's') => {
-                    let text = self.text_argument(line, "format", arguments, next)?;
-                    self.take_memory(text.bytes.len())?;
-                    self.step_bytes(text.bytes.len())?;
-                    origin = origin.with(text.origin);
+                    let text = self.string_argument(line, "format", arguments, next)?;
+                    self.charge_memory(text.bytes.len())?;
+                    self.charge_steps_for_bytes(text.bytes.len())?;
+                    origin = origin.combine(text.origin);
                     out.extend_from_slice(&text.bytes);
                 }
                 Some(b'd' | b'i') => {
                     let number = self.number_argument(line, "format", arguments, next)?;
                     let digits = (number as i64).to_string();
-                    self.take_memory(digits.len())?;
+                    self.charge_memory(digits.len())?;
                     out.extend_from_slice(digits.as_bytes());
                 }
-                _ => return Err(self.not_understood(line, "'string.format' with specifiers other than %s, %d and %%")),
+                _ => return Err(self.unsupported(line, "'string.format' with specifiers other than %s, %d and %%")),
             }
             next += 1;
         }
-        Ok(Value::Text(Text { bytes: out.into(), origin }))
+        Ok(Value::String(LuaString { bytes: out.into(), origin }))
     }
 
-    fn insert(&mut self, line: u32, arguments: &[Value]) -> Result<(), Stop> {
+    fn builtin_insert(&mut self, line: u32, arguments: &[Value]) -> Result<(), Abort> {
         let table = self.table_argument(line, "insert", arguments)?;
-        self.take_memory(VALUE_BYTES)?;
+        self.charge_memory(VALUE_BYTES)?;
         let length = self.tables[table].len();
         let (index, value) = match arguments {
             [_, value] => (length + 1, value),
             [_, _, value] => (self.number_argument(line, "insert", arguments, 1)?.floor() as usize, value),
-            _ => return Err(self.error(line, "wrong number of arguments to 'insert'")),
+            _ => return Err(self.runtime_error(line, "wrong number of arguments to 'insert'")),
         };
-        self.step_bytes((length.saturating_sub(index)) * VALUE_BYTES)?;
+        self.charge_steps_for_bytes((length.saturating_sub(index)) * VALUE_BYTES)?;
         if self.tables[table].insert(index, value.clone()) {
             return Ok(());
         }
-        Err(self.not_understood(line, "'table.insert' with an out-of-bounds position"))
+        Err(self.unsupported(line, "'table.insert' with an out-of-bounds position"))
     }
 
-    fn extreme(
+    fn min_or_max(
         &self,
         line: u32,
         function: &str,
         arguments: &[Value],
         choose: fn(f64, f64) -> f64,
-    ) -> Result<Value, Stop> {
+    ) -> Result<Value, Abort> {
         let mut chosen = self.number_argument(line, function, arguments, 0)?;
         for index in 1..arguments.len() {
             chosen = choose(chosen, self.number_argument(line, function, arguments, index)?);
@@ -222,6 +238,6 @@ impl Interpreter<'_> {
     }
 }
 
-fn text_of(number: f64) -> Text {
-    Text { bytes: number::text(number, DIGITS_IN_TEXT).into(), origin: Origin::Client }
+fn number_to_string(number: f64) -> LuaString {
+    LuaString { bytes: number::to_string(number, STRING_PRECISION).into(), origin: Origin::Client }
 }

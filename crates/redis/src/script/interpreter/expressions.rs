@@ -1,166 +1,170 @@
 //! Evaluates expressions.
 
-use super::{ARGV_TABLE, Frame, Interpreter, KEYS_TABLE, Stop, VALUE_BYTES, statements::cell};
+use super::{ARGV_TABLE_INDEX, Abort, Frame, Interpreter, KEYS_TABLE_INDEX, VALUE_BYTES, statements::cell_index};
 use crate::script::{
-    ast::{Binary, Expression, ExpressionKind, Unary},
+    ast::{BinaryOp, Expression, ExpressionKind, UnaryOp},
     value::{Table, Value},
 };
 
 impl Interpreter<'_> {
     /// The values of several expressions. A call at the end adds all its results.
-    pub(super) fn values(&mut self, expressions: &[Expression], frame: &mut Frame) -> Result<Vec<Value>, Stop> {
+    pub(super) fn eval_list(&mut self, expressions: &[Expression], frame: &mut Frame) -> Result<Vec<Value>, Abort> {
         let Some((last, others)) = expressions.split_last() else { return Ok(Vec::new()) };
         let mut values = Vec::with_capacity(expressions.len());
         for expression in others {
-            values.push(self.value(expression, frame)?);
+            values.push(self.eval(expression, frame)?);
         }
         if matches!(last.kind, ExpressionKind::Call(..)) {
-            values.extend(self.several(last, frame)?);
+            values.extend(self.eval_multi_value(last, frame)?);
         } else {
-            values.push(self.value(last, frame)?);
+            values.push(self.eval(last, frame)?);
         }
         Ok(values)
     }
 
     /// All results of a call.
-    pub(super) fn several(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Vec<Value>, Stop> {
+    pub(super) fn eval_multi_value(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Vec<Value>, Abort> {
         let ExpressionKind::Call(function, arguments) = &expression.kind else {
-            return Ok(vec![self.value(expression, frame)?]);
+            return Ok(vec![self.eval(expression, frame)?]);
         };
         let line = expression.line;
-        self.deeper(|interpreter| {
-            interpreter.step(1)?;
-            let function = interpreter.value(function, frame)?;
-            let arguments = interpreter.values(arguments, frame)?;
+        self.run_nested(|interpreter| {
+            interpreter.charge_steps(1)?;
+            let function = interpreter.eval(function, frame)?;
+            let arguments = interpreter.eval_list(arguments, frame)?;
             match function {
-                Value::Builtin(builtin) => interpreter.builtin(line, builtin, &arguments),
+                Value::Builtin(builtin) => interpreter.call_builtin(line, builtin, &arguments),
                 Value::Function(closure) => {
-                    interpreter.take_memory(closure.captured.len() * size_of::<usize>())?;
+                    interpreter.charge_memory(closure.captured.len() * size_of::<usize>())?;
                     interpreter.run_function(&closure.function, closure.captured.clone(), arguments)
                 }
-                other => Err(interpreter.error(line, format_args!("attempt to call a {} value", other.type_name()))),
+                other => {
+                    Err(interpreter.runtime_error(line, format_args!("attempt to call a {} value", other.type_name())))
+                }
             }
         })
     }
 
     /// The value of an expression. A call has its first result.
-    pub(super) fn value(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Stop> {
-        self.step(1)?;
+    pub(super) fn eval(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
+        self.charge_steps(1)?;
         match &expression.kind {
             ExpressionKind::Nil => Ok(Value::Nil),
             ExpressionKind::Boolean(boolean) => Ok(Value::Boolean(*boolean)),
             ExpressionKind::Number(number) => Ok(Value::Number(*number)),
-            ExpressionKind::Text(text) => Ok(Value::text(text.clone())),
-            ExpressionKind::Variable(place) => Ok(self.cells[cell(*place, frame)].clone()),
-            ExpressionKind::Keys => Ok(Value::Table(KEYS_TABLE)),
-            ExpressionKind::Argv => Ok(Value::Table(ARGV_TABLE)),
+            ExpressionKind::String(text) => Ok(Value::client_string(text.clone())),
+            ExpressionKind::Variable(variable) => Ok(self.cells[cell_index(*variable, frame)].clone()),
+            ExpressionKind::Keys => Ok(Value::Table(KEYS_TABLE_INDEX)),
+            ExpressionKind::Argv => Ok(Value::Table(ARGV_TABLE_INDEX)),
             ExpressionKind::Builtin(builtin) => Ok(Value::Builtin(*builtin)),
-            ExpressionKind::Function(function) => self.closure(function, frame),
-            ExpressionKind::Call(..) => Ok(self.several(expression, frame)?.into_iter().next().unwrap_or(Value::Nil)),
-            _ => self.deeper(|interpreter| interpreter.compound(expression, frame)),
+            ExpressionKind::Function(function) => self.new_closure(function, frame),
+            ExpressionKind::Call(..) => {
+                Ok(self.eval_multi_value(expression, frame)?.into_iter().next().unwrap_or(Value::Nil))
+            }
+            _ => self.run_nested(|interpreter| interpreter.eval_compound(expression, frame)),
         }
     }
 
     /// The value of an expression with parts.
-    fn compound(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Stop> {
+    fn eval_compound(&mut self, expression: &Expression, frame: &mut Frame) -> Result<Value, Abort> {
         let line = expression.line;
         match &expression.kind {
-            ExpressionKind::Table(list, fields) => self.table(line, list, fields, frame),
+            ExpressionKind::Table(list, fields) => self.eval_table(line, list, fields, frame),
             ExpressionKind::Index(table, key) => {
-                let table = self.value(table, frame)?;
-                let key = self.value(key, frame)?;
-                self.field(line, &table, &key)
+                let table = self.eval(table, frame)?;
+                let key = self.eval(key, frame)?;
+                self.get_field(line, &table, &key)
             }
             ExpressionKind::And(left, right) => {
-                let left = self.value(left, frame)?;
-                if left.is_true() { self.value(right, frame) } else { Ok(left) }
+                let left = self.eval(left, frame)?;
+                if left.is_truthy() { self.eval(right, frame) } else { Ok(left) }
             }
             ExpressionKind::Or(left, right) => {
-                let left = self.value(left, frame)?;
-                if left.is_true() { Ok(left) } else { self.value(right, frame) }
+                let left = self.eval(left, frame)?;
+                if left.is_truthy() { Ok(left) } else { self.eval(right, frame) }
             }
             ExpressionKind::Unary(operator, operand) => {
-                let operand = self.value(operand, frame)?;
-                self.unary(line, *operator, &operand)
+                let operand = self.eval(operand, frame)?;
+                self.eval_unary(line, *operator, &operand)
             }
             ExpressionKind::Binary(operator, left, right) => {
-                let left = self.value(left, frame)?;
-                let right = self.value(right, frame)?;
-                self.binary(line, *operator, &left, &right)
+                let left = self.eval(left, frame)?;
+                let right = self.eval(right, frame)?;
+                self.eval_binary(line, *operator, &left, &right)
             }
-            ExpressionKind::Parenthesized(one) => self.value(one, frame),
-            _ => Err(self.not_understood(line, "a simple expression where a compound one was expected")),
+            ExpressionKind::Parenthesized(inner) => self.eval(inner, frame),
+            _ => Err(self.unsupported(line, "a simple expression where a compound one was expected")),
         }
     }
 
-    fn table(
+    fn eval_table(
         &mut self,
         line: u32,
         list: &[Expression],
         fields: &[(Expression, Expression)],
         frame: &mut Frame,
-    ) -> Result<Value, Stop> {
-        let list = self.values(list, frame)?;
+    ) -> Result<Value, Abort> {
+        let list = self.eval_list(list, frame)?;
         let table = self.new_table(Table::new(list))?;
         for (key, value) in fields {
-            let key = self.value(key, frame)?;
-            let value = self.value(value, frame)?;
+            let key = self.eval(key, frame)?;
+            let value = self.eval(value, frame)?;
             self.set_field(line, &table, &key, value)?;
         }
         Ok(table)
     }
 
-    fn field(&mut self, line: u32, table: &Value, key: &Value) -> Result<Value, Stop> {
-        if let Value::Text(text) = key {
-            self.step_bytes(text.bytes.len())?;
+    fn get_field(&mut self, line: u32, table: &Value, key: &Value) -> Result<Value, Abort> {
+        if let Value::String(text) = key {
+            self.charge_steps_for_bytes(text.bytes.len())?;
         }
         match table {
             Value::Table(table) => Ok(self.tables[*table].get(key)),
-            Value::Text(_) => Err(self.not_understood(line, "indexing a string")),
-            other => Err(self.error(line, format_args!("attempt to index a {} value", other.type_name()))),
+            Value::String(_) => Err(self.unsupported(line, "indexing a string")),
+            other => Err(self.runtime_error(line, format_args!("attempt to index a {} value", other.type_name()))),
         }
     }
 
-    pub(super) fn set_field(&mut self, line: u32, table: &Value, key: &Value, value: Value) -> Result<(), Stop> {
-        if let Value::Text(text) = key {
-            self.step_bytes(text.bytes.len())?;
+    pub(super) fn set_field(&mut self, line: u32, table: &Value, key: &Value, value: Value) -> Result<(), Abort> {
+        if let Value::String(text) = key {
+            self.charge_steps_for_bytes(text.bytes.len())?;
         }
         let Value::Table(table) = table else {
-            return Err(self.error(line, format_args!("attempt to index a {} value", table.type_name())));
+            return Err(self.runtime_error(line, format_args!("attempt to index a {} value", table.type_name())));
         };
-        self.take_memory(2 * VALUE_BYTES)?;
+        self.charge_memory(2 * VALUE_BYTES)?;
         match key {
             Value::Table(_) | Value::Function(_) | Value::Builtin(_) => {
-                Err(self.not_understood(line, format_args!("a {} used as a table key", key.type_name())))
+                Err(self.unsupported(line, format_args!("a {} used as a table key", key.type_name())))
             }
             _ if self.tables[*table].set(key, value) => Ok(()),
-            Value::Nil => Err(self.error(line, "table index is nil")),
-            _ => Err(self.error(line, "table index is NaN")),
+            Value::Nil => Err(self.runtime_error(line, "table index is nil")),
+            _ => Err(self.runtime_error(line, "table index is NaN")),
         }
     }
 
-    fn unary(&mut self, line: u32, operator: Unary, operand: &Value) -> Result<Value, Stop> {
+    fn eval_unary(&mut self, line: u32, operator: UnaryOp, operand: &Value) -> Result<Value, Abort> {
         match (operator, operand) {
-            (Unary::Not, operand) => Ok(Value::Boolean(!operand.is_true())),
-            (Unary::Minus, operand) => Ok(Value::Number(-self.operand(line, operand)?)),
-            (Unary::Length, Value::Text(text)) => Ok(Value::Number(text.bytes.len() as f64)),
-            (Unary::Length, Value::Table(table)) => Ok(Value::Number(self.tables[*table].len() as f64)),
-            (Unary::Length, other) => {
-                Err(self.error(line, format_args!("attempt to get length of a {} value", other.type_name())))
+            (UnaryOp::Not, operand) => Ok(Value::Boolean(!operand.is_truthy())),
+            (UnaryOp::Negate, operand) => Ok(Value::Number(-self.numeric_operand(line, operand)?)),
+            (UnaryOp::Length, Value::String(text)) => Ok(Value::Number(text.bytes.len() as f64)),
+            (UnaryOp::Length, Value::Table(table)) => Ok(Value::Number(self.tables[*table].len() as f64)),
+            (UnaryOp::Length, other) => {
+                Err(self.runtime_error(line, format_args!("attempt to get length of a {} value", other.type_name())))
             }
         }
     }
 
-    fn binary(&mut self, line: u32, operator: Binary, left: &Value, right: &Value) -> Result<Value, Stop> {
+    fn eval_binary(&mut self, line: u32, operator: BinaryOp, left: &Value, right: &Value) -> Result<Value, Abort> {
         match operator {
-            Binary::Equal => self.equal(left, right).map(Value::Boolean),
-            Binary::Unequal => self.equal(left, right).map(|equal| Value::Boolean(!equal)),
-            Binary::Less => self.less(line, left, right, false),
-            Binary::LessOrEqual => self.less(line, left, right, true),
-            Binary::Greater => self.less(line, right, left, false),
-            Binary::GreaterOrEqual => self.less(line, right, left, true),
-            Binary::Concatenate => self.concatenate(line, left, right),
-            _ => self.arithmetic(line, operator, left, right),
+            BinaryOp::Equal => self.values_equal(left, right).map(Value::Boolean),
+            BinaryOp::NotEqual => self.values_equal(left, right).map(|equal| Value::Boolean(!equal)),
+            BinaryOp::Less => self.less_than(line, left, right, false),
+            BinaryOp::LessOrEqual => self.less_than(line, left, right, true),
+            BinaryOp::Greater => self.less_than(line, right, left, false),
+            BinaryOp::GreaterOrEqual => self.less_than(line, right, left, true),
+            BinaryOp::Concatenate => self.concatenate(line, left, right),
+            _ => self.eval_arithmetic(line, operator, left, right),
         }
     }
 }

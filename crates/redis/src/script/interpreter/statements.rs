@@ -1,8 +1,8 @@
 //! Runs statements, and the functions of the script.
 
-use super::{Frame, Interpreter, Stop, VALUE_BYTES};
+use super::{Abort, Frame, Interpreter, VALUE_BYTES};
 use crate::script::{
-    ast::{Block, Expression, Function, Iteration, Statement, StatementKind, Target, VariableRef},
+    ast::{AssignTarget, Block, Expression, Function, IteratorKind, Statement, StatementKind, VariableRef},
     value::{Closure, Value},
 };
 
@@ -20,99 +20,105 @@ impl Interpreter<'_> {
         function: &Function,
         captured: Vec<usize>,
         arguments: Vec<Value>,
-    ) -> Result<Vec<Value>, Stop> {
-        self.take_memory(function.slots * size_of::<usize>())?;
-        let mut frame = Frame { slots: vec![0; function.slots], captured };
+    ) -> Result<Vec<Value>, Abort> {
+        self.charge_memory(function.slot_count * size_of::<usize>())?;
+        let mut frame = Frame { slots: vec![0; function.slot_count], captured };
         let mut arguments = arguments.into_iter();
-        for slot in 0..function.parameters {
+        for slot in 0..function.parameter_count {
             let argument = arguments.next().unwrap_or(Value::Nil);
             frame.slots[slot] = self.new_cell(argument)?;
         }
-        match self.deeper(|interpreter| interpreter.block(&function.body, &mut frame))? {
+        match self.run_nested(|interpreter| interpreter.run_block(&function.body, &mut frame))? {
             Flow::Return(results) => Ok(results),
             Flow::Next | Flow::Break => Ok(Vec::new()),
         }
     }
 
-    fn block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Stop> {
+    fn run_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Abort> {
         for statement in &block.statements {
-            match self.statement(statement, frame)? {
+            match self.run_statement(statement, frame)? {
                 Flow::Next => {}
-                ends => return Ok(ends),
+                flow => return Ok(flow),
             }
         }
         Ok(Flow::Next)
     }
 
     /// A block inside another.
-    fn inner_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Stop> {
-        self.deeper(|interpreter| interpreter.block(block, frame))
+    fn run_nested_block(&mut self, block: &Block, frame: &mut Frame) -> Result<Flow, Abort> {
+        self.run_nested(|interpreter| interpreter.run_block(block, frame))
     }
 
-    fn statement(&mut self, statement: &Statement, frame: &mut Frame) -> Result<Flow, Stop> {
-        self.step(1)?;
+    fn run_statement(&mut self, statement: &Statement, frame: &mut Frame) -> Result<Flow, Abort> {
+        self.charge_steps(1)?;
         let line = statement.line;
         match &statement.kind {
             StatementKind::Local { slots, values } => {
-                let mut values = self.values(values, frame)?.into_iter();
+                let mut values = self.eval_list(values, frame)?.into_iter();
                 for slot in slots {
                     frame.slots[*slot] = self.new_cell(values.next().unwrap_or(Value::Nil))?;
                 }
             }
             StatementKind::LocalFunction { slot, function } => {
                 frame.slots[*slot] = self.new_cell(Value::Nil)?;
-                let closure = self.closure(function, frame)?;
+                let closure = self.new_closure(function, frame)?;
                 self.cells[frame.slots[*slot]] = closure;
             }
-            StatementKind::Assign { targets, values } => self.assign(line, targets, values, frame)?,
+            StatementKind::Assign { targets, values } => self.run_assignment(line, targets, values, frame)?,
             StatementKind::Call(call) => {
-                self.several(call, frame)?;
+                self.eval_multi_value(call, frame)?;
             }
-            StatementKind::Do(body) => return self.inner_block(body, frame),
+            StatementKind::Do(body) => return self.run_nested_block(body, frame),
             StatementKind::While { condition, body } => {
-                while self.value(condition, frame)?.is_true() {
-                    match self.inner_block(body, frame)? {
-                        Flow::Next => self.step(1)?,
+                while self.eval(condition, frame)?.is_truthy() {
+                    match self.run_nested_block(body, frame)? {
+                        Flow::Next => self.charge_steps(1)?,
                         Flow::Break => break,
-                        returns => return Ok(returns),
+                        flow => return Ok(flow),
                     }
                 }
             }
-            StatementKind::If { arms, otherwise } => {
+            StatementKind::If { arms, else_block } => {
                 for (condition, body) in arms {
-                    if self.value(condition, frame)?.is_true() {
-                        return self.inner_block(body, frame);
+                    if self.eval(condition, frame)?.is_truthy() {
+                        return self.run_nested_block(body, frame);
                     }
                 }
-                return self.inner_block(otherwise, frame);
+                return self.run_nested_block(else_block, frame);
             }
             StatementKind::NumericFor { slot, from, to, step, body } => {
-                let from = self.bound("initial value", from, frame)?;
-                let to = self.bound("limit", to, frame)?;
-                let step = step.as_ref().map_or(Ok(1.0), |step| self.bound("step", step, frame))?;
-                return self.numeric_for(*slot, from, to, step, body, frame);
+                let from = self.eval_for_bound("initial value", from, frame)?;
+                let to = self.eval_for_bound("limit", to, frame)?;
+                let step = step.as_ref().map_or(Ok(1.0), |step| self.eval_for_bound("step", step, frame))?;
+                return self.run_numeric_for(*slot, from, to, step, body, frame);
             }
-            StatementKind::GenericFor { slots, over, iteration, body } => {
-                return self.generic_for(slots, over, *iteration, body, frame);
+            StatementKind::GenericFor { slots, table: table_expression, iteration, body } => {
+                return self.run_generic_for(slots, table_expression, *iteration, body, frame);
             }
-            StatementKind::Return(values) => return self.values(values, frame).map(Flow::Return),
+            StatementKind::Return(values) => return self.eval_list(values, frame).map(Flow::Return),
             StatementKind::Break => return Ok(Flow::Break),
         }
         Ok(Flow::Next)
     }
 
-    fn assign(&mut self, line: u32, targets: &[Target], values: &[Expression], frame: &mut Frame) -> Result<(), Stop> {
-        let mut values = self.values(values, frame)?.into_iter();
+    fn run_assignment(
+        &mut self,
+        line: u32,
+        targets: &[AssignTarget],
+        values: &[Expression],
+        frame: &mut Frame,
+    ) -> Result<(), Abort> {
+        let mut values = self.eval_list(values, frame)?.into_iter();
         for target in targets {
             let value = values.next().unwrap_or(Value::Nil);
             match target {
-                Target::Variable(place) => {
-                    let cell = cell(*place, frame);
+                AssignTarget::Variable(variable) => {
+                    let cell = cell_index(*variable, frame);
                     self.cells[cell] = value;
                 }
-                Target::Field(table, key) => {
-                    let table = self.value(table, frame)?;
-                    let key = self.value(key, frame)?;
+                AssignTarget::Field(table, key) => {
+                    let table = self.eval(table, frame)?;
+                    let key = self.eval(key, frame)?;
                     self.set_field(line, &table, &key, value)?;
                 }
             }
@@ -121,12 +127,14 @@ impl Interpreter<'_> {
     }
 
     /// One of the three numbers of a numeric `for`.
-    fn bound(&mut self, which: &str, expression: &Expression, frame: &mut Frame) -> Result<f64, Stop> {
-        let value = self.value(expression, frame)?;
-        value.number().ok_or_else(|| self.error(expression.line, format_args!("'for' {which} must be a number")))
+    fn eval_for_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64, Abort> {
+        let value = self.eval(expression, frame)?;
+        value
+            .to_number()
+            .ok_or_else(|| self.runtime_error(expression.line, format_args!("'for' {label} must be a number")))
     }
 
-    fn numeric_for(
+    fn run_numeric_for(
         &mut self,
         slot: usize,
         from: f64,
@@ -134,49 +142,50 @@ impl Interpreter<'_> {
         step: f64,
         body: &Block,
         frame: &mut Frame,
-    ) -> Result<Flow, Stop> {
+    ) -> Result<Flow, Abort> {
         let mut number = from;
         while if step > 0.0 { number <= to } else { number >= to } {
-            self.step(1)?;
+            self.charge_steps(1)?;
             frame.slots[slot] = self.new_cell(Value::Number(number))?;
-            match self.inner_block(body, frame)? {
+            match self.run_nested_block(body, frame)? {
                 Flow::Next => {}
                 Flow::Break => break,
-                returns => return Ok(returns),
+                flow => return Ok(flow),
             }
             number += step;
         }
         Ok(Flow::Next)
     }
 
-    fn generic_for(
+    fn run_generic_for(
         &mut self,
         slots: &[usize],
-        over: &Expression,
-        iteration: Iteration,
+        table_expression: &Expression,
+        iteration: IteratorKind,
         body: &Block,
         frame: &mut Frame,
-    ) -> Result<Flow, Stop> {
-        let value = self.value(over, frame)?;
+    ) -> Result<Flow, Abort> {
+        let value = self.eval(table_expression, frame)?;
         let Value::Table(table) = value else {
-            let function = if iteration == Iteration::Ipairs { "ipairs" } else { "pairs" };
+            let function = if iteration == IteratorKind::Ipairs { "ipairs" } else { "pairs" };
             let got = value.type_name();
-            return Err(
-                self.error(over.line, format_args!("bad argument #1 to '{function}' (table expected, got {got})"))
-            );
+            return Err(self.runtime_error(
+                table_expression.line,
+                format_args!("bad argument #1 to '{function}' (table expected, got {got})"),
+            ));
         };
-        let pairs = if iteration == Iteration::Pairs {
-            self.take_memory(2 * self.tables[table].size() * VALUE_BYTES)?;
+        let pairs = if iteration == IteratorKind::Pairs {
+            self.charge_memory(2 * self.tables[table].entry_count() * VALUE_BYTES)?;
             Some(self.tables[table].pairs())
         } else {
             None
         };
         for index in 0.. {
-            self.step(1)?;
+            self.charge_steps(1)?;
             let pair = match &pairs {
                 Some(pairs) => pairs.get(index).cloned(),
                 // The loop may change the list.
-                None => match self.tables[table].at(index + 1) {
+                None => match self.tables[table].get_index(index + 1) {
                     Value::Nil => None,
                     value => Some((Value::Number((index + 1) as f64), value)),
                 },
@@ -185,26 +194,26 @@ impl Interpreter<'_> {
             for (slot, value) in slots.iter().zip([key, value].into_iter().chain(std::iter::repeat(Value::Nil))) {
                 frame.slots[*slot] = self.new_cell(value)?;
             }
-            match self.inner_block(body, frame)? {
+            match self.run_nested_block(body, frame)? {
                 Flow::Next => {}
                 Flow::Break => break,
-                returns => return Ok(returns),
+                flow => return Ok(flow),
             }
         }
         Ok(Flow::Next)
     }
 
     /// Makes a value of a function. It captures its variables here.
-    pub(super) fn closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value, Stop> {
-        self.take_memory(size_of::<Closure>() + function.captures.len() * size_of::<usize>())?;
-        let captured = function.captures.iter().map(|place| cell(*place, frame)).collect();
+    pub(super) fn new_closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value, Abort> {
+        self.charge_memory(size_of::<Closure>() + function.captures.len() * size_of::<usize>())?;
+        let captured = function.captures.iter().map(|variable| cell_index(*variable, frame)).collect();
         Ok(Value::Function(Closure { function: function.clone(), captured }.into()))
     }
 }
 
 /// The cell of a variable.
-pub(super) fn cell(place: VariableRef, frame: &Frame) -> usize {
-    match place {
+pub(super) fn cell_index(variable: VariableRef, frame: &Frame) -> usize {
+    match variable {
         VariableRef::Slot(slot) => frame.slots[slot],
         VariableRef::Captured(captured) => frame.captured[captured],
     }

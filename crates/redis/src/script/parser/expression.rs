@@ -5,86 +5,86 @@ use std::sync::Arc;
 use super::{NESTING_MAX, Parser};
 use crate::{
     script::{
-        ast::{Binary, Builtin, Expression, ExpressionKind, Function, Unary},
-        token::{ParseError, Token},
+        ast::{BinaryOp, Builtin, Expression, ExpressionKind, Function, UnaryOp},
+        lexer::{ParseError, Token},
     },
-    text::shown,
+    text::printable,
 };
 
 /// The binding strength of unary operators.
-const UNARY_BINDING: u8 = 8;
+const UNARY_PRECEDENCE: u8 = 8;
 
 /// An operator between two expressions.
-enum Between {
+enum InfixOp {
     And,
     Or,
-    Other(Binary),
+    Binary(BinaryOp),
 }
 
 /// An operator, and its binding strength to the left and to the right.
-fn between(sign: &str) -> Option<(Between, u8, u8)> {
-    let other = |operator, left, right| Some((Between::Other(operator), left, right));
-    match sign {
-        "or" => Some((Between::Or, 1, 1)),
-        "and" => Some((Between::And, 2, 2)),
-        "==" => other(Binary::Equal, 3, 3),
-        "~=" => other(Binary::Unequal, 3, 3),
-        "<" => other(Binary::Less, 3, 3),
-        "<=" => other(Binary::LessOrEqual, 3, 3),
-        ">" => other(Binary::Greater, 3, 3),
-        ">=" => other(Binary::GreaterOrEqual, 3, 3),
-        ".." => other(Binary::Concatenate, 5, 4),
-        "+" => other(Binary::Add, 6, 6),
-        "-" => other(Binary::Subtract, 6, 6),
-        "*" => other(Binary::Multiply, 7, 7),
-        "/" => other(Binary::Divide, 7, 7),
-        "%" => other(Binary::Modulo, 7, 7),
-        "^" => other(Binary::Power, 10, 9),
+fn infix_operator(symbol: &str) -> Option<(InfixOp, u8, u8)> {
+    let other = |operator, left, right| Some((InfixOp::Binary(operator), left, right));
+    match symbol {
+        "or" => Some((InfixOp::Or, 1, 1)),
+        "and" => Some((InfixOp::And, 2, 2)),
+        "==" => other(BinaryOp::Equal, 3, 3),
+        "~=" => other(BinaryOp::NotEqual, 3, 3),
+        "<" => other(BinaryOp::Less, 3, 3),
+        "<=" => other(BinaryOp::LessOrEqual, 3, 3),
+        ">" => other(BinaryOp::Greater, 3, 3),
+        ">=" => other(BinaryOp::GreaterOrEqual, 3, 3),
+        ".." => other(BinaryOp::Concatenate, 5, 4),
+        "+" => other(BinaryOp::Add, 6, 6),
+        "-" => other(BinaryOp::Subtract, 6, 6),
+        "*" => other(BinaryOp::Multiply, 7, 7),
+        "/" => other(BinaryOp::Divide, 7, 7),
+        "%" => other(BinaryOp::Modulo, 7, 7),
+        "^" => other(BinaryOp::Power, 10, 9),
         _ => None,
     }
 }
 
 impl Parser {
-    pub(super) fn expression(&mut self) -> Result<Expression, ParseError> {
-        self.operators(0)
+    pub(super) fn parse_expression(&mut self) -> Result<Expression, ParseError> {
+        self.parse_subexpression(0)
     }
 
     /// One or more expressions, with commas between them.
-    pub(super) fn expressions(&mut self) -> Result<Vec<Expression>, ParseError> {
-        let mut expressions = vec![self.expression()?];
-        while self.takes(",") {
-            expressions.push(self.expression()?);
+    pub(super) fn parse_expression_list(&mut self) -> Result<Vec<Expression>, ParseError> {
+        let mut expressions = vec![self.parse_expression()?];
+        while self.eat(",") {
+            expressions.push(self.parse_expression()?);
         }
         Ok(expressions)
     }
 
     /// Makes a node of the tree. Refuses it if the tree below is too deep.
-    fn node(&self, line: u32, kind: ExpressionKind) -> Result<Expression, ParseError> {
-        let below = kind.children().into_iter().map(|child| child.depth).max().unwrap_or_default();
-        if below >= NESTING_MAX {
+    fn new_node(&self, line: u32, kind: ExpressionKind) -> Result<Expression, ParseError> {
+        let child_depth = kind.children().into_iter().map(|child| child.depth).max().unwrap_or_default();
+        if child_depth >= NESTING_MAX {
             return self.error(format!("an expression nested more than {NESTING_MAX} levels deep"));
         }
-        Ok(Expression { line, depth: below + 1, kind })
+        Ok(Expression { line, depth: child_depth + 1, kind })
     }
 
     /// An expression of operators that bind more strongly than `binding`.
-    fn operators(&mut self, binding: u8) -> Result<Expression, ParseError> {
-        self.nested(|parser| {
-            let mut left = parser.unary()?;
-            while let Token::Fixed(sign) = *parser.token()
-                && let Some((operator, to_left, to_right)) = between(sign)
-                && to_left > binding
+    fn parse_subexpression(&mut self, min_precedence: u8) -> Result<Expression, ParseError> {
+        self.parse_nested(|parser| {
+            let mut left = parser.parse_unary()?;
+            while let Token::Reserved(symbol) = *parser.peek()
+                && let Some((operator, left_precedence, right_precedence)) = infix_operator(symbol)
+                && left_precedence > min_precedence
             {
-                let line = parser.line();
-                parser.at += 1;
-                let right = Box::new(parser.operators(to_right)?);
+                let line = parser.current_line();
+                parser.position += 1;
+                let right = Box::new(parser.parse_subexpression(right_precedence)?);
                 let left_side = Box::new(left);
-                left = parser.node(
+                left = parser.new_node(
                     line,
                     match operator {
-                        Between::And => ExpressionKind::And(left_side, right),
-                        Between::Or => ExpressionKind::Or(left_side, right),
-                        Between::Other(operator) => ExpressionKind::Binary(operator, left_side, right),
+                        InfixOp::And => ExpressionKind::And(left_side, right),
+                        InfixOp::Or => ExpressionKind::Or(left_side, right),
+                        InfixOp::Binary(operator) => ExpressionKind::Binary(operator, left_side, right),
                     },
                 )?;
             }
@@ -92,176 +92,176 @@ impl Parser {
         })
     }
 
-    fn unary(&mut self) -> Result<Expression, ParseError> {
-        let line = self.line();
-        let operator = match self.token() {
-            Token::Fixed("not") => Unary::Not,
-            Token::Fixed("-") => Unary::Minus,
-            Token::Fixed("#") => Unary::Length,
-            _ => return self.simple(),
+    fn parse_unary(&mut self) -> Result<Expression, ParseError> {
+        let line = self.current_line();
+        let operator = match self.peek() {
+            Token::Reserved("not") => UnaryOp::Not,
+            Token::Reserved("-") => UnaryOp::Negate,
+            Token::Reserved("#") => UnaryOp::Length,
+            _ => return self.parse_simple(),
         };
-        self.at += 1;
-        let operand = Box::new(self.operators(UNARY_BINDING)?);
-        self.node(line, ExpressionKind::Unary(operator, operand))
+        self.position += 1;
+        let operand = Box::new(self.parse_subexpression(UNARY_PRECEDENCE)?);
+        self.new_node(line, ExpressionKind::Unary(operator, operand))
     }
 
-    fn simple(&mut self) -> Result<Expression, ParseError> {
-        let line = self.line();
-        let kind = match self.token() {
-            Token::Fixed("nil") => ExpressionKind::Nil,
-            Token::Fixed("true") => ExpressionKind::Boolean(true),
-            Token::Fixed("false") => ExpressionKind::Boolean(false),
+    fn parse_simple(&mut self) -> Result<Expression, ParseError> {
+        let line = self.current_line();
+        let kind = match self.peek() {
+            Token::Reserved("nil") => ExpressionKind::Nil,
+            Token::Reserved("true") => ExpressionKind::Boolean(true),
+            Token::Reserved("false") => ExpressionKind::Boolean(false),
             Token::Number(number) => ExpressionKind::Number(*number),
-            Token::Text(text) => ExpressionKind::Text(text.clone()),
-            Token::Fixed("{") => return self.table(),
-            Token::Fixed("function") => {
-                self.at += 1;
-                let function = self.function_body()?;
-                return self.node(line, ExpressionKind::Function(function));
+            Token::String(text) => ExpressionKind::String(text.clone()),
+            Token::Reserved("{") => return self.parse_table(),
+            Token::Reserved("function") => {
+                self.position += 1;
+                let function = self.parse_function_body()?;
+                return self.new_node(line, ExpressionKind::Function(function));
             }
-            _ => return self.suffixed(),
+            _ => return self.parse_suffixed(),
         };
-        self.at += 1;
-        self.node(line, kind)
+        self.position += 1;
+        self.new_node(line, kind)
     }
 
     /// A variable or a parenthesis, with the fields and calls after it.
-    pub(super) fn suffixed(&mut self) -> Result<Expression, ParseError> {
-        let mut expression = self.primary()?;
+    pub(super) fn parse_suffixed(&mut self) -> Result<Expression, ParseError> {
+        let mut expression = self.parse_primary()?;
         loop {
-            let line = self.line();
-            let kind = match self.token() {
-                Token::Fixed("(" | "{") | Token::Text(_) => {
-                    let arguments = self.arguments()?;
+            let line = self.current_line();
+            let kind = match self.peek() {
+                Token::Reserved("(" | "{") | Token::String(_) => {
+                    let arguments = self.parse_arguments()?;
                     ExpressionKind::Call(Box::new(expression), arguments)
                 }
-                Token::Fixed("[") => {
-                    self.at += 1;
-                    let key = self.expression()?;
+                Token::Reserved("[") => {
+                    self.position += 1;
+                    let key = self.parse_expression()?;
                     self.expect("]")?;
                     ExpressionKind::Index(Box::new(expression), Box::new(key))
                 }
-                Token::Fixed(".") => {
-                    self.at += 1;
-                    let line = self.line();
-                    let name = self.name()?;
-                    let key = self.node(line, ExpressionKind::Text(name.into()))?;
+                Token::Reserved(".") => {
+                    self.position += 1;
+                    let line = self.current_line();
+                    let name = self.expect_name()?;
+                    let key = self.new_node(line, ExpressionKind::String(name.into()))?;
                     ExpressionKind::Index(Box::new(expression), Box::new(key))
                 }
-                Token::Fixed(":") => return self.error("':': method calls"),
+                Token::Reserved(":") => return self.error("':': method calls"),
                 _ => return Ok(expression),
             };
-            expression = self.node(line, kind)?;
+            expression = self.new_node(line, kind)?;
         }
     }
 
-    fn primary(&mut self) -> Result<Expression, ParseError> {
-        let line = self.line();
-        if self.takes("(") {
-            let inside = self.expression()?;
+    fn parse_primary(&mut self) -> Result<Expression, ParseError> {
+        let line = self.current_line();
+        if self.eat("(") {
+            let inside = self.parse_expression()?;
             self.expect(")")?;
-            return self.node(line, ExpressionKind::Parenthesized(Box::new(inside)));
+            return self.new_node(line, ExpressionKind::Parenthesized(Box::new(inside)));
         }
-        let Token::Name(name) = self.token() else { return self.error(self.shown()) };
+        let Token::Name(name) = self.peek() else { return self.error(self.describe_token()) };
         let name = name.clone();
-        let kind = if let Some(place) = self.variable(&name) {
-            self.at += 1;
-            ExpressionKind::Variable(place)
+        let kind = if let Some(variable) = self.resolve_variable(&name) {
+            self.position += 1;
+            ExpressionKind::Variable(variable)
         } else {
-            self.global(&name)?
+            self.parse_global(&name)?
         };
-        self.node(line, kind)
+        self.new_node(line, kind)
     }
 
     /// One of the few globals.
-    fn global(&mut self, name: &str) -> Result<ExpressionKind, ParseError> {
+    fn parse_global(&mut self, name: &str) -> Result<ExpressionKind, ParseError> {
         let kind = match name {
             "KEYS" => ExpressionKind::Keys,
             "ARGV" => ExpressionKind::Argv,
             "redis" | "string" | "table" | "math" => {
-                if !matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("."), _))) {
+                if !matches!(self.tokens.get(self.position + 1), Some((Token::Reserved("."), _))) {
                     return self.error(format!("expected '.' and a function name after '{name}'"));
                 }
-                self.at += 2;
-                let function = self.name()?;
+                self.position += 2;
+                let function = self.expect_name()?;
                 let found = Builtin::find(Some(name), &function);
-                self.at -= 1;
+                self.position -= 1;
                 match found {
                     Some(builtin) => ExpressionKind::Builtin(builtin),
-                    None => return self.error(format!("'{name}.{}'", shown(function.as_bytes()))),
+                    None => return self.error(format!("'{name}.{}'", printable(function.as_bytes()))),
                 }
             }
             _ => match Builtin::find(None, name) {
                 Some(builtin) => ExpressionKind::Builtin(builtin),
-                None => return self.error(format!("'{}'", shown(name.as_bytes()))),
+                None => return self.error(format!("'{}'", printable(name.as_bytes()))),
             },
         };
-        self.at += 1;
+        self.position += 1;
         Ok(kind)
     }
 
-    fn arguments(&mut self) -> Result<Vec<Expression>, ParseError> {
-        let line = self.line();
-        if let Token::Text(text) = self.token() {
+    fn parse_arguments(&mut self) -> Result<Vec<Expression>, ParseError> {
+        let line = self.current_line();
+        if let Token::String(text) = self.peek() {
             let text = text.clone();
-            self.at += 1;
-            return Ok(vec![self.node(line, ExpressionKind::Text(text))?]);
+            self.position += 1;
+            return Ok(vec![self.new_node(line, ExpressionKind::String(text))?]);
         }
-        if self.is("{") {
-            return Ok(vec![self.table()?]);
+        if self.is_at("{") {
+            return Ok(vec![self.parse_table()?]);
         }
         self.expect("(")?;
-        if self.takes(")") {
+        if self.eat(")") {
             return Ok(Vec::new());
         }
-        let arguments = self.expressions()?;
+        let arguments = self.parse_expression_list()?;
         self.expect(")")?;
         Ok(arguments)
     }
 
-    fn table(&mut self) -> Result<Expression, ParseError> {
-        let line = self.line();
+    fn parse_table(&mut self) -> Result<Expression, ParseError> {
+        let line = self.current_line();
         self.expect("{")?;
         let (mut list, mut fields) = (Vec::new(), Vec::new());
-        while !self.takes("}") {
-            let next_is_assigned = matches!(self.tokens.get(self.at + 1), Some((Token::Fixed("="), _)));
-            if matches!(self.token(), Token::Name(_)) && next_is_assigned {
-                let name_line = self.line();
-                let name = self.name()?;
-                let key = self.node(name_line, ExpressionKind::Text(name.into()))?;
+        while !self.eat("}") {
+            let next_is_assigned = matches!(self.tokens.get(self.position + 1), Some((Token::Reserved("="), _)));
+            if matches!(self.peek(), Token::Name(_)) && next_is_assigned {
+                let name_line = self.current_line();
+                let name = self.expect_name()?;
+                let key = self.new_node(name_line, ExpressionKind::String(name.into()))?;
                 self.expect("=")?;
-                fields.push((key, self.expression()?));
-            } else if self.takes("[") {
-                let key = self.expression()?;
+                fields.push((key, self.parse_expression()?));
+            } else if self.eat("[") {
+                let key = self.parse_expression()?;
                 self.expect("]")?;
                 self.expect("=")?;
-                fields.push((key, self.expression()?));
+                fields.push((key, self.parse_expression()?));
             } else {
-                list.push(self.expression()?);
+                list.push(self.parse_expression()?);
             }
-            if !self.takes(",") && !self.takes(";") && !self.is("}") {
-                return self.error(format!("{} in a table", self.shown()));
+            if !self.eat(",") && !self.eat(";") && !self.is_at("}") {
+                return self.error(format!("{} in a table", self.describe_token()));
             }
         }
-        self.node(line, ExpressionKind::Table(list, fields))
+        self.new_node(line, ExpressionKind::Table(list, fields))
     }
 
     /// The parameters and the body of a function. Its keyword and name were taken before.
-    pub(super) fn function_body(&mut self) -> Result<Arc<Function>, ParseError> {
-        self.names.begin_function();
+    pub(super) fn parse_function_body(&mut self) -> Result<Arc<Function>, ParseError> {
+        self.scopes.begin_function();
         self.expect("(")?;
-        let mut parameters = 0;
-        while !self.takes(")") {
-            if parameters > 0 {
+        let mut parameter_count = 0;
+        while !self.eat(")") {
+            if parameter_count > 0 {
                 self.expect(",")?;
             }
-            let name = self.name()?;
+            let name = self.expect_name()?;
             self.declare(name)?;
-            parameters += 1;
+            parameter_count += 1;
         }
-        let body = self.block_with_end()?;
-        let (slots, captures) = self.names.end_function();
-        Ok(Arc::new(Function { parameters, slots, captures, body }))
+        let body = self.parse_block_and_end()?;
+        let (slot_count, captures) = self.scopes.end_function();
+        Ok(Arc::new(Function { parameter_count, slot_count, captures, body }))
     }
 }
 
@@ -273,7 +273,7 @@ impl ExpressionKind {
                 list.iter().chain(fields.iter().flat_map(|(key, value)| [key, value])).collect()
             }
             Self::Call(function, arguments) => std::iter::once(&**function).chain(arguments).collect(),
-            Self::Parenthesized(one) | Self::Unary(_, one) => vec![one],
+            Self::Parenthesized(inner) | Self::Unary(_, inner) => vec![inner],
             Self::Index(left, right)
             | Self::Binary(_, left, right)
             | Self::And(left, right)

@@ -1,6 +1,6 @@
 //! The language, and which parts of it are refused.
 
-use super::{held, outcome, refused, returned, run};
+use super::{expect_rejection, held, reply_and_effect, run, script_reply};
 use crate::{Effect, Entry, Reply, Script, sha1};
 
 fn integers(numbers: &[i64]) -> Reply {
@@ -8,116 +8,119 @@ fn integers(numbers: &[i64]) -> Reply {
 }
 
 #[test]
-fn values_become_replies_as_in_redis() {
-    assert_eq!(returned("return 3.99"), Reply::Integer(3));
-    assert_eq!(returned("return -3.99"), Reply::Integer(-3));
-    assert_eq!(returned("return 1 % 0"), Reply::Integer(i64::MIN));
-    assert_eq!(returned("return 2 ^ 63"), Reply::Integer(i64::MIN));
-    assert_eq!(returned("return '3.99'"), Reply::text("3.99"));
-    assert_eq!(returned("return true"), Reply::Integer(1));
-    assert_eq!(returned("return false"), Reply::Nil);
-    assert_eq!(returned("return nil"), Reply::Nil);
-    assert_eq!(returned("local x = 1"), Reply::Nil);
-    assert_eq!(returned("return {1, 2, nil, 4}"), integers(&[1, 2]));
-    assert_eq!(returned("return {1, {2, {ok = 'fine'}}}"), {
+fn lua_to_reply_conversion_matches_redis() {
+    assert_eq!(script_reply("return 3.99"), Reply::Integer(3));
+    assert_eq!(script_reply("return -3.99"), Reply::Integer(-3));
+    assert_eq!(script_reply("return 1 % 0"), Reply::Integer(i64::MIN));
+    assert_eq!(script_reply("return 2 ^ 63"), Reply::Integer(i64::MIN));
+    assert_eq!(script_reply("return '3.99'"), Reply::text("3.99"));
+    assert_eq!(script_reply("return true"), Reply::Integer(1));
+    assert_eq!(script_reply("return false"), Reply::Nil);
+    assert_eq!(script_reply("return nil"), Reply::Nil);
+    assert_eq!(script_reply("local x = 1"), Reply::Nil);
+    assert_eq!(script_reply("return {1, 2, nil, 4}"), integers(&[1, 2]));
+    assert_eq!(script_reply("return {1, {2, {ok = 'fine'}}}"), {
         let inner = Reply::Array(vec![Reply::Integer(2), Reply::Status("fine".into())]);
         Reply::Array(vec![Reply::Integer(1), inner])
     });
-    assert_eq!(returned("return redis.status_reply('FINE')"), Reply::Status("FINE".into()));
-    assert_eq!(returned("return redis.error_reply('BAD thing')"), Reply::Error("BAD thing".into()));
-    assert_eq!(returned("return redis.error_reply('bad')"), Reply::Error("ERR bad".into()));
-    assert_eq!(returned("return {err = 'BAD thing'}"), Reply::Error("BAD thing".into()));
-    assert_eq!(returned("return 1, 2"), Reply::Integer(1));
-    assert_eq!(returned("return redis.call"), Reply::Nil);
+    assert_eq!(script_reply("return redis.status_reply('FINE')"), Reply::Status("FINE".into()));
+    assert_eq!(script_reply("return redis.error_reply('BAD thing')"), Reply::Error("BAD thing".into()));
+    assert_eq!(script_reply("return redis.error_reply('bad')"), Reply::Error("ERR bad".into()));
+    assert_eq!(script_reply("return {err = 'BAD thing'}"), Reply::Error("BAD thing".into()));
+    assert_eq!(script_reply("return 1, 2"), Reply::Integer(1));
+    assert_eq!(script_reply("return redis.call"), Reply::Nil);
 }
 
 #[test]
-fn results_of_commands_become_values_as_in_redis() {
+fn reply_to_lua_conversion_matches_redis() {
     let body = "return {type(redis.call('GET', KEYS[1])), redis.call('SET', KEYS[1], 'v', 'PX', 5).ok,
         type(redis.call('PTTL', KEYS[1])), #redis.call('MGET', KEYS[1])}";
     let texts = ["boolean", "OK", "number"].map(Reply::text);
     let expected = Reply::Array(texts.into_iter().chain([Reply::Integer(1)]).collect());
-    assert_eq!(outcome(body, &[], &[Entry::Absent]).0, expected);
+    assert_eq!(reply_and_effect(body, &[], &[Entry::Absent]).0, expected);
 }
 
 #[test]
-fn operators_bind_as_in_lua() {
-    assert_eq!(returned("return {1 + 2 * 3, (1 + 2) * 3, 2 ^ 3 ^ 2, -2 ^ 2, 7 % 3, -7 % 3, 7 / 2}"), {
+fn operator_precedence_matches_lua() {
+    assert_eq!(script_reply("return {1 + 2 * 3, (1 + 2) * 3, 2 ^ 3 ^ 2, -2 ^ 2, 7 % 3, -7 % 3, 7 / 2}"), {
         integers(&[7, 9, 512, -4, 1, 2, 3])
     });
-    assert_eq!(returned("return '10' + 5 .. ''"), Reply::text("15"));
-    assert_eq!(returned("return 'a' .. 1 .. 2.5"), Reply::text("a12.5"));
-    assert_eq!(returned("return #'abc' + #{1, 2}"), Reply::Integer(5));
-    assert_eq!(returned("return not nil == true"), Reply::Integer(1));
-    assert_eq!(returned("return 1 < 2 and 'b' > 'a' and 2 <= 2 and 'x' >= 'x' and 1 ~= '1'"), Reply::Integer(1));
-    assert_eq!(returned("return nil and 1 or 'other'"), Reply::text("other"));
-    assert_eq!(returned("return 0 and 'zero is true'"), Reply::text("zero is true"));
+    assert_eq!(script_reply("return '10' + 5 .. ''"), Reply::text("15"));
+    assert_eq!(script_reply("return 'a' .. 1 .. 2.5"), Reply::text("a12.5"));
+    assert_eq!(script_reply("return #'abc' + #{1, 2}"), Reply::Integer(5));
+    assert_eq!(script_reply("return not nil == true"), Reply::Integer(1));
+    assert_eq!(script_reply("return 1 < 2 and 'b' > 'a' and 2 <= 2 and 'x' >= 'x' and 1 ~= '1'"), Reply::Integer(1));
+    assert_eq!(script_reply("return nil and 1 or 'other'"), Reply::text("other"));
+    assert_eq!(script_reply("return 0 and 'zero is true'"), Reply::text("zero is true"));
 }
 
 #[test]
-fn statements_do_as_in_lua() {
-    assert_eq!(returned("local a, b, c = 1, 2 a, b = b, a return {a, b, c}"), integers(&[2, 1]));
-    assert_eq!(returned("local s = 0 for i = 10, 1, -3 do s = s + i end return s"), Reply::Integer(22));
+fn statements_behave_as_in_lua() {
+    assert_eq!(script_reply("local a, b, c = 1, 2 a, b = b, a return {a, b, c}"), integers(&[2, 1]));
+    assert_eq!(script_reply("local s = 0 for i = 10, 1, -3 do s = s + i end return s"), Reply::Integer(22));
     assert_eq!(
-        returned("local s = 0 while true do s = s + 1 if s == 5 then break end end return s"),
+        script_reply("local s = 0 while true do s = s + 1 if s == 5 then break end end return s"),
         Reply::Integer(5)
     );
-    assert_eq!(returned("local x = 1 do local x = 2 end return x"), Reply::Integer(1));
-    assert_eq!(returned("if nil then return 1 elseif false then return 2 else return 3 end"), Reply::Integer(3));
+    assert_eq!(script_reply("local x = 1 do local x = 2 end return x"), Reply::Integer(1));
+    assert_eq!(script_reply("if nil then return 1 elseif false then return 2 else return 3 end"), Reply::Integer(3));
     assert_eq!(
-        returned("local s = 0 for i, v in ipairs({5, 6, nil, 7}) do s = s + i * v end return s"),
+        script_reply("local s = 0 for i, v in ipairs({5, 6, nil, 7}) do s = s + i * v end return s"),
         Reply::Integer(17)
     );
-    assert_eq!(returned("local n = 0 for k, v in pairs({1, 2, x = 3}) do n = n + v end return n"), Reply::Integer(6));
-    assert_eq!(returned("return 1;"), Reply::Integer(1));
-    assert_eq!(returned("-- a comment\n--[[ two\nlines ]] return [[x]] --[==[ y ]==]"), Reply::text("x"));
+    assert_eq!(
+        script_reply("local n = 0 for k, v in pairs({1, 2, x = 3}) do n = n + v end return n"),
+        Reply::Integer(6)
+    );
+    assert_eq!(script_reply("return 1;"), Reply::Integer(1));
+    assert_eq!(script_reply("-- a comment\n--[[ two\nlines ]] return [[x]] --[==[ y ]==]"), Reply::text("x"));
 }
 
 #[test]
-fn functions_capture_and_call_themselves() {
+fn functions_support_closures_and_recursion() {
     let factorial = "local function f(n) if n < 2 then return 1 end return n * f(n - 1) end return f(5)";
-    assert_eq!(returned(factorial), Reply::Integer(120));
+    assert_eq!(script_reply(factorial), Reply::Integer(120));
     let counter = "local n = 0 local function up(by) n = n + (by or 1) return n, 'more' end up() up(5) return {up()}";
     let expected = Reply::Array(vec![Reply::Integer(7), Reply::text("more")]);
-    assert_eq!(returned(counter), expected);
-    let each_its_own = "local fs = {} for i = 1, 3 do fs[i] = function() i = i + 10 return i end end
+    assert_eq!(script_reply(counter), expected);
+    let per_iteration_capture = "local fs = {} for i = 1, 3 do fs[i] = function() i = i + 10 return i end end
         fs[1]() return {fs[1](), fs[2](), (fs[3]())}";
-    assert_eq!(returned(each_its_own), integers(&[21, 12, 13]));
-    let middle =
+    assert_eq!(script_reply(per_iteration_capture), integers(&[21, 12, 13]));
+    let nested_capture =
         "local x = 1 local function a() local function b() x = x + 1 return x end return b() end a() return a()";
-    assert_eq!(returned(middle), Reply::Integer(3));
+    assert_eq!(script_reply(nested_capture), Reply::Integer(3));
 }
 
 #[test]
-fn tables_grow_shrink_and_have_fields() {
-    assert_eq!(returned("local t = {} t[2] = 2 t[1] = 1 table.insert(t, 3) table.insert(t, 1, 0) return t"), {
+fn tables_support_insert_remove_and_named_fields() {
+    assert_eq!(script_reply("local t = {} t[2] = 2 t[1] = 1 table.insert(t, 3) table.insert(t, 1, 0) return t"), {
         integers(&[0, 1, 2, 3])
     });
-    assert_eq!(returned("local t = {1, 2, 3} t[3] = nil return #t"), Reply::Integer(2));
-    assert_eq!(returned("local t = {a = {b = 1}, ['c d'] = 2} return t.a.b + t['c d']"), Reply::Integer(3));
-    assert_eq!(returned("return {unpack({1, 2, 3}, 2)}"), integers(&[2, 3]));
-    assert_eq!(returned("return {table.unpack({1, 2}), 3}"), integers(&[1, 3]));
-    assert_eq!(returned("local t = {} t[-0.0] = 1 return t[0]"), Reply::Integer(1));
+    assert_eq!(script_reply("local t = {1, 2, 3} t[3] = nil return #t"), Reply::Integer(2));
+    assert_eq!(script_reply("local t = {a = {b = 1}, ['c d'] = 2} return t.a.b + t['c d']"), Reply::Integer(3));
+    assert_eq!(script_reply("return {unpack({1, 2, 3}, 2)}"), integers(&[2, 3]));
+    assert_eq!(script_reply("return {table.unpack({1, 2}), 3}"), integers(&[1, 3]));
+    assert_eq!(script_reply("local t = {} t[-0.0] = 1 return t[0]"), Reply::Integer(1));
 }
 
 #[test]
-fn functions_of_the_libraries_do_as_in_lua() {
-    assert_eq!(returned("return tonumber(' 0x10 ') + tonumber('1e2') + (tonumber('x') or 1)"), Reply::Integer(117));
-    assert_eq!(returned("return tostring(nil) .. tostring(true) .. tostring(1.50)"), Reply::text("niltrue1.5"));
-    assert_eq!(returned("return string.sub('abcdef', 2, -2) .. string.sub('abc', -1) .. string.sub('abc', 4)"), {
+fn builtin_functions_behave_as_in_lua() {
+    assert_eq!(script_reply("return tonumber(' 0x10 ') + tonumber('1e2') + (tonumber('x') or 1)"), Reply::Integer(117));
+    assert_eq!(script_reply("return tostring(nil) .. tostring(true) .. tostring(1.50)"), Reply::text("niltrue1.5"));
+    assert_eq!(script_reply("return string.sub('abcdef', 2, -2) .. string.sub('abc', -1) .. string.sub('abc', 4)"), {
         Reply::text("bcdec")
     });
-    assert_eq!(returned("return string.format('%s-%d%%', 'a', 7.9)"), Reply::text("a-7%"));
-    assert_eq!(returned("return string.len('abc') + math.max(1, 5, 3) + math.min(2, 4) + math.floor(1.9)"), {
+    assert_eq!(script_reply("return string.format('%s-%d%%', 'a', 7.9)"), Reply::text("a-7%"));
+    assert_eq!(script_reply("return string.len('abc') + math.max(1, 5, 3) + math.min(2, 4) + math.floor(1.9)"), {
         Reply::Integer(11)
     });
-    assert_eq!(returned("return type(type) .. type('') .. type({})"), Reply::text("functionstringtable"));
-    assert_eq!(returned("local call = redis.call return type(call)"), Reply::text("function"));
+    assert_eq!(script_reply("return type(type) .. type('') .. type({})"), Reply::text("functionstringtable"));
+    assert_eq!(script_reply("local call = redis.call return type(call)"), Reply::text("function"));
 }
 
 #[test]
-fn mistakes_at_run_time_are_errors_that_redis_would_give() {
-    let text = |body: &str| match outcome(body, &[], &[held("x")]).0 {
+fn runtime_errors_match_redis() {
+    let text = |body: &str| match reply_and_effect(body, &[], &[held("x")]).0 {
         Reply::Error(text) => text,
         other => panic!("{other:?} is no error"),
     };
@@ -138,7 +141,7 @@ fn mistakes_at_run_time_are_errors_that_redis_would_give() {
 }
 
 #[test]
-fn what_is_not_understood_is_named_with_line_and_script() {
+fn unsupported_syntax_error_reports_line_and_sha1() {
     for (body, line, word) in [
         ("return cjson.encode(KEYS)", 1, "'cjson'"),
         ("local a = 1\nx = a", 2, "assignment to global variable 'x'"),
@@ -158,24 +161,24 @@ fn what_is_not_understood_is_named_with_line_and_script() {
         ("if true then", 1, "expected 'end', found end of script"),
         ("(KEYS) = 2", 1, "an assignment to something other than a variable or field"),
     ] {
-        let refused = refused(body, &[], &[]);
-        assert_eq!(refused.kind, "not_understood");
+        let rejection = expect_rejection(body, &[], &[]);
+        assert_eq!(rejection.kind, "not_understood");
         let expected = format!("ERR script {} is not supported: line {line}: ", sha1(body.as_bytes()));
-        assert!(refused.message.starts_with(&expected), "{body}: {}", refused.message);
-        assert!(refused.message.contains(word), "{body}: {}", refused.message);
+        assert!(rejection.message.starts_with(&expected), "{body}: {}", rejection.message);
+        assert!(rejection.message.contains(word), "{body}: {}", rejection.message);
     }
 }
 
 #[test]
-fn a_command_that_scripts_cannot_call_is_refused_where_it_is_reached() {
+fn disallowed_command_is_rejected_only_when_executed() {
     let body =
         "if redis.call('DEL', KEYS[1]) == 0 then return 'free' end\nreturn redis.pcall('H' .. 'GET', KEYS[1], 'f')";
-    assert_eq!(outcome(body, &[], &[Entry::Absent]).0, Reply::text("free"));
-    let refused = refused(body, &[], &[held("x")]);
-    assert_eq!(refused.kind, "not_understood");
+    assert_eq!(reply_and_effect(body, &[], &[Entry::Absent]).0, Reply::text("free"));
+    let rejection = expect_rejection(body, &[], &[held("x")]);
+    assert_eq!(rejection.kind, "not_understood");
     let name = sha1(body.as_bytes());
     let expected = format!("ERR Unknown Redis command called from script script: {name}, on @user_script:2. ");
-    assert!(refused.message.starts_with(&expected) && refused.message.contains("'HGET'"), "{}", refused.message);
+    assert!(rejection.message.starts_with(&expected) && rejection.message.contains("'HGET'"), "{}", rejection.message);
     for (body, redis) in [
         ("return redis.call('TIME')", "ERR Unknown Redis command called from script script: "),
         ("return redis.call('eval', '', 0)", "ERR This Redis command is not allowed from script script: "),
@@ -187,17 +190,17 @@ fn a_command_that_scripts_cannot_call_is_refused_where_it_is_reached() {
 }
 
 #[test]
-fn options_of_newer_servers_are_errors_that_a_script_can_catch_and_others_end_it() {
+fn pcall_catches_syntax_errors_but_not_unsupported_options() {
     let body = "local r = redis.pcall('SET', KEYS[1], 'x', 'PX', 5, 'IFNE', 'x') return r.err";
-    assert_eq!(outcome(body, &[], &[held("x")]), (Reply::text("ERR syntax error"), Effect::None));
-    let option = refused("return redis.pcall('SET', KEYS[1], 'x', 'KEEPTTL')", &[], &[Entry::Absent]);
+    assert_eq!(reply_and_effect(body, &[], &[held("x")]), (Reply::text("ERR syntax error"), Effect::None));
+    let option = expect_rejection("return redis.pcall('SET', KEYS[1], 'x', 'KEEPTTL')", &[], &[Entry::Absent]);
     assert!(option.message.contains("the SET option KEEPTTL"), "{}", option.message);
-    let condition = refused("return redis.pcall('DELEX', KEYS[1], 'IFNE', 'x')", &[], &[held("x")]);
+    let condition = expect_rejection("return redis.pcall('DELEX', KEYS[1], 'IFNE', 'x')", &[], &[held("x")]);
     assert!(condition.message.contains("DELEX with IFNE"), "{}", condition.message);
 }
 
 #[test]
-fn a_script_that_is_too_long_is_refused() {
+fn oversized_script_is_rejected() {
     let body = " ".repeat(Script::BYTES_MAX + 1);
     assert_eq!(Script::parse(body.as_bytes()).expect_err("refused").kind, "script_length");
 }

@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 
-use super::super::checkpoint::WRITE_ROWS_MAX;
+use super::super::checkpoint::ATOMIC_WRITE_ROWS_MAX;
 use super::*;
 
 #[test]
-fn a_new_folder_has_no_checkpoint() {
+fn new_directory_has_no_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(dir.path()).unwrap();
     assert!(checkpoint.load().unwrap().is_none());
@@ -16,12 +16,12 @@ fn a_new_folder_has_no_checkpoint() {
 }
 
 #[test]
-fn rows_are_there_after_reopening() {
-    let mut expected = table(500, 1);
+fn rows_survive_reopen() {
+    let mut expected = sample_rows(500, 1);
     let (dir, checkpoint) = checkpoint_with(&expected);
-    let gone = expected.pop_first().unwrap().0;
-    let mut second = changes(&Table::from([(b"new".to_vec(), vec![7; 3_000])]));
-    second.rows.push(RowChange { key: gone, value: None });
+    let removed = expected.pop_first().unwrap().0;
+    let mut second = changes_from(&RowMap::from([(b"new".to_vec(), vec![7; 3_000])]));
+    second.rows.push(RowChange { key: removed, value: None });
     expected.insert(b"new".to_vec(), vec![7; 3_000]);
     checkpoint.write(second).unwrap();
     drop(checkpoint);
@@ -29,52 +29,52 @@ fn rows_are_there_after_reopening() {
 }
 
 #[test]
-fn replacing_leaves_nothing_of_the_old_rows() {
-    let (dir, checkpoint) = checkpoint_with(&table(2_500, 1));
-    let mut expected = table(1_200, 2);
+fn replace_removes_all_old_rows() {
+    let (dir, checkpoint) = checkpoint_with(&sample_rows(2_500, 1));
+    let mut expected = sample_rows(1_200, 2);
     checkpoint.replace(expected.clone()).unwrap();
     assert_eq!(rows_of(&checkpoint).unwrap(), expected);
-    checkpoint.write(changes(&table(1, 3))).unwrap();
+    checkpoint.write(changes_from(&sample_rows(1, 3))).unwrap();
     drop(checkpoint);
-    expected.extend(table(1, 3));
+    expected.extend(sample_rows(1, 3));
     assert_eq!(rows_of(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
 }
 
 #[test]
-fn an_interrupted_replacement_is_no_checkpoint_until_it_is_repeated() {
-    let (dir, checkpoint) = checkpoint_with(&table(2_500, 1));
+fn interrupted_replace_invalidates_checkpoint_until_retried() {
+    let (dir, checkpoint) = checkpoint_with(&sample_rows(2_500, 1));
 
     // Ends while rows come in.
-    let rows = table(2_500, 2)
+    let rows = sample_rows(2_500, 2)
         .into_iter()
         .enumerate()
         .map(|(n, row)| if n < 1_500 { Ok(row) } else { Err(CheckpointError::InUse { path: "cut".into() }) });
     assert!(matches!(checkpoint.replace_all(rows), Err(CheckpointError::InUse { .. })));
     for _ in 0..2 {
         assert!(checkpoint.load().unwrap().is_none());
-        assert!(checkpoint.hold().head().unwrap().is_none(), "no snapshot is made from it");
-        assert!(matches!(checkpoint.write(changes(&table(1, 3))), Err(CheckpointError::Replacing { .. })));
+        assert!(checkpoint.pin().header().unwrap().is_none(), "no snapshot is made from it");
+        assert!(matches!(checkpoint.write(changes_from(&sample_rows(1, 3))), Err(CheckpointError::Replacing { .. })));
         checkpoint.flush().unwrap();
     }
     drop(checkpoint);
 
     let reopened = Checkpoint::open(dir.path()).unwrap();
     assert!(reopened.load().unwrap().is_none());
-    assert!(matches!(reopened.write(changes(&table(1, 3))), Err(CheckpointError::Replacing { .. })));
-    reopened.replace(table(10, 4)).unwrap();
-    assert_eq!(rows_of(&reopened).unwrap(), table(10, 4));
-    reopened.write(changes(&table(1, 5))).unwrap();
+    assert!(matches!(reopened.write(changes_from(&sample_rows(1, 3))), Err(CheckpointError::Replacing { .. })));
+    reopened.replace(sample_rows(10, 4)).unwrap();
+    assert_eq!(rows_of(&reopened).unwrap(), sample_rows(10, 4));
+    reopened.write(changes_from(&sample_rows(1, 5))).unwrap();
 }
 
 #[test]
-fn very_many_rows_are_written_in_parts() {
-    let (dir, checkpoint) = checkpoint_with(&table(10, 1));
-    let mut new = table(u32::try_from(WRITE_ROWS_MAX).unwrap() + 1, 2);
-    checkpoint.write(changes(&new)).unwrap();
+fn write_above_atomic_row_limit_succeeds() {
+    let (dir, checkpoint) = checkpoint_with(&sample_rows(10, 1));
+    let mut new = sample_rows(u32::try_from(ATOMIC_WRITE_ROWS_MAX).unwrap() + 1, 2);
+    checkpoint.write(changes_from(&new)).unwrap();
     assert!(!checkpoint.is_replacing());
     assert_eq!(rows_of(&checkpoint).unwrap(), new);
-    let gone = new.iter().skip(1).map(|(key, _)| RowChange { key: key.clone(), value: None }).collect();
-    checkpoint.write(Changes { rows: gone, ..Changes::default() }).unwrap();
+    let removed = new.iter().skip(1).map(|(key, _)| RowChange { key: key.clone(), value: None }).collect();
+    checkpoint.write(Changes { rows: removed, ..Changes::default() }).unwrap();
     drop(checkpoint);
     let reopened = Checkpoint::open(dir.path()).unwrap();
     assert!(!reopened.is_replacing());
@@ -83,29 +83,29 @@ fn very_many_rows_are_written_in_parts() {
 }
 
 #[test]
-fn installing_a_snapshot_replaces_all_rows() {
-    let (_dir, checkpoint) = checkpoint_with(&table(50, 1));
+fn snapshot_install_replaces_all_rows() {
+    let (_dir, checkpoint) = checkpoint_with(&sample_rows(50, 1));
     let snapshots = tempfile::tempdir().unwrap();
-    let snapshot = write_snapshot(snapshots.path(), 9, 2, &table(3_000, 2));
+    let snapshot = write_snapshot(snapshots.path(), 9, 2, &sample_rows(3_000, 2));
     checkpoint.install(&snapshot).unwrap();
-    assert_eq!(rows_of(&checkpoint).unwrap(), table(3_000, 2));
+    assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(3_000, 2));
 }
 
 #[test]
-fn installing_a_damaged_snapshot_leaves_no_checkpoint() {
-    let (_dir, checkpoint) = checkpoint_with(&table(50, 1));
+fn corrupt_snapshot_install_leaves_no_checkpoint() {
+    let (_dir, checkpoint) = checkpoint_with(&sample_rows(50, 1));
     let snapshots = tempfile::tempdir().unwrap();
-    let snapshot = write_snapshot(snapshots.path(), 9, 2, &table(3_000, 2));
+    let snapshot = write_snapshot(snapshots.path(), 9, 2, &sample_rows(3_000, 2));
     let mut bytes = std::fs::read(&snapshot.path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&snapshot.path, bytes).unwrap();
-    assert!(matches!(checkpoint.install(&snapshot), Err(SnapshotError::Damaged { .. })));
+    assert!(matches!(checkpoint.install(&snapshot), Err(SnapshotError::Corrupt { .. })));
     assert!(checkpoint.load().unwrap().is_none());
 }
 
 #[test]
-fn an_unknown_version_is_refused_by_name() {
+fn unknown_version_is_rejected_with_path_in_error() {
     let dir = tempfile::tempdir().unwrap();
     drop(Checkpoint::open(dir.path()).unwrap());
     let db = open_sled(dir.path());
@@ -119,7 +119,7 @@ fn an_unknown_version_is_refused_by_name() {
 }
 
 #[test]
-fn rows_without_a_version_are_refused() {
+fn store_without_version_key_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let db = open_sled(dir.path());
     db.insert("something", "else").unwrap();
@@ -128,7 +128,7 @@ fn rows_without_a_version_are_refused() {
 }
 
 #[test]
-fn a_folder_in_use_is_not_called_damaged() {
+fn directory_in_use_is_not_discardable() {
     let dir = tempfile::tempdir().unwrap();
     let _open = Checkpoint::open(dir.path()).unwrap();
     let error = Checkpoint::open(dir.path()).unwrap_err();
@@ -137,35 +137,35 @@ fn a_folder_in_use_is_not_called_damaged() {
 }
 
 #[test]
-fn discarding_makes_room_for_a_new_checkpoint() {
+fn discard_removes_directory_and_allows_reopen() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("checkpoint");
     Checkpoint::discard(&dir).unwrap();
     let checkpoint = Checkpoint::open(&dir).unwrap();
-    checkpoint.write(changes(&table(10, 1))).unwrap();
+    checkpoint.write(changes_from(&sample_rows(10, 1))).unwrap();
     drop(checkpoint);
     Checkpoint::discard(&dir).unwrap();
-    assert!(names_in(parent.path()).is_empty());
+    assert!(file_names_in(parent.path()).is_empty());
     assert!(rows_of(&Checkpoint::open(&dir).unwrap()).unwrap().is_empty());
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum CheckpointStep {
     Write(Vec<(u8, Option<Vec<u8>>)>),
     Replace(BTreeMap<u8, Vec<u8>>),
     Reopen,
 }
 
-fn value() -> impl Strategy<Value = Vec<u8>> {
+fn value_strategy() -> impl Strategy<Value = Vec<u8>> {
     // Short ones mostly; some that split a page of sled.
     prop_oneof![9 => prop::collection::vec(any::<u8>(), 0..40), 1 => (any::<u8>(), 1_000..40_000_usize).prop_map(|(b, n)| vec![b; n])]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = CheckpointStep> {
     prop_oneof![
-        6 => prop::collection::vec((any::<u8>(), prop::option::weighted(0.7, value())), 0..60).prop_map(Step::Write),
-        1 => prop::collection::btree_map(any::<u8>(), value(), 0..60).prop_map(Step::Replace),
-        2 => Just(Step::Reopen),
+        6 => prop::collection::vec((any::<u8>(), prop::option::weighted(0.7, value_strategy())), 0..60).prop_map(CheckpointStep::Write),
+        1 => prop::collection::btree_map(any::<u8>(), value_strategy(), 0..60).prop_map(CheckpointStep::Replace),
+        2 => Just(CheckpointStep::Reopen),
     ]
 }
 
@@ -173,13 +173,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn reopened_rows_equal_what_was_written(steps in prop::collection::vec(step(), 1..25)) {
+    fn rows_match_model_after_write_replace_and_reopen(steps in prop::collection::vec(step_strategy(), 1..25)) {
         let dir = tempfile::tempdir().unwrap();
         let mut checkpoint = Checkpoint::open(dir.path()).unwrap();
-        let mut model = Table::new();
+        let mut model = RowMap::new();
         for step in steps {
             match step {
-                Step::Write(rows) => {
+                CheckpointStep::Write(rows) => {
                     let mut written = Changes::default();
                     for (key, value) in rows.into_iter().collect::<BTreeMap<_, _>>() {
                         match &value {
@@ -190,11 +190,11 @@ proptest! {
                     }
                     checkpoint.write(written).unwrap();
                 }
-                Step::Replace(rows) => {
+                CheckpointStep::Replace(rows) => {
                     model = rows.into_iter().map(|(key, value)| (vec![key], value)).collect();
                     checkpoint.replace(model.clone()).unwrap();
                 }
-                Step::Reopen => {
+                CheckpointStep::Reopen => {
                     drop(checkpoint);
                     checkpoint = Checkpoint::open(dir.path()).unwrap();
                 }

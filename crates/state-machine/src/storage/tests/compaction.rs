@@ -5,53 +5,53 @@ use std::fs;
 use super::*;
 
 /// More than the file of a checkpoint may take for a few rows.
-const MUCH: u64 = 80 << 20;
+const OVERSIZED_BYTES: u64 = 80 << 20;
 
-fn length(dir: &Path) -> u64 {
+fn db_file_len(dir: &Path) -> u64 {
     fs::metadata(dir.join("db")).unwrap().len()
 }
 
 #[test]
-fn a_file_that_is_mostly_free_is_written_anew() {
+fn mostly_free_file_is_compacted() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("checkpoint");
-    let mut rows = table(3_000, 1);
+    let mut rows = sample_rows(3_000, 1);
     let checkpoint = Checkpoint::open(&dir).unwrap();
-    checkpoint.write(changes(&rows)).unwrap();
+    checkpoint.write(changes_from(&rows)).unwrap();
     // As long as after many large rows that have gone.
-    fs::File::options().write(true).open(dir.join("db")).unwrap().set_len(MUCH).unwrap();
+    fs::File::options().write(true).open(dir.join("db")).unwrap().set_len(OVERSIZED_BYTES).unwrap();
     // So much is not free.
-    checkpoint.write(Changes { stored_bytes: MUCH / 2, ..changes(&table(1, 2)) }).unwrap();
-    assert_eq!(length(&dir), MUCH);
-    checkpoint.write(changes(&table(2, 3))).unwrap();
-    assert!(length(&dir) < MUCH / 10, "{}", length(&dir));
-    assert_eq!(names_in(parent.path()), ["checkpoint"]);
+    checkpoint.write(Changes { stored_bytes: OVERSIZED_BYTES / 2, ..changes_from(&sample_rows(1, 2)) }).unwrap();
+    assert_eq!(db_file_len(&dir), OVERSIZED_BYTES);
+    checkpoint.write(changes_from(&sample_rows(2, 3))).unwrap();
+    assert!(db_file_len(&dir) < OVERSIZED_BYTES / 10, "{}", db_file_len(&dir));
+    assert_eq!(file_names_in(parent.path()), ["checkpoint"]);
     // It goes on as before.
-    checkpoint.write(changes(&table(3, 4))).unwrap();
-    rows.extend(table(3, 4));
+    checkpoint.write(changes_from(&sample_rows(3, 4))).unwrap();
+    rows.extend(sample_rows(3, 4));
     assert_eq!(rows_of(&checkpoint).unwrap(), rows);
     drop(checkpoint);
     assert_eq!(rows_of(&Checkpoint::open(&dir).unwrap()).unwrap(), rows);
 }
 
 #[test]
-fn a_crash_while_it_is_written_anew_leaves_one_whole_checkpoint() {
+fn crash_during_compaction_leaves_one_complete_checkpoint() {
     let parent = tempfile::tempdir().unwrap();
-    let at = |name: &str| parent.path().join(name);
-    let (dir, new, old) = (at("checkpoint"), at("checkpoint.new"), at("checkpoint.old"));
-    let rows = table(500, 1);
-    let write = |dir: &Path, rows: &Table| Checkpoint::open(dir).unwrap().write(changes(rows)).unwrap();
+    let path_of = |name: &str| parent.path().join(name);
+    let (dir, new, old) = (path_of("checkpoint"), path_of("checkpoint.new"), path_of("checkpoint.old"));
+    let rows = sample_rows(500, 1);
+    let write = |dir: &Path, rows: &RowMap| Checkpoint::open(dir).unwrap().write(changes_from(rows)).unwrap();
     let check = |step: &str| {
         assert_eq!(rows_of(&Checkpoint::open(&dir).unwrap()).unwrap(), rows, "{step}");
-        assert_eq!(names_in(parent.path()), ["checkpoint"], "{step}");
+        assert_eq!(file_names_in(parent.path()), ["checkpoint"], "{step}");
     };
     write(&dir, &rows);
-    write(&new, &table(20, 1));
-    fs::write(at("checkpoint.new.opening"), []).unwrap();
+    write(&new, &sample_rows(20, 1));
+    fs::write(path_of("checkpoint.new.opening"), []).unwrap();
     check("the new one was not complete");
     fs::rename(&dir, &old).unwrap();
     write(&new, &rows);
     check("the old one had just gone");
-    write(&old, &table(10, 1));
+    write(&old, &sample_rows(10, 1));
     check("the new one was in its place");
 }

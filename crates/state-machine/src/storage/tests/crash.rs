@@ -11,14 +11,14 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::tables::{Log, assert_same};
+use super::tables::{TestLog, assert_same_state};
 use super::*;
 
-const DIR_VARIABLE: &str = "LEASEHOLD_CRASH_DIR";
+const DIR_ENV_VAR: &str = "LEASEHOLD_CRASH_DIR";
 /// After so many writes the writer ends by itself, without closing sled.
-const WRITES_VARIABLE: &str = "LEASEHOLD_CRASH_WRITES";
+const WRITES_ENV_VAR: &str = "LEASEHOLD_CRASH_WRITES";
 /// The writer is killed after so many lines of its output, then after random numbers of lines.
-const FIRST_WRITES: [usize; 3] = [1, 2, 10];
+const FIRST_KILL_POINTS: [usize; 3] = [1, 2, 10];
 const ROUNDS: usize = 8;
 const ROWS: u32 = 400;
 /// Every so many writes, all of them are made durable.
@@ -26,25 +26,25 @@ const FLUSH_EVERY: usize = 10;
 
 /// Not a test of its own, but the process that is killed.
 #[test]
-#[ignore = "a process for other tests: cargo test -p leasehold-state-machine killed_at_any_moment"]
+#[ignore = "a process for other tests: cargo test -p leasehold-state-machine random_kill"]
 fn write_rows_until_killed() {
     write_until_killed(|checkpoint, generation| {
-        let rows = table(ROWS, generation as u32);
+        let rows = sample_rows(ROWS, generation as u32);
         if generation.is_multiple_of(FLUSH_EVERY) {
             checkpoint.replace(rows).unwrap();
         } else {
-            checkpoint.write(changes(&rows)).unwrap();
+            checkpoint.write(changes_from(&rows)).unwrap();
         }
     });
 }
 
 /// Not a test of its own either.
 #[test]
-#[ignore = "a process for another test: cargo test -p leasehold-state-machine killed_at_any_moment"]
+#[ignore = "a process for another test: cargo test -p leasehold-state-machine random_kill"]
 fn write_states_until_killed() {
-    let mut log = Log::founded();
+    let mut log = TestLog::bootstrapped();
     write_until_killed(|checkpoint, generation| {
-        advance(&mut log, generation);
+        apply_generation(&mut log, generation);
         checkpoint.write(log.state.take_changes()).unwrap();
         if generation.is_multiple_of(FLUSH_EVERY) {
             checkpoint.flush().unwrap();
@@ -54,8 +54,8 @@ fn write_states_until_killed() {
 
 #[allow(clippy::print_stdout)]
 fn write_until_killed(mut write: impl FnMut(&Checkpoint, usize)) {
-    let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
-    let writes_max = std::env::var(WRITES_VARIABLE).map_or(usize::MAX, |writes| writes.parse().unwrap());
+    let Some(dir) = std::env::var_os(DIR_ENV_VAR) else { return };
+    let writes_max = std::env::var(WRITES_ENV_VAR).map_or(usize::MAX, |writes| writes.parse().unwrap());
     let checkpoint = Checkpoint::open(Path::new(&dir)).unwrap();
     for generation in 1..=writes_max {
         write(&checkpoint, generation);
@@ -65,9 +65,9 @@ fn write_until_killed(mut write: impl FnMut(&Checkpoint, usize)) {
 }
 
 #[test]
-fn killed_at_any_moment_only_whole_checkpoints_are_found() {
+fn random_kill_never_leaves_partial_checkpoint() {
     let mut found = 0;
-    for (path, written, context) in rounds("write_rows_until_killed") {
+    for (path, written, context) in kill_rounds("write_rows_until_killed") {
         let checkpoint = match Checkpoint::open(&path) {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -82,16 +82,16 @@ fn killed_at_any_moment_only_whole_checkpoints_are_found() {
             continue;
         }
         let generation = generation_of(&rows_of(&checkpoint).unwrap(), &context);
-        assert_in_time(generation, written, &context);
+        assert_generation_in_range(generation, written, &context);
         found += usize::from(generation > 0);
     }
     assert!(found > 0, "no round left a usable checkpoint");
 }
 
 #[test]
-fn killed_at_any_moment_no_state_is_loaded_that_never_was() {
+fn random_kill_recovers_only_previously_written_state() {
     let mut found = 0;
-    for (path, written, context) in rounds("write_states_until_killed") {
+    for (path, written, context) in kill_rounds("write_states_until_killed") {
         let checkpoint = match Checkpoint::open(&path).and_then(|checkpoint| checkpoint.load()) {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -100,18 +100,18 @@ fn killed_at_any_moment_no_state_is_loaded_that_never_was() {
             }
         };
         let Some(mut state) = checkpoint else {
-            assert_in_time(0, written, &context);
+            assert_generation_in_range(0, written, &context);
             continue;
         };
         // The same entries again, up to the one that the checkpoint says it is of.
-        let mut log = Log::founded();
+        let mut log = TestLog::bootstrapped();
         let mut generation = 0;
         while log.state.applied() < state.applied() {
             generation += 1;
-            advance(&mut log, generation);
+            apply_generation(&mut log, generation);
         }
-        assert_in_time(generation, written, &context);
-        assert_same(&mut state, &mut log.state);
+        assert_generation_in_range(generation, written, &context);
+        assert_same_state(&mut state, &mut log.state);
         found += 1;
     }
     assert!(found > 0, "no round left a usable checkpoint");
@@ -119,34 +119,34 @@ fn killed_at_any_moment_no_state_is_loaded_that_never_was() {
 
 /// The same without a race: the process ends as soon as its write has returned.
 #[test]
-fn ended_right_after_its_first_write_a_process_may_leave_no_checkpoint_yet() {
+fn exit_after_write_loses_only_unflushed_writes() {
     let dir = tempfile::tempdir().unwrap();
     for writes in [1, FLUSH_EVERY] {
         let path = dir.path().join(writes.to_string());
-        let mut writer = Writer::start("write_rows_until_killed", &path, Some(writes));
+        let mut writer = WriterProcess::start("write_rows_until_killed", &path, Some(writes));
         assert_eq!(writer.wait_for_writes(usize::MAX), writes);
         assert!(writer.child.wait().unwrap().success());
         let checkpoint = Checkpoint::open(&path).unwrap();
         let generation = generation_of(&rows_of(&checkpoint).unwrap(), "the only round");
-        assert_in_time(generation, writes, "the only round");
+        assert_generation_in_range(generation, writes, "the only round");
         if generation == 0 {
             assert!(checkpoint.load().unwrap().is_none(), "no row, no state");
         }
         // It goes on from whatever is there.
-        checkpoint.replace(table(ROWS, 99)).unwrap();
-        assert_eq!(rows_of(&checkpoint).unwrap(), table(ROWS, 99));
+        checkpoint.replace(sample_rows(ROWS, 99)).unwrap();
+        assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(ROWS, 99));
     }
 }
 
 /// Lets a writer write and kills it, round by round. Gives the folder, the number of writes that had returned, and a
 /// text for messages.
-fn rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)> {
+fn kill_rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)> {
     let dir = tempfile::tempdir().unwrap();
     let mut rng = StdRng::seed_from_u64(7);
     (0..ROUNDS).map(move |round| {
         let path = dir.path().join(format!("round-{round}"));
-        let mut writer = Writer::start(writer, &path, None);
-        let writes = FIRST_WRITES.get(round).copied().unwrap_or_else(|| rng.random_range(1..60));
+        let mut writer = WriterProcess::start(writer, &path, None);
+        let writes = FIRST_KILL_POINTS.get(round).copied().unwrap_or_else(|| rng.random_range(1..60));
         let seen = writer.wait_for_writes(writes);
         writer.child.kill().unwrap();
         writer.child.wait().unwrap();
@@ -156,17 +156,17 @@ fn rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)
     })
 }
 
-struct Writer {
+struct WriterProcess {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Writer {
+impl WriterProcess {
     fn start(writer: &str, dir: &Path, writes_max: Option<usize>) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", &format!("storage::tests::crash::{writer}"), "--ignored", "--nocapture"])
-            .env(DIR_VARIABLE, dir)
-            .envs(writes_max.map(|writes| (WRITES_VARIABLE, writes.to_string())))
+            .env(DIR_ENV_VAR, dir)
+            .envs(writes_max.map(|writes| (WRITES_ENV_VAR, writes.to_string())))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -181,7 +181,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for WriterProcess {
     fn drop(&mut self) {
         // A failed assertion leaves no writer behind.
         drop(self.child.kill());
@@ -190,7 +190,7 @@ impl Drop for Writer {
 }
 
 /// One checkpoint's worth of entries: grants, waiters, expiries.
-fn advance(log: &mut Log, generation: usize) {
+fn apply_generation(log: &mut TestLog, generation: usize) {
     let generation = u32::try_from(generation).unwrap();
     for lock in 0..6 {
         log.acquire((generation * 5 + lock) % 16, 200 + u64::from(generation % 7) * 150);
@@ -198,15 +198,18 @@ fn advance(log: &mut Log, generation: usize) {
 }
 
 /// The generation of these rows, which must all be of the same one. 0 if there are none.
-fn generation_of(rows: &Table, context: &str) -> usize {
+fn generation_of(rows: &RowMap, context: &str) -> usize {
     let Some(row) = rows.values().next() else { return 0 };
     let generation = std::str::from_utf8(row).unwrap().rsplit(' ').next().unwrap().parse().unwrap();
-    assert!(*rows == table(ROWS, generation), "{context}: these are not the rows of generation {generation}: {rows:?}");
+    assert!(
+        *rows == sample_rows(ROWS, generation),
+        "{context}: these are not the rows of generation {generation}: {rows:?}"
+    );
     generation as usize
 }
 
 /// Not before the last flush, and not after what was begun.
-fn assert_in_time(generation: usize, written: usize, context: &str) {
+fn assert_generation_in_range(generation: usize, written: usize, context: &str) {
     let flushed = written - written % FLUSH_EVERY;
     assert!((flushed..=written + 1).contains(&generation), "{context}: found is generation {generation}");
 }

@@ -4,82 +4,82 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use super::super::gate::Gate;
-use super::super::{HOLD_CHANGED_ROWS_MAX, HOLD_MS_MAX};
+use super::super::{PIN_CHANGED_ROWS_MAX, PIN_MS_MAX};
 use super::*;
 
-const SOON: Duration = Duration::from_millis(50);
-const LATE: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_write_waits_for_every_hold_and_then_goes_in_whole() {
-    let (_dir, checkpoint) = checkpoint_with(&table(100, 1));
-    let holds = [checkpoint.hold(), checkpoint.hold()];
-    let (done, when_done) = channel();
+fn write_blocks_until_all_pins_are_dropped() {
+    let (_dir, checkpoint) = checkpoint_with(&sample_rows(100, 1));
+    let pins = [checkpoint.pin(), checkpoint.pin()];
+    let (done_tx, done_rx) = channel();
     let writer = std::thread::spawn({
         let checkpoint = checkpoint.clone();
         move || {
-            checkpoint.write(changes(&table(100, 2))).unwrap();
-            done.send(()).unwrap();
+            checkpoint.write(changes_from(&sample_rows(100, 2))).unwrap();
+            done_tx.send(()).unwrap();
         }
     });
-    for hold in holds {
-        assert!(checkpoint.is_held());
-        assert!(!checkpoint.wait_released(Duration::ZERO));
-        assert_eq!(when_done.recv_timeout(SOON), Err(RecvTimeoutError::Timeout));
-        assert_eq!(rows_of(&checkpoint).unwrap(), table(100, 1));
-        drop(hold);
+    for pin in pins {
+        assert!(checkpoint.is_pinned());
+        assert!(!checkpoint.wait_until_unpinned(Duration::ZERO));
+        assert_eq!(done_rx.recv_timeout(SHORT_TIMEOUT), Err(RecvTimeoutError::Timeout));
+        assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(100, 1));
+        drop(pin);
     }
-    when_done.recv_timeout(LATE).unwrap();
+    done_rx.recv_timeout(LONG_TIMEOUT).unwrap();
     writer.join().unwrap();
-    assert!(!checkpoint.is_held());
-    assert!(checkpoint.wait_released(Duration::ZERO));
-    assert_eq!(rows_of(&checkpoint).unwrap(), table(100, 2));
+    assert!(!checkpoint.is_pinned());
+    assert!(checkpoint.wait_until_unpinned(Duration::ZERO));
+    assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(100, 2));
 }
 
 #[test]
-fn a_hold_waits_for_the_writer_at_work() {
+fn pin_waits_for_active_writer() {
     let gate = Gate::default();
-    let writing = gate.write();
+    let guard = gate.write();
     std::thread::scope(|scope| {
-        let (held, when_held) = channel();
+        let (pinned_tx, pinned_rx) = channel();
         let gate = &gate;
         scope.spawn(move || {
-            gate.hold();
-            held.send(()).unwrap();
-            gate.release();
+            gate.pin();
+            pinned_tx.send(()).unwrap();
+            gate.unpin();
         });
-        assert_eq!(when_held.recv_timeout(SOON), Err(RecvTimeoutError::Timeout));
-        drop(writing);
-        when_held.recv_timeout(LATE).unwrap();
+        assert_eq!(pinned_rx.recv_timeout(SHORT_TIMEOUT), Err(RecvTimeoutError::Timeout));
+        drop(guard);
+        pinned_rx.recv_timeout(LONG_TIMEOUT).unwrap();
     });
 }
 
 #[test]
-fn a_hold_is_exceeded_by_changed_rows_only_while_it_lasts() {
+fn changed_row_limit_applies_only_while_pinned() {
     let gate = Gate::default();
-    assert!(!gate.is_exceeded(HOLD_CHANGED_ROWS_MAX + 1));
-    gate.hold();
-    assert!(!gate.is_exceeded(HOLD_CHANGED_ROWS_MAX));
-    assert!(gate.is_exceeded(HOLD_CHANGED_ROWS_MAX + 1));
-    gate.release();
-    assert!(!gate.is_exceeded(HOLD_CHANGED_ROWS_MAX + 1));
+    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
+    gate.pin();
+    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX));
+    assert!(gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
+    gate.unpin();
+    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
 }
 
 /// Takes longer than 5 s: that is what it waits for.
 #[test]
-fn a_hold_is_exceeded_once_a_writer_has_waited_too_long() {
+fn pin_limit_is_exceeded_when_writer_waits_too_long() {
     let gate = Gate::default();
-    gate.hold();
+    gate.pin();
     std::thread::scope(|scope| {
         scope.spawn(|| drop(gate.write()));
-        assert!(!gate.wait_released(Duration::from_millis(HOLD_MS_MAX / 2)));
-        assert!(!gate.is_exceeded(0));
-        while !gate.is_exceeded(0) {
-            assert!(!gate.wait_released(SOON));
+        assert!(!gate.wait_until_unpinned(Duration::from_millis(PIN_MS_MAX / 2)));
+        assert!(!gate.is_pin_limit_exceeded(0));
+        while !gate.is_pin_limit_exceeded(0) {
+            assert!(!gate.wait_until_unpinned(SHORT_TIMEOUT));
         }
-        gate.release();
+        gate.unpin();
     });
-    gate.hold();
-    assert!(!gate.is_exceeded(0), "a new hold starts anew");
-    gate.release();
+    gate.pin();
+    assert!(!gate.is_pin_limit_exceeded(0), "a new hold starts anew");
+    gate.unpin();
 }

@@ -5,23 +5,23 @@ use proptest::prelude::*;
 use super::super::SnapshotReceiver;
 use super::*;
 use crate::{
-    Acquire, Batch, Command, Found, LEVEL_MAX, LeaseRequest, Limits, LockRequest, LogTime, Mode, Operation, RequestId,
-    StateMachine, Wait,
+    Acquire, Batch, BootstrapCluster, Command, LEVEL_MAX, LeaseRequest, Limits, LockRequest, LogTime, Mode, Operation,
+    RequestId, StateMachine, Wait,
 };
 
 /// Applies entries, and knows the next one.
-pub(super) struct Log {
+pub(super) struct TestLog {
     pub(super) state: StateMachine,
-    next: u64,
+    next_index: u64,
 }
 
-impl Log {
-    pub(super) fn founded() -> Self {
-        let mut log = Self { state: StateMachine::new(), next: 2 };
-        log.state.apply_membership(entry(1, 1), b"three nodes".to_vec());
+impl TestLog {
+    pub(super) fn bootstrapped() -> Self {
+        let mut log = Self { state: StateMachine::new(), next_index: 2 };
+        log.state.apply_membership(entry_id(1, 1), b"three nodes".to_vec());
         log.apply(
             0,
-            Operation::Found(Found {
+            Operation::Found(BootstrapCluster {
                 cluster: CLUSTER,
                 counter_start: 1 << 20,
                 limits: Limits::default(),
@@ -32,18 +32,18 @@ impl Log {
     }
 
     fn apply(&mut self, step_ms: u64, operation: Operation) {
-        let stamped_by = entry(0, 1).leader;
+        let stamped_by = entry_id(0, 1).leader;
         let at = LogTime(self.state.now().0 + step_ms);
         let commands = vec![Command { principal: None, not_after: None, operation }];
-        self.state.apply(entry(self.next, 1), &Batch { at, stamped_by, commands });
-        self.next += 1;
+        self.state.apply(entry_id(self.next_index, 1), &Batch { at, stamped_by, commands });
+        self.next_index += 1;
     }
 
     pub(super) fn acquire(&mut self, lock: u32, ttl_ms: u64) {
         self.apply(
             50,
             Operation::Acquire(Acquire {
-                request: RequestId { client: 7, counter: self.next },
+                request: RequestId { client: 7, counter: self.next_index },
                 attempt: 1,
                 lowest_unanswered: 1,
                 namespace: "default".to_owned(),
@@ -60,7 +60,7 @@ impl Log {
     }
 
     fn with_locks(count: u32) -> Self {
-        let mut log = Self::founded();
+        let mut log = Self::bootstrapped();
         for lock in 0..count {
             log.acquire(lock % (count / 2).max(1), 1_000 + u64::from(lock) * 10);
         }
@@ -68,29 +68,29 @@ impl Log {
     }
 }
 
-pub(super) fn assert_same(found: &mut StateMachine, expected: &mut StateMachine) {
-    assert_eq!(found.applied(), expected.applied());
-    assert_eq!(found.now(), expected.now());
-    assert_eq!(found.state_hash(), expected.state_hash());
-    assert_eq!(found.rows(), expected.rows());
+pub(super) fn assert_same_state(actual: &mut StateMachine, expected: &mut StateMachine) {
+    assert_eq!(actual.applied(), expected.applied());
+    assert_eq!(actual.now(), expected.now());
+    assert_eq!(actual.state_hash(), expected.state_hash());
+    assert_eq!(actual.rows(), expected.rows());
 }
 
 #[test]
-fn a_snapshot_of_a_checkpoint_holds_its_state() {
+fn snapshot_of_checkpoint_restores_same_state() {
     let dir = tempfile::tempdir().unwrap();
     let (snapshots, received) = (dir.path().join("snapshots"), dir.path().join("received"));
     let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
     assert!(SnapshotFile::write(&snapshots, &checkpoint).unwrap().is_none(), "nothing was applied");
 
-    let mut log = Log::with_locks(300);
+    let mut log = TestLog::with_locks(300);
     checkpoint.write(log.state.take_changes()).unwrap();
     let snapshot = SnapshotFile::write(&snapshots, &checkpoint).unwrap().unwrap();
-    assert_eq!(snapshot.head.last, log.state.applied());
-    assert_eq!(snapshot.head.cluster, Some(CLUSTER));
-    assert_eq!(snapshot.head.membership, Some((entry(1, 1), b"three nodes".to_vec())));
-    assert!(!checkpoint.is_held());
-    assert_same(&mut snapshot.load().unwrap(), &mut log.state);
-    assert_same(&mut checkpoint.load().unwrap().unwrap(), &mut log.state);
+    assert_eq!(snapshot.header.last_entry, log.state.applied());
+    assert_eq!(snapshot.header.cluster, Some(CLUSTER));
+    assert_eq!(snapshot.header.membership, Some((entry_id(1, 1), b"three nodes".to_vec())));
+    assert!(!checkpoint.is_pinned());
+    assert_same_state(&mut snapshot.load().unwrap(), &mut log.state);
+    assert_same_state(&mut checkpoint.load().unwrap().unwrap(), &mut log.state);
 
     // Over to an empty node, which then makes the very same file of it.
     let mut receiver = SnapshotReceiver::create(&received, Some(CLUSTER)).unwrap();
@@ -98,36 +98,39 @@ fn a_snapshot_of_a_checkpoint_holds_its_state() {
     let arrived = receiver.finish().unwrap();
     let other = Checkpoint::open(&dir.path().join("other")).unwrap();
     other.install(&arrived).unwrap();
-    assert_same(&mut other.load().unwrap().unwrap(), &mut log.state);
+    assert_same_state(&mut other.load().unwrap().unwrap(), &mut log.state);
     let again = SnapshotFile::write(&dir.path().join("again"), &other).unwrap().unwrap();
     assert_eq!(std::fs::read(&again.path).unwrap(), std::fs::read(&snapshot.path).unwrap());
-    let of_state = SnapshotFile::write_state(&dir.path().join("of-state"), &mut log.state).unwrap();
-    assert_eq!(std::fs::read(&of_state.path).unwrap(), std::fs::read(&snapshot.path).unwrap());
+    let from_state = SnapshotFile::write_state(&dir.path().join("of-state"), &mut log.state).unwrap();
+    assert_eq!(std::fs::read(&from_state.path).unwrap(), std::fs::read(&snapshot.path).unwrap());
 }
 
 #[test]
-fn rows_without_their_state_hash_make_neither_state_nor_snapshot() {
+fn state_hash_mismatch_fails_load_and_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
-    let mut log = Log::with_locks(20);
+    let mut log = TestLog::with_locks(20);
     let mut rows = log.state.rows();
     rows.pop();
     checkpoint.replace(rows).unwrap();
     let error = checkpoint.load().unwrap_err();
-    assert!(matches!(error, CheckpointError::Restore { source: crate::RestoreError::Hash { .. }, .. }), "{error}");
+    assert!(
+        matches!(error, CheckpointError::Restore { source: crate::RestoreError::HashMismatch { .. }, .. }),
+        "{error}"
+    );
     assert!(error.is_discardable());
     let snapshots = dir.path().join("snapshots");
     let error = SnapshotFile::write(&snapshots, &checkpoint).unwrap_err();
     assert!(matches!(error, SnapshotError::Checkpoint(CheckpointError::Restore { .. })), "{error}");
-    assert!(names_in(&snapshots).is_empty());
-    assert!(!checkpoint.is_held());
+    assert!(file_names_in(&snapshots).is_empty());
+    assert!(!checkpoint.is_pinned());
 }
 
 #[test]
-fn changes_of_a_state_that_did_not_begin_here_are_noticed() {
+fn checkpoint_missing_earlier_changes_fails_to_load() {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    let mut log = Log::with_locks(20);
+    let mut log = TestLog::with_locks(20);
     drop(log.state.take_changes());
     log.acquire(999, 5_000);
     checkpoint.write(log.state.take_changes()).unwrap();
@@ -135,15 +138,15 @@ fn changes_of_a_state_that_did_not_begin_here_are_noticed() {
 }
 
 #[test]
-fn a_snapshot_whose_head_is_not_that_of_its_rows_is_damaged() {
+fn snapshot_with_mismatched_header_is_corrupt() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::with_locks(20);
+    let mut log = TestLog::with_locks(20);
     let snapshot = write_snapshot(dir.path(), 4_711, 1, &log.state.rows().into_iter().collect());
-    assert!(matches!(snapshot.load(), Err(SnapshotError::Damaged { .. })));
+    assert!(matches!(snapshot.load(), Err(SnapshotError::Corrupt { .. })));
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum StorageStep {
     Acquire(u32, u64),
     Tick(u64),
     Checkpoint,
@@ -151,13 +154,13 @@ enum Step {
     Crash,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = StorageStep> {
     prop_oneof![
-        12 => (0..12_u32, 100..4_000_u64).prop_map(|(lock, ttl_ms)| Step::Acquire(lock, ttl_ms)),
-        4 => (0..900_u64).prop_map(Step::Tick),
-        3 => Just(Step::Checkpoint),
-        1 => Just(Step::Snapshot),
-        1 => Just(Step::Crash),
+        12 => (0..12_u32, 100..4_000_u64).prop_map(|(lock, ttl_ms)| StorageStep::Acquire(lock, ttl_ms)),
+        4 => (0..900_u64).prop_map(StorageStep::Tick),
+        3 => Just(StorageStep::Checkpoint),
+        1 => Just(StorageStep::Snapshot),
+        1 => Just(StorageStep::Crash),
     ]
 }
 
@@ -165,24 +168,24 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_last_checkpoint_and_every_snapshot_hold_the_state_of_their_time(
-        steps in prop::collection::vec(step(), 1..80)
+    fn checkpoint_and_snapshots_restore_last_checkpointed_state(
+        steps in prop::collection::vec(step_strategy(), 1..80)
     ) {
         let dir = tempfile::tempdir().unwrap();
         let (folder, snapshots) = (dir.path().join("checkpoint"), dir.path().join("snapshots"));
         let mut checkpoint = Checkpoint::open(&folder).unwrap();
-        let mut log = Log::founded();
+        let mut log = TestLog::bootstrapped();
         // Rows and next entry as of the last checkpoint.
         let mut saved = None;
         for step in steps {
             match step {
-                Step::Acquire(lock, ttl_ms) => log.acquire(lock, ttl_ms),
-                Step::Tick(ms) => log.apply(ms, Operation::Tick),
-                Step::Checkpoint => {
+                StorageStep::Acquire(lock, ttl_ms) => log.acquire(lock, ttl_ms),
+                StorageStep::Tick(ms) => log.apply(ms, Operation::Tick),
+                StorageStep::Checkpoint => {
                     checkpoint.write(log.state.take_changes()).unwrap();
-                    saved = Some((log.state.rows(), log.next));
+                    saved = Some((log.state.rows(), log.next_index));
                 }
-                Step::Snapshot => {
+                StorageStep::Snapshot => {
                     let snapshot = SnapshotFile::write(&snapshots, &checkpoint).unwrap();
                     prop_assert_eq!(snapshot.is_some(), saved.is_some());
                     if let (Some(snapshot), Some((rows, _))) = (snapshot, &saved) {
@@ -190,7 +193,7 @@ proptest! {
                         prop_assert_eq!(SnapshotFile::newest(&snapshots).unwrap().unwrap().path, snapshot.path);
                     }
                 }
-                Step::Crash => {
+                StorageStep::Crash => {
                     drop(checkpoint);
                     checkpoint = Checkpoint::open(&folder).unwrap();
                     let loaded = checkpoint.load().unwrap();
@@ -198,9 +201,9 @@ proptest! {
                     log = match (loaded, &saved) {
                         (Some(mut state), Some((rows, next))) => {
                             prop_assert_eq!(&state.rows(), rows);
-                            Log { state, next: *next }
+                            TestLog { state, next_index: *next }
                         }
-                        _ => Log::founded(),
+                        _ => TestLog::bootstrapped(),
                     };
                 }
             }

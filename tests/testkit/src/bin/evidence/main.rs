@@ -9,17 +9,19 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
-use leasehold_testkit::cluster::profile;
-use leasehold_testkit::evidence::{Part, Results, Slice, of_commit, parts, run, sources, table};
-use leasehold_testkit::seeded::workspace;
+use leasehold_testkit::cluster::profile_dir;
+use leasehold_testkit::evidence::{
+    LongTier, Slice, SliceResults, long_tiers, run_slice, slice_for_commit, source_fingerprint, summary_table,
+};
+use leasehold_testkit::seeded::workspace_root;
 
 /// Lines of a failed slice's output that are printed.
-const LINES_SHOWN: usize = 60;
+const LOG_TAIL_LINES: usize = 60;
 
 /// Runs the evidence that takes long: simulation, failpoints, real faults, planted bugs, large model checks, fuzzing,
 /// packages.
 #[derive(Debug, Parser)]
-struct Arguments {
+struct EvidenceArgs {
     /// Parts, or slices of them (default: all)
     names: Vec<String>,
     /// The one slice that CI runs for the commit at HEAD
@@ -35,14 +37,14 @@ struct Arguments {
 
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
-    let workspace = workspace().canonicalize()?;
-    let built = profile()?;
-    let folder = built.parent().context("the programs lie in no target folder")?.join("evidence");
-    std::fs::create_dir_all(&folder)?;
-    let parts = parts()?;
-    let mut results = Results::read(&folder.join("results.json"), &sources(&workspace)?)?;
-    let wanted = wanted(&arguments, &parts, &workspace)?;
+    let arguments = EvidenceArgs::parse();
+    let workspace = workspace_root().canonicalize()?;
+    let bin_dir = profile_dir()?;
+    let dir = bin_dir.parent().context("the programs lie in no target folder")?.join("evidence");
+    std::fs::create_dir_all(&dir)?;
+    let parts = long_tiers()?;
+    let mut results = SliceResults::read(&dir.join("results.json"), &source_fingerprint(&workspace)?)?;
+    let wanted = selected_slices(&arguments, &parts, &workspace)?;
     if arguments.list {
         for slice in wanted {
             let outcome = results.outcomes.get(&slice.name);
@@ -53,22 +55,22 @@ async fn main() -> Result<ExitCode> {
     }
     let mut failed = Vec::new();
     for slice in wanted {
-        if !arguments.again && results.passed(&slice.name) {
+        if !arguments.again && results.has_passed(&slice.name) {
             continue;
         }
-        let log = folder.join(format!("{}.log", slice.name));
-        let outcome = run(slice, &workspace, &built, &log).await?;
+        let log = dir.join(format!("{}.log", slice.name));
+        let outcome = run_slice(slice, &workspace, &bin_dir, &log).await?;
         let verdict = if outcome.passed { "passed" } else { "FAILED" };
         println!("{verdict} {} in {:.0} s", slice.name, outcome.seconds);
         if !outcome.passed {
-            println!("{}", last_lines(&log)?);
+            println!("{}", log_tail(&log)?);
             println!("all of its output: {}", log.display());
             println!("repeat with: tests/run evidence {}", slice.name);
             failed.push(slice.name.clone());
         }
-        results.add(&slice.name, outcome)?;
+        results.record(&slice.name, outcome)?;
     }
-    println!("{}", table(&parts, &results));
+    println!("{}", summary_table(&parts, &results));
     if failed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -77,7 +79,11 @@ async fn main() -> Result<ExitCode> {
 }
 
 /// The slices that were asked for.
-fn wanted<'a>(arguments: &Arguments, parts: &'a [Part], workspace: &Path) -> Result<Vec<&'a Slice>> {
+fn selected_slices<'a>(
+    arguments: &EvidenceArgs,
+    long_tiers: &'a [LongTier],
+    workspace: &Path,
+) -> Result<Vec<&'a Slice>> {
     if arguments.of_commit {
         let count = std::process::Command::new("git")
             .args(["rev-list", "--count", "HEAD"])
@@ -85,23 +91,23 @@ fn wanted<'a>(arguments: &Arguments, parts: &'a [Part], workspace: &Path) -> Res
             .output()
             .context("git does not start")?;
         ensure!(count.status.success(), "{}", String::from_utf8_lossy(&count.stderr));
-        return Ok(vec![of_commit(parts, String::from_utf8(count.stdout)?.trim().parse()?)]);
+        return Ok(vec![slice_for_commit(long_tiers, String::from_utf8(count.stdout)?.trim().parse()?)]);
     }
-    let all = || parts.iter().flat_map(|part| part.slices.iter().map(move |slice| (part, slice)));
+    let all = || long_tiers.iter().flat_map(|tier| tier.slices.iter().map(move |slice| (tier, slice)));
     for name in &arguments.names {
-        if !all().any(|(part, slice)| part.name == name || slice.name == *name) {
-            let names = parts.iter().map(|part| part.name).collect::<Vec<_>>().join(", ");
+        if !all().any(|(tier, slice)| tier.name == name || slice.name == *name) {
+            let names = long_tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
             bail!("no part and no slice is named {name:?}; parts: {names}; slices: --list");
         }
     }
-    let asked = |part: &Part, slice: &Slice| {
-        arguments.names.is_empty() || arguments.names.iter().any(|name| part.name == name || slice.name == *name)
+    let is_selected = |tier: &LongTier, slice: &Slice| {
+        arguments.names.is_empty() || arguments.names.iter().any(|name| tier.name == name || slice.name == *name)
     };
-    Ok(all().filter(|(part, slice)| asked(part, slice)).map(|(_, slice)| slice).collect())
+    Ok(all().filter(|(tier, slice)| is_selected(tier, slice)).map(|(_, slice)| slice).collect())
 }
 
-fn last_lines(log: &Path) -> Result<String> {
+fn log_tail(log: &Path) -> Result<String> {
     let text = String::from_utf8_lossy(&std::fs::read(log)?).into_owned();
     let lines: Vec<&str> = text.lines().collect();
-    Ok(lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n"))
+    Ok(lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
 }

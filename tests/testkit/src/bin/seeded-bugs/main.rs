@@ -11,14 +11,17 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use leasehold_testkit::seeded::{Patch, Report, Scratch, Sightings, TIERS, Tier, Trial, choose, patches, workspace};
+use leasehold_testkit::seeded::{
+    Patch, ReproductionReport, ScratchWorkspace, SeededBugReport, TIERS, Tier, TierRunner, load_patches,
+    select_for_commit, workspace_root,
+};
 
-const MISSED: u8 = 1;
-const FAILED: u8 = 70;
+const EXIT_NOT_CAUGHT: u8 = 1;
+const EXIT_ERROR: u8 = 70;
 
 /// Plants bugs, one at a time, and says which test notices.
 #[derive(Debug, Parser)]
-struct Arguments {
+struct SeededBugsArgs {
     /// Only these, by name.
     #[arg(long, value_delimiter = ',', conflicts_with = "some")]
     only: Vec<String>,
@@ -50,50 +53,50 @@ struct Arguments {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    match run(Arguments::parse()).await {
+    match run(SeededBugsArgs::parse()).await {
         Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(MISSED),
+        Ok(false) => ExitCode::from(EXIT_NOT_CAUGHT),
         Err(error) => {
             eprintln!("{error:#}");
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_ERROR)
         }
     }
 }
 
-async fn run(arguments: Arguments) -> Result<bool> {
-    let patches = wanted(&arguments)?;
+async fn run(arguments: SeededBugsArgs) -> Result<bool> {
+    let patches = select_patches(&arguments)?;
     if arguments.list {
         for patch in &patches {
-            println!("{}\n    breaks: {}\n    so that: {}", patch.name, patch.rule, patch.harm);
+            println!("{}\n    breaks: {}\n    so that: {}", patch.name, patch.rule, patch.impact);
         }
         return Ok(true);
     }
-    let target = target()?;
-    let folder = arguments.folder.clone().unwrap_or_else(|| target.join("seeded-bugs"));
-    let mut scratch = Scratch::at(&folder, &workspace())?;
-    match scratch.borrow_dependencies(&target) {
+    let target = cargo_target_dir()?;
+    let work_dir = arguments.folder.clone().unwrap_or_else(|| target.join("seeded-bugs"));
+    let mut scratch = ScratchWorkspace::create_or_sync(&work_dir, &workspace_root())?;
+    match scratch.link_dependencies(&target) {
         Ok(0) => {}
         Ok(files) => eprintln!("took {files} files of built dependencies from {}", target.display()),
         // Another file system, or a build that goes on there: they are built anew.
         Err(error) => eprintln!("dependencies are built anew: {error:#}"),
     }
-    let trial = Trial::new(tiers(&arguments.tiers)?, &folder)?;
+    let runner = TierRunner::new(select_tiers(&arguments.tiers)?, &work_dir)?;
     if arguments.simulation {
-        return simulate(&arguments, &trial, &mut scratch, &patches).await;
+        return run_reproducers(&arguments, &runner, &mut scratch, &patches).await;
     }
     if !arguments.trust_baseline {
-        for (tier, took) in trial.baseline(&mut scratch).await? {
-            eprintln!("without a bug {} passes, in {:.1} s ({})", tier.name, took.as_secs_f64(), tier.what);
+        for (tier, elapsed) in runner.run_baseline(&mut scratch).await? {
+            eprintln!("without a bug {} passes, in {:.1} s ({})", tier.name, elapsed.as_secs_f64(), tier.description);
         }
     }
-    let mut report = Report::default();
+    let mut report = SeededBugReport::default();
     let mut errors = Vec::new();
     for (number, patch) in patches.iter().enumerate() {
         eprint!("{:>2}/{} {} ", number + 1, patches.len(), patch.name);
-        match trial.of(&mut scratch, patch).await {
+        match runner.test_patch(&mut scratch, patch).await {
             Ok(verdict) => {
-                match &verdict.catch {
-                    Some(catch) => eprintln!("caught by {}: {}", catch.tier.name, catch.by),
+                match &verdict.detection {
+                    Some(catch) => eprintln!("caught by {}: {}", catch.tier.name, catch.cause),
                     None => eprintln!("NOT CAUGHT"),
                 }
                 report.add(patch, verdict);
@@ -104,67 +107,72 @@ async fn run(arguments: Arguments) -> Result<bool> {
             }
         }
     }
-    println!("{}", report.table());
+    println!("{}", report.to_table());
     for note in report.notes() {
         println!("{note}");
     }
     println!("{}", report.summary());
     if let Some(path) = &arguments.markdown {
-        std::fs::write(path, report.markdown()).with_context(|| format!("{}", path.display()))?;
+        std::fs::write(path, report.to_markdown()).with_context(|| format!("{}", path.display()))?;
     }
     ensure!(errors.is_empty(), "these cannot be tried: {}", errors.join(", "));
     Ok(report.all_caught())
 }
 
 /// Repeats what the heads say of the simulation.
-async fn simulate(arguments: &Arguments, trial: &Trial, scratch: &mut Scratch, patches: &[Patch]) -> Result<bool> {
-    let mut sightings = Sightings::default();
+async fn run_reproducers(
+    arguments: &SeededBugsArgs,
+    runner: &TierRunner,
+    scratch: &mut ScratchWorkspace,
+    patches: &[Patch],
+) -> Result<bool> {
+    let mut report = ReproductionReport::default();
     for patch in patches {
-        for sighting in &patch.simulation {
-            eprint!("{}: {} ", sighting.fault, patch.name);
-            let repeated = trial.repeat(scratch, patch, *sighting).await?;
-            match &repeated.found {
-                Some(found) => eprintln!("found by seed {}: {}", found.seed, found.broken),
+        for reproducer in &patch.reproducers {
+            eprint!("{}: {} ", reproducer.fault, patch.name);
+            let reproduction = runner.reproduce(scratch, patch, *reproducer).await?;
+            match &reproduction.failure {
+                Some(failure) => eprintln!("found by seed {}: {}", failure.seed, failure.violated_invariants),
                 None => eprintln!("NOT FOUND"),
             }
-            sightings.add(patch, *sighting, repeated);
+            report.add(patch, *reproducer, reproduction);
         }
     }
-    println!("{}", sightings.table());
-    sightings.notes().for_each(|note| println!("{note}"));
+    println!("{}", report.to_table());
+    report.notes().for_each(|note| println!("{note}"));
     if let Some(path) = &arguments.markdown {
-        std::fs::write(path, sightings.markdown()).with_context(|| format!("{}", path.display()))?;
+        std::fs::write(path, report.to_markdown()).with_context(|| format!("{}", path.display()))?;
     }
-    Ok(sightings.all_found())
+    Ok(report.all_reproduced())
 }
 
 /// The patches to try, those that change the same files next to each other: fewer crates are built then.
-fn wanted(arguments: &Arguments) -> Result<Vec<Patch>> {
-    let all = patches()?;
+fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
+    let all = load_patches()?;
     if let (Some(count), Some(commit)) = (arguments.some, &arguments.by) {
-        return Ok(choose(all, count, commit));
+        return Ok(select_for_commit(all, count, commit));
     }
     for name in &arguments.only {
         ensure!(all.iter().any(|patch| patch.name == *name), "no planted bug is named {name}");
     }
-    let mut wanted: Vec<(Vec<PathBuf>, Patch)> = Vec::new();
+    let mut selected: Vec<(Vec<PathBuf>, Patch)> = Vec::new();
     for patch in all {
         if arguments.only.is_empty() || arguments.only.contains(&patch.name) {
-            wanted.push((patch.apply(&workspace())?.into_iter().map(|(path, _)| path).collect(), patch));
+            selected.push((patch.apply(&workspace_root())?.into_iter().map(|(path, _)| path).collect(), patch));
         }
     }
-    wanted.sort_by(|one, other| one.0.cmp(&other.0));
-    Ok(wanted.into_iter().map(|(_, patch)| patch).collect())
+    selected.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(selected.into_iter().map(|(_, patch)| patch).collect())
 }
 
 /// All that there are, or those that were asked for.
-fn tiers(names: &[String]) -> Result<Vec<&'static Tier>> {
-    if names.is_empty() { Ok(TIERS.iter().collect()) } else { names.iter().map(|name| Tier::named(name)).collect() }
+fn select_tiers(names: &[String]) -> Result<Vec<&'static Tier>> {
+    if names.is_empty() { Ok(TIERS.iter().collect()) } else { names.iter().map(|name| Tier::from_name(name)).collect() }
 }
 
 /// The target folder that this program lies in: …/target/release/seeded-bugs.
-fn target() -> Result<PathBuf> {
-    let own = std::env::current_exe()?;
-    let target = own.ancestors().nth(2).context("this program lies in no target folder")?;
+fn cargo_target_dir() -> Result<PathBuf> {
+    let executable = std::env::current_exe()?;
+    let target = executable.ancestors().nth(2).context("this program lies in no target folder")?;
     Ok(target.to_owned())
 }

@@ -38,7 +38,7 @@ const CLOCK_PPM_MAX: u64 = 900_000;
 pub(super) struct Arguments {
     pub(super) seeds: u64,
     pub(super) steps: u64,
-    pub(super) first: u64,
+    pub(super) first_seed: u64,
     pub(super) clients: u32,
     pub(super) clock_ppm: u32,
     pub(super) lying_disks: bool,
@@ -46,68 +46,70 @@ pub(super) struct Arguments {
     pub(super) level: Option<u32>,
     pub(super) round_trip_ms: Option<u64>,
     pub(super) websocket: bool,
-    pub(super) without: BTreeSet<SimFault>,
-    pub(super) only: Option<SimFault>,
-    pub(super) once: bool,
+    pub(super) without_faults: BTreeSet<SimFault>,
+    pub(super) only_fault: Option<SimFault>,
+    pub(super) run_once: bool,
     pub(super) stop_at_first: bool,
     pub(super) require_coverage: bool,
     pub(super) jobs: usize,
     pub(super) json: Option<PathBuf>,
     pub(super) trace: Option<PathBuf>,
     /// This process is one run of one seed.
-    pub(super) one: bool,
+    pub(super) is_child: bool,
 }
 
 impl Arguments {
-    pub(super) fn parse(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
+    pub(super) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut arguments = Self {
             seeds: 1,
             steps: 10_000,
-            first: leasehold_testkit::clock::random_seed() % SEEDS_MAX,
+            first_seed: leasehold_testkit::clock::random_seed() % SEEDS_MAX,
             clients: 6,
-            clock_ppm: SimOptions::CLOCK_PPM,
+            clock_ppm: SimOptions::CLOCK_PPM_DEFAULT,
             lying_disks: false,
             fixed_members: false,
             level: None,
             round_trip_ms: None,
             websocket: false,
-            without: BTreeSet::new(),
-            only: None,
-            once: false,
+            without_faults: BTreeSet::new(),
+            only_fault: None,
+            run_once: false,
             stop_at_first: false,
             require_coverage: false,
             jobs: cores,
             json: None,
             trace: None,
-            one: false,
+            is_child: false,
         };
-        while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or_else(|| format!("{word}: a value is missing"));
-            match word.as_str() {
-                "--seeds" => arguments.seeds = number(&word, &value()?, SEEDS_MAX)?,
-                "--steps" => arguments.steps = number(&word, &value()?, STEPS_MAX)?,
-                "--seed" => arguments.first = value()?.parse().map_err(|error| format!("--seed: {error}"))?,
-                "--clients" => arguments.clients = number(&word, &value()?, CLIENTS_MAX)? as u32,
-                "--clock-ppm" => arguments.clock_ppm = number(&word, &value()?, CLOCK_PPM_MAX)? as u32,
+        while let Some(arg) = args.next() {
+            let mut value = || args.next().ok_or_else(|| format!("{arg}: a value is missing"));
+            match arg.as_str() {
+                "--seeds" => arguments.seeds = parse_number(&arg, &value()?, SEEDS_MAX)?,
+                "--steps" => arguments.steps = parse_number(&arg, &value()?, STEPS_MAX)?,
+                "--seed" => arguments.first_seed = value()?.parse().map_err(|error| format!("--seed: {error}"))?,
+                "--clients" => arguments.clients = parse_number(&arg, &value()?, CLIENTS_MAX)? as u32,
+                "--clock-ppm" => arguments.clock_ppm = parse_number(&arg, &value()?, CLOCK_PPM_MAX)? as u32,
                 "--lying-disks" => arguments.lying_disks = true,
                 "--fixed-members" => arguments.fixed_members = true,
                 "--websocket" => arguments.websocket = true,
-                "--level" => arguments.level = Some(number(&word, &value()?, LEVEL_MAX.into())? as u32),
+                "--level" => arguments.level = Some(parse_number(&arg, &value()?, LEVEL_MAX.into())? as u32),
                 "--round-trip" => {
                     arguments.round_trip_ms = Some(value()?.parse().map_err(|error| format!("--round-trip: {error}"))?);
                 }
                 // What it asks for is done in every run.
                 "--emptied" => {}
-                "--jobs" => arguments.jobs = number(&word, &value()?, 1_024)? as usize,
+                "--jobs" => arguments.jobs = parse_number(&arg, &value()?, 1_024)? as usize,
                 "--json" => arguments.json = Some(value()?.into()),
                 "--trace" => arguments.trace = Some(value()?.into()),
                 "--require-coverage" => arguments.require_coverage = true,
-                "--without" => arguments.without = faults(&value()?)?,
-                "--only" => arguments.only = Some(value()?.parse().map_err(|problem| format!("--only: {problem}"))?),
-                "--once" => arguments.once = true,
+                "--without" => arguments.without_faults = parse_faults(&value()?)?,
+                "--only" => {
+                    arguments.only_fault = Some(value()?.parse().map_err(|problem| format!("--only: {problem}"))?)
+                }
+                "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
-                "--one" => arguments.one = true,
+                "--one" => arguments.is_child = true,
                 other => return Err(format!("{other}: unknown")),
             }
         }
@@ -118,35 +120,35 @@ impl Arguments {
     }
 
     /// What one run of `seed` is told, beside `--one`.
-    pub(super) fn of_child(&self, seed: u64) -> Vec<String> {
-        let mut words: Vec<String> = Vec::new();
+    pub(super) fn child_args(&self, seed: u64) -> Vec<String> {
+        let mut args: Vec<String> = Vec::new();
         for (name, value) in [
             ("--seed", seed),
             ("--steps", self.steps),
             ("--clients", self.clients.into()),
             ("--clock-ppm", self.clock_ppm.into()),
         ] {
-            words.extend([name.to_owned(), value.to_string()]);
+            args.extend([name.to_owned(), value.to_string()]);
         }
-        words.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));
-        words.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
-        words.extend(self.websocket.then(|| "--websocket".to_owned()));
-        words.extend(self.level.iter().flat_map(|level| ["--level".to_owned(), level.to_string()]));
-        words.extend(self.round_trip_ms.iter().flat_map(|ms| ["--round-trip".to_owned(), ms.to_string()]));
-        if !self.without.is_empty() {
-            let names: Vec<String> = self.without.iter().map(ToString::to_string).collect();
-            words.extend(["--without".to_owned(), names.join(",")]);
+        args.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));
+        args.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
+        args.extend(self.websocket.then(|| "--websocket".to_owned()));
+        args.extend(self.level.iter().flat_map(|level| ["--level".to_owned(), level.to_string()]));
+        args.extend(self.round_trip_ms.iter().flat_map(|ms| ["--round-trip".to_owned(), ms.to_string()]));
+        if !self.without_faults.is_empty() {
+            let names: Vec<String> = self.without_faults.iter().map(ToString::to_string).collect();
+            args.extend(["--without".to_owned(), names.join(",")]);
         }
-        words.extend(self.only.iter().flat_map(|only| ["--only".to_owned(), only.to_string()]));
-        words
+        args.extend(self.only_fault.iter().flat_map(|only_fault| ["--only".to_owned(), only_fault.to_string()]));
+        args
     }
 }
 
-fn faults(names: &str) -> Result<BTreeSet<SimFault>, String> {
+fn parse_faults(names: &str) -> Result<BTreeSet<SimFault>, String> {
     names.split(',').map(|name| name.parse().map_err(|problem| format!("--without: {problem}"))).collect()
 }
 
-fn number(name: &str, text: &str, max: u64) -> Result<u64, String> {
+fn parse_number(name: &str, text: &str, max: u64) -> Result<u64, String> {
     let number: u64 = text.parse().map_err(|error| format!("{name}: {text:?}: {error}"))?;
     if (1..=max).contains(&number) { Ok(number) } else { Err(format!("{name}: {number} is not between 1 and {max}")) }
 }

@@ -4,7 +4,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
 
 mod arguments;
-mod children;
+mod runner;
 mod summary;
 
 use std::process::ExitCode;
@@ -20,14 +20,14 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let done = if arguments.one {
+    let result = if arguments.is_child {
         // HTTP/2 forgets streams after a second of the real clock. With this, std's clock is the simulated one too.
         let _clock = SimClocksGuard::init();
-        children::run_one(&arguments)
+        runner::run_one(&arguments)
     } else {
-        children::run_all(&arguments)
+        runner::run_all(&arguments)
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "what libraries read")]
-    fn libraries_that_read_the_real_clock_see_the_simulated_one() {
+    fn std_instant_follows_simulated_clock() {
         let _clock = SimClocksGuard::init();
         let mut simulation = turmoil::Builder::new().build();
         simulation.client("host", async {

@@ -4,17 +4,17 @@ use anyhow::Result;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::super::fault::Fault;
+use super::super::fault::ChaosFault;
 use super::super::testbed::Testbed;
 
 /// What the wall clock jumps by.
-const JUMP_S: i64 = 3_600;
+const WALL_CLOCK_JUMP_S: i64 = 3_600;
 /// The bound on drift that the product promises to bear by default, in parts per million.
 const DRIFT_MAX_PPM: i64 = 1_000;
 
 pub(super) fn inject(
     testbed: &mut Testbed,
-    fault: Fault,
+    fault: ChaosFault,
     id: u64,
     random: &mut StdRng,
     notes: &mut Vec<String>,
@@ -23,8 +23,8 @@ pub(super) fn inject(
     let sign = if forward { 1 } else { -1 };
     notes.push(if forward { "forward" } else { "back" }.to_owned());
     match fault {
-        Fault::ClockRate => testbed.set_clock(id, sign * DRIFT_MAX_PPM, 0),
-        _ => testbed.set_clock(id, 0, sign * JUMP_S),
+        ChaosFault::ClockRate => testbed.set_clock(id, sign * DRIFT_MAX_PPM, 0),
+        _ => testbed.set_clock(id, 0, sign * WALL_CLOCK_JUMP_S),
     }
 }
 
@@ -34,5 +34,5 @@ pub(super) fn strobe(testbed: &mut Testbed, id: u64, ticks: u64) -> Result<()> {
         return Ok(());
     }
     let sign = if ticks.is_multiple_of(10) { 1 } else { -1 };
-    testbed.set_clock(id, 0, sign * JUMP_S)
+    testbed.set_clock(id, 0, sign * WALL_CLOCK_JUMP_S)
 }

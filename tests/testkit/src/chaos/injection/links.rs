@@ -6,80 +6,85 @@ use anyhow::Result;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::super::fault::Fault;
-use super::super::net::{Host, NameService, Trouble};
+use super::super::fault::ChaosFault;
+use super::super::net::{DnsServerMode, Host, PacketFault};
 use super::super::testbed::Testbed;
 
 /// Packets of a thousand that are lost.
-const LOSS: (u32, u32) = (20, 400);
+const LOSS_PER_MILLE: (u32, u32) = (20, 400);
 /// Packets of a thousand that are answered with a reset: a connection has thousands.
-const RESETS: (u32, u32) = (5, 30);
+const RESETS_PER_MILLE: (u32, u32) = (5, 30);
 /// Packets of a thousand that are overtaken, and the kilobits a second of their way.
-const LATE: (u32, u32) = (30, 300);
-const LATE_KBIT: (u32, u32) = (64, 256);
+const REORDER_PER_MILLE: (u32, u32) = (30, 300);
+const REORDER_QUEUE_KBIT: (u32, u32) = (64, 256);
 /// How long a look-up takes.
-const NAMES_MS: (u64, u64) = (150, 5_000);
+const DNS_DELAY_MS: (u64, u64) = (150, 5_000);
 /// Kilobits a second of a slow link.
-const SLOW_KBIT: (u32, u32) = (64, 512);
+const SLOW_LINK_KBIT: (u32, u32) = (64, 512);
 
 pub(super) fn inject(
     testbed: &mut Testbed,
-    fault: Fault,
+    fault: ChaosFault,
     host: Host,
     random: &mut StdRng,
     notes: &mut Vec<String>,
 ) -> Result<()> {
-    let others = testbed.network.others(host);
+    let others = testbed.network.other_hosts(host);
     let peers: Vec<Host> = others.iter().copied().filter(|other| matches!(other, Host::Node(_))).collect();
-    let into = |from: &[Host]| from.iter().map(|from| (*from, host)).collect::<Vec<_>>();
-    let out = |to: &[Host]| to.iter().map(|to| (host, *to)).collect::<Vec<_>>();
-    let both = |other: &[Host]| [into(other), out(other)].concat();
+    let inbound = |from: &[Host]| from.iter().map(|from| (*from, host)).collect::<Vec<_>>();
+    let outbound = |to: &[Host]| to.iter().map(|to| (host, *to)).collect::<Vec<_>>();
+    let bidirectional = |other: &[Host]| [inbound(other), outbound(other)].concat();
     let network = &mut testbed.network;
     match fault {
-        Fault::CutFromPeers => network.trouble(&both(&peers), Trouble::Drop),
-        Fault::Isolated => network.trouble(&both(&others), Trouble::Drop),
-        Fault::OneWayIn => network.trouble(&into(&peers), Trouble::Drop),
-        Fault::OneWayOut => network.trouble(&out(&peers), Trouble::Drop),
-        Fault::Bridge => {
+        ChaosFault::CutFromPeers => network.add_packet_fault(&bidirectional(&peers), PacketFault::Drop),
+        ChaosFault::Isolated => network.add_packet_fault(&bidirectional(&others), PacketFault::Drop),
+        ChaosFault::OneWayIn => network.add_packet_fault(&inbound(&peers), PacketFault::Drop),
+        ChaosFault::OneWayOut => network.add_packet_fault(&outbound(&peers), PacketFault::Drop),
+        ChaosFault::Bridge => {
             let other = peers[random.random_range(0..peers.len())];
             notes.push(format!("between {host} and {other}"));
-            network.trouble(&both(&[other]), Trouble::Drop)
+            network.add_packet_fault(&bidirectional(&[other]), PacketFault::Drop)
         }
-        Fault::OneNodeOnly => {
-            let left = peers[random.random_range(0..peers.len())];
-            notes.push(format!("reaches {left} only"));
-            let cut: Vec<Host> = peers.into_iter().filter(|peer| *peer != left).collect();
-            network.trouble(&both(&cut), Trouble::Drop)
+        ChaosFault::OneNodeOnly => {
+            let reachable = peers[random.random_range(0..peers.len())];
+            notes.push(format!("reaches {reachable} only"));
+            let cut: Vec<Host> = peers.into_iter().filter(|peer| *peer != reachable).collect();
+            network.add_packet_fault(&bidirectional(&cut), PacketFault::Drop)
         }
-        Fault::Loss => {
-            let share = random.random_range(LOSS.0..=LOSS.1);
-            notes.push(format!("{share} of 1000 packets"));
-            network.trouble(&both(&others), Trouble::Lose(share))
+        ChaosFault::Loss => {
+            let per_mille = random.random_range(LOSS_PER_MILLE.0..=LOSS_PER_MILLE.1);
+            notes.push(format!("{per_mille} of 1000 packets"));
+            network.add_packet_fault(&bidirectional(&others), PacketFault::Loss(per_mille))
         }
-        Fault::Resets => {
-            let share = random.random_range(RESETS.0..=RESETS.1);
-            notes.push(format!("at {share} of 1000 packets"));
-            network.trouble(&both(&others), Trouble::Reset(share))
+        ChaosFault::Resets => {
+            let per_mille = random.random_range(RESETS_PER_MILLE.0..=RESETS_PER_MILLE.1);
+            notes.push(format!("at {per_mille} of 1000 packets"));
+            network.add_packet_fault(&bidirectional(&others), PacketFault::Reset(per_mille))
         }
-        Fault::Duplicates => network.trouble(&both(&others), Trouble::Duplicate),
-        Fault::Reorder => {
-            let (share, kbit) = (random.random_range(LATE.0..=LATE.1), random.random_range(LATE_KBIT.0..=LATE_KBIT.1));
-            notes.push(format!("{share} of 1000 packets are late, at {kbit} kbit/s"));
-            network.reorder(host, share, kbit)
+        ChaosFault::Duplicates => network.add_packet_fault(&bidirectional(&others), PacketFault::Duplicate),
+        ChaosFault::Reorder => {
+            let (per_mille, kbit) = (
+                random.random_range(REORDER_PER_MILLE.0..=REORDER_PER_MILLE.1),
+                random.random_range(REORDER_QUEUE_KBIT.0..=REORDER_QUEUE_KBIT.1),
+            );
+            notes.push(format!("{per_mille} of 1000 packets are late, at {kbit} kbit/s"));
+            network.reorder_packets(host, per_mille, kbit)
         }
-        Fault::SlowLink => {
-            let kbit = random.random_range(SLOW_KBIT.0..=SLOW_KBIT.1);
+        ChaosFault::SlowLink => {
+            let kbit = random.random_range(SLOW_LINK_KBIT.0..=SLOW_LINK_KBIT.1);
             notes.push(format!("{kbit} kbit/s"));
-            network.slow(host, kbit)
+            network.limit_bandwidth(host, kbit)
         }
-        Fault::SlowNames => {
-            let service = match random.random_range(0..4) {
-                0 => NameService::Fails,
-                1 => NameService::IsSilent,
-                _ => NameService::Answers(Duration::from_millis(random.random_range(NAMES_MS.0..=NAMES_MS.1))),
+        ChaosFault::SlowNames => {
+            let behavior = match random.random_range(0..4) {
+                0 => DnsServerMode::ServFail,
+                1 => DnsServerMode::NoResponse,
+                _ => DnsServerMode::RespondAfter(Duration::from_millis(
+                    random.random_range(DNS_DELAY_MS.0..=DNS_DELAY_MS.1),
+                )),
             };
-            notes.push(format!("{service:?}"));
-            network.set_names(host, service);
+            notes.push(format!("{behavior:?}"));
+            network.set_dns_behavior(host, behavior);
             Ok(())
         }
         _ => Ok(()),

@@ -1,11 +1,11 @@
 //! Injects faults, watches over them, and heals them.
 
 mod clocks;
-mod emptied;
-mod files;
+mod disks;
 mod links;
 mod process;
 mod restarts;
+mod wipe;
 
 use std::fmt;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::net::TcpStream;
 
-use super::fault::{Fault, Occupies, Role};
-use super::machine::Patience;
+use super::cpu_contention::AdaptiveDeadline;
+use super::fault::{ChaosFault, FaultScope, VictimRole};
 use super::net::Host;
-use super::plan::Step;
+use super::plan::FaultStep;
 use super::testbed::Testbed;
 use crate::clock::Moment;
-use emptied::Emptied;
-use restarts::Rolling;
+use restarts::RollingRestart;
+use wipe::WipedNode;
 
 /// Whom a fault is brought on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,92 +58,96 @@ impl fmt::Display for Victim {
 
 /// What a fault that is on its way keeps in mind.
 #[derive(Debug)]
-enum State {
-    Plain,
+enum FaultState {
+    Stateless,
     /// Killed again at this moment, so many times more.
     Recovering {
-        again: Moment,
-        times: u32,
+        next_kill_at: Moment,
+        kills_left: u32,
     },
-    Emptied(Emptied),
-    Rolling(Rolling),
+    Wiped(WipedNode),
+    RollingRestart(RollingRestart),
     /// So many ticks so far.
-    Strobe(u64),
+    Periodic(u64),
     /// Held open, nothing more.
     Flood {
-        _idle: Vec<TcpStream>,
+        _connections: Vec<TcpStream>,
     },
     /// How many files it could open before.
-    Descriptors(String),
+    FileLimit(String),
 }
 
 /// A fault that was brought and is not healed yet.
 #[derive(Debug)]
-pub struct Active {
+pub struct OngoingFault {
     /// What was planned.
-    pub step: Step,
+    pub step: FaultStep,
     /// Whom it hit.
     pub victim: Victim,
     /// When its injection began, and when it was done.
-    pub injected: (Moment, Moment),
+    pub injection_window: (Moment, Moment),
     /// What became of it, in words.
     pub notes: Vec<String>,
     /// What must not have happened.
     pub violations: Vec<String>,
-    state: State,
-    patience: Patience,
+    state: FaultState,
+    deadline: AdaptiveDeadline,
 }
 
-impl Active {
+impl OngoingFault {
     /// Injects it now.
-    pub async fn inject(testbed: &mut Testbed, step: &Step, victim: Victim) -> Result<Self> {
+    pub async fn inject(testbed: &mut Testbed, step: &FaultStep, victim: Victim) -> Result<Self> {
         let from = Moment::now();
         let mut active = Self {
             step: step.clone(),
             victim,
-            injected: (from, from),
+            injection_window: (from, from),
             notes: Vec::new(),
             violations: Vec::new(),
-            state: State::Plain,
-            patience: testbed.machine.patience(Duration::from_millis(step.lasts_ms + EXTENSION_MS)),
+            state: FaultState::Stateless,
+            deadline: testbed
+                .contention_monitor
+                .deadline(Duration::from_millis(step.duration_ms + RECOVERY_TIMEOUT_MS)),
         };
-        let mut random = StdRng::seed_from_u64(step.draw);
-        active.begin(testbed, &mut random).await?;
-        active.injected.1 = Moment::now();
+        let mut random = StdRng::seed_from_u64(step.seed);
+        active.apply(testbed, &mut random).await?;
+        active.injection_window.1 = Moment::now();
         Ok(active)
     }
 
-    async fn begin(&mut self, testbed: &mut Testbed, random: &mut StdRng) -> Result<()> {
-        match (self.step.fault.occupies(), self.victim) {
-            (Occupies::Links, victim) => match victim.host() {
+    async fn apply(&mut self, testbed: &mut Testbed, random: &mut StdRng) -> Result<()> {
+        match (self.step.fault.scope(), self.victim) {
+            (FaultScope::Network, victim) => match victim.host() {
                 Some(host) => links::inject(testbed, self.step.fault, host, random, &mut self.notes),
                 None => Ok(()),
             },
-            (Occupies::Clocks, Victim::Node(id)) => {
+            (FaultScope::Clocks, Victim::Node(id)) => {
                 clocks::inject(testbed, self.step.fault, id, random, &mut self.notes)
             }
-            (_, victim) => self.begin_process(testbed, victim, random).await,
+            (_, victim) => self.apply_process_fault(testbed, victim, random).await,
         }
     }
 
-    async fn begin_process(&mut self, testbed: &mut Testbed, victim: Victim, random: &mut StdRng) -> Result<()> {
+    async fn apply_process_fault(&mut self, testbed: &mut Testbed, victim: Victim, random: &mut StdRng) -> Result<()> {
         self.state = match (self.step.fault, victim) {
-            (Fault::Kill, Victim::AllNodes) => {
+            (ChaosFault::Kill, Victim::AllNodes) => {
                 for node in &mut testbed.nodes {
                     node.kill()?;
                 }
-                State::Plain
+                FaultState::Stateless
             }
-            (Fault::PowerCut, victim) => files::cut_power(testbed, victim)?,
-            (Fault::DiskPause, victim) => {
-                files::pause_disks(testbed, victim, &mut self.notes).await;
-                State::Plain
+            (ChaosFault::PowerCut, victim) => disks::cut_power(testbed, victim)?,
+            (ChaosFault::DiskPause, victim) => {
+                disks::pause_disks(testbed, victim, &mut self.notes).await;
+                FaultState::Stateless
             }
-            (Fault::RollingRestart | Fault::LevelRaise, _) => State::Rolling(Rolling::default()),
-            (Fault::Wiped, Victim::Node(id)) => State::Emptied(Emptied::begin(testbed, id)?),
+            (ChaosFault::RollingRestart | ChaosFault::LevelRaise, _) => {
+                FaultState::RollingRestart(RollingRestart::default())
+            }
+            (ChaosFault::Wiped, Victim::Node(id)) => FaultState::Wiped(WipedNode::wipe_and_restart(testbed, id)?),
             (fault, Victim::Node(id)) => process::inject_node(testbed, fault, id, random).await?,
             (fault, Victim::Client(number)) => process::inject_client(testbed, fault, number)?,
-            (_, Victim::AllNodes) => State::Plain,
+            (_, Victim::AllNodes) => FaultState::Stateless,
         };
         Ok(())
     }
@@ -151,26 +155,28 @@ impl Active {
     /// Looks after it: called again and again while it lasts.
     pub async fn tick(&mut self, testbed: &mut Testbed) -> Result<()> {
         match &mut self.state {
-            State::Plain | State::Flood { .. } | State::Descriptors(_) => Ok(()),
-            State::Recovering { again, times } => {
-                if let (Victim::Node(id), true) = (self.victim, *times > 0 && Moment::now() >= *again) {
-                    *times -= 1;
+            FaultState::Stateless | FaultState::Flood { .. } | FaultState::FileLimit(_) => Ok(()),
+            FaultState::Recovering { next_kill_at, kills_left } => {
+                if let (Victim::Node(id), true) = (self.victim, *kills_left > 0 && Moment::now() >= *next_kill_at) {
+                    *kills_left -= 1;
                     testbed.node(id).kill()?;
                     testbed.start_node(id)?;
                 }
                 Ok(())
             }
-            State::Emptied(emptied) => {
-                emptied.tick(testbed).await;
+            FaultState::Wiped(wiped) => {
+                wiped.tick(testbed).await;
                 Ok(())
             }
-            State::Rolling(rolling) => rolling.tick(testbed, self.step.fault == Fault::LevelRaise).await,
-            State::Strobe(ticks) => {
+            FaultState::RollingRestart(rolling) => {
+                rolling.tick(testbed, self.step.fault == ChaosFault::LevelRaise).await
+            }
+            FaultState::Periodic(ticks) => {
                 *ticks += 1;
                 let (fault, ticks) = (self.step.fault, *ticks);
                 match (fault, self.victim) {
-                    (Fault::WallStrobe, Victim::Node(id)) => clocks::strobe(testbed, id, ticks),
-                    (_, victim) => process::starve(testbed, victim, ticks),
+                    (ChaosFault::WallStrobe, Victim::Node(id)) => clocks::strobe(testbed, id, ticks),
+                    (_, victim) => process::starve_cpu(testbed, victim, ticks),
                 }
             }
         }
@@ -178,40 +184,44 @@ impl Active {
 
     /// Whether its time has come to be healed. What nodes must do first, they have at most so long to do.
     #[must_use]
-    pub fn is_over(&self) -> bool {
-        let elapsed_ms = self.injected.0.elapsed().as_millis();
-        let lasted = elapsed_ms >= u128::from(self.step.lasts_ms);
+    pub fn is_ready_to_heal(&self) -> bool {
+        let elapsed_ms = self.injection_window.0.elapsed().as_millis();
+        let duration_elapsed = elapsed_ms >= u128::from(self.step.duration_ms);
         match &self.state {
-            State::Emptied(emptied) => (lasted && emptied.has_joined()) || self.patience.is_over(),
-            State::Rolling(rolling) => (lasted && rolling.is_done()) || self.patience.is_over(),
-            _ => lasted,
+            FaultState::Wiped(wiped) => (duration_elapsed && wiped.has_joined()) || self.deadline.has_expired(),
+            FaultState::RollingRestart(rolling) => {
+                (duration_elapsed && rolling.is_done()) || self.deadline.has_expired()
+            }
+            _ => duration_elapsed,
         }
     }
 
     /// Takes it back.
     pub async fn heal(&mut self, testbed: &mut Testbed) -> Result<()> {
-        let state = std::mem::replace(&mut self.state, State::Plain);
+        let state = std::mem::replace(&mut self.state, FaultState::Stateless);
         match (state, self.victim) {
-            (State::Emptied(emptied), _) => emptied.heal(testbed, &mut self.notes, &mut self.violations).await?,
-            (State::Rolling(rolling), _) => {
+            (FaultState::Wiped(wiped), _) => wiped.heal(testbed, &mut self.notes, &mut self.violations).await?,
+            (FaultState::RollingRestart(rolling), _) => {
                 rolling
-                    .heal(testbed, self.step.fault == Fault::LevelRaise, &mut self.notes, &mut self.violations)
+                    .heal(testbed, self.step.fault == ChaosFault::LevelRaise, &mut self.notes, &mut self.violations)
                     .await?;
             }
-            (State::Descriptors(before), Victim::Node(id)) => process::give_descriptors(testbed, id, &before)?,
+            (FaultState::FileLimit(original_limit), Victim::Node(id)) => {
+                process::restore_file_limit(testbed, id, &original_limit)?
+            }
             _ => {}
         }
-        if self.step.fault == Fault::PowerCut {
-            files::restore_power(testbed, self.victim)?;
+        if self.step.fault == ChaosFault::PowerCut {
+            disks::restore_power(testbed, self.victim)?;
         }
-        if self.step.fault == Fault::DiskPause {
-            files::resume_disks(testbed, self.victim).await;
+        if self.step.fault == ChaosFault::DiskPause {
+            disks::resume_disks(testbed, self.victim).await;
         }
-        match (self.step.fault.occupies(), self.victim) {
-            (Occupies::Links, _) => testbed.network.heal(),
+        match (self.step.fault.scope(), self.victim) {
+            (FaultScope::Network, _) => testbed.network.heal(),
             // Another fault may have the process, and may have cut its power.
-            (Occupies::Ports, _) => Ok(()),
-            (Occupies::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
+            (FaultScope::Ports, _) => Ok(()),
+            (FaultScope::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
             (_, Victim::Node(id)) => process::revive_node(testbed, id, &mut self.notes),
             (_, Victim::Client(number)) => process::revive_client(testbed, number),
             (_, Victim::AllNodes) => {
@@ -225,48 +235,53 @@ impl Active {
 }
 
 /// How much longer than planned a fault lasts whose victim has something to do first.
-const EXTENSION_MS: u64 = 15_000;
+const RECOVERY_TIMEOUT_MS: u64 = 15_000;
 
 /// Whom a step hits now; None when there is nobody for it at the moment.
-pub fn choose(testbed: &Testbed, step: &Step, actives: &[Active]) -> Option<Victim> {
-    let occupies = step.fault.occupies();
-    let clash = actives.iter().any(|active| {
-        let other = active.step.fault.occupies();
+pub fn choose_victim(testbed: &Testbed, step: &FaultStep, active_faults: &[OngoingFault]) -> Option<Victim> {
+    let scope = step.fault.scope();
+    let has_conflict = active_faults.iter().any(|active| {
+        let other = active.step.fault.scope();
         // Ways and clocks are healed all at once, so one fault at a time has them.
-        other == Occupies::Everything
-            || occupies == Occupies::Everything
-            || (occupies == other && matches!(occupies, Occupies::Links | Occupies::Clocks))
+        other == FaultScope::Cluster
+            || scope == FaultScope::Cluster
+            || (scope == other && matches!(scope, FaultScope::Network | FaultScope::Clocks))
     });
     // With two nodes of three emptied, what was acknowledged is gone.
-    if clash || (step.fault == Fault::Wiped && !testbed.joining.is_empty()) {
+    if has_conflict || (step.fault == ChaosFault::Wiped && !testbed.rejoining_nodes.is_empty()) {
         return None;
     }
-    let taken = |victim: Victim| {
-        actives.iter().any(|active| active.step.fault.occupies() == Occupies::Process && meets(active.victim, victim))
+    let is_occupied = |victim: Victim| {
+        active_faults
+            .iter()
+            .any(|active| active.step.fault.scope() == FaultScope::Process && victims_overlap(active.victim, victim))
     };
-    let free = |victim: Victim| occupies != Occupies::Process || !taken(victim);
-    let leader = testbed.leadership.leader();
+    let is_available = |victim: Victim| scope != FaultScope::Process || !is_occupied(victim);
+    let leader = testbed.leader_monitor.leader();
     match step.role {
-        Role::All => Some(Victim::AllNodes).filter(|victim| free(*victim)),
-        Role::Leader => leader.map(Victim::Node).filter(|victim| free(*victim)),
-        Role::Follower => {
+        VictimRole::All => Some(Victim::AllNodes).filter(|victim| is_available(*victim)),
+        VictimRole::Leader => leader.map(Victim::Node).filter(|victim| is_available(*victim)),
+        VictimRole::Follower => {
             let leader = leader?;
-            let followers = testbed.nodes.iter().filter(|node| node.place.id != leader && node.runs());
-            pick(followers.map(|node| Victim::Node(node.place.id)).filter(|victim| free(*victim)).collect(), step.draw)
+            let followers = testbed.nodes.iter().filter(|node| node.spec.id != leader && node.is_running());
+            pick_random(
+                followers.map(|node| Victim::Node(node.spec.id)).filter(|victim| is_available(*victim)).collect(),
+                step.seed,
+            )
         }
-        Role::Client => {
+        VictimRole::Client => {
             let clients = testbed.clients.iter().map(|client| Victim::Client(client.number()));
-            pick(clients.filter(|victim| free(*victim)).collect(), step.draw)
+            pick_random(clients.filter(|victim| is_available(*victim)).collect(), step.seed)
         }
     }
 }
 
-fn meets(one: Victim, other: Victim) -> bool {
-    let all = |a, b| a == Victim::AllNodes && !matches!(b, Victim::Client(_));
-    one == other || all(one, other) || all(other, one)
+fn victims_overlap(one: Victim, other: Victim) -> bool {
+    let covers = |a, b| a == Victim::AllNodes && !matches!(b, Victim::Client(_));
+    one == other || covers(one, other) || covers(other, one)
 }
 
-fn pick(victims: Vec<Victim>, draw: u64) -> Option<Victim> {
-    let mut random = StdRng::seed_from_u64(draw);
+fn pick_random(victims: Vec<Victim>, seed: u64) -> Option<Victim> {
+    let mut random = StdRng::seed_from_u64(seed);
     (!victims.is_empty()).then(|| victims[random.random_range(0..victims.len())])
 }

@@ -6,100 +6,100 @@ use anyhow::Result;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::super::node::ending;
+use super::super::node::describe_exit;
 use super::super::testbed::Testbed;
 
 /// A node that answers does so within this.
-const ANSWER_MAX: Duration = Duration::from_millis(150);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long raising the level may take once all nodes run.
-const RAISE_MAX: Duration = Duration::from_secs(15);
+const RAISE_LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How far it has come.
 #[derive(Debug, Default)]
-pub(super) struct Rolling {
+pub(super) struct RollingRestart {
     /// Nodes that have been restarted and answer.
-    done: u64,
-    stage: Stage,
-    endings: Vec<String>,
+    restarted: u64,
+    stage: RestartStage,
+    unclean_exits: Vec<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum RestartStage {
     #[default]
-    Next,
-    Ending,
+    Idle,
+    Stopping,
     Starting,
     Done,
 }
 
-impl Rolling {
-    pub(super) async fn tick(&mut self, testbed: &mut Testbed, raise: bool) -> Result<()> {
-        let id = self.done + 1;
+impl RollingRestart {
+    pub(super) async fn tick(&mut self, testbed: &mut Testbed, raise_level: bool) -> Result<()> {
+        let id = self.restarted + 1;
         if id > testbed.nodes.len() as u64 {
-            self.stage = Stage::Done;
+            self.stage = RestartStage::Done;
             return Ok(());
         }
         match self.stage {
-            Stage::Next if !testbed.node(id).heeds_term() => {}
-            Stage::Next => {
+            RestartStage::Idle if !testbed.node(id).handles_sigterm() => {}
+            RestartStage::Idle => {
                 testbed.node(id).signal(Signal::TERM)?;
-                self.stage = Stage::Ending;
+                self.stage = RestartStage::Stopping;
             }
-            Stage::Ending => {
-                let ended = testbed.node(id).ended()?;
-                if let Some(status) = ended.filter(|status| !testbed.target.ended_in_order(*status)) {
-                    self.endings.push(format!("node {id} did not end in an orderly way: {}", ending(status)));
+            RestartStage::Stopping => {
+                let exit_status = testbed.node(id).try_wait()?;
+                if let Some(status) = exit_status.filter(|status| !testbed.target.is_clean_exit(*status)) {
+                    self.unclean_exits
+                        .push(format!("node {id} did not end in an orderly way: {}", describe_exit(status)));
                 }
-                if !testbed.node(id).runs() {
-                    if raise {
-                        testbed.node(id).how.level_max = None;
+                if !testbed.node(id).is_running() {
+                    if raise_level {
+                        testbed.node(id).options.level_max = None;
                     }
                     testbed.start_node(id)?;
-                    self.stage = Stage::Starting;
+                    self.stage = RestartStage::Starting;
                 }
             }
-            Stage::Starting => {
-                let (target, place) = (testbed.target.clone(), testbed.node(id).place.clone());
+            RestartStage::Starting => {
+                let (target, spec) = (testbed.target.clone(), testbed.node(id).spec.clone());
                 // It takes part when it knows a leader.
-                let status = timeout(ANSWER_MAX, target.status(&place)).await.ok().flatten();
+                let status = timeout(RESPONSE_TIMEOUT, target.status(&spec)).await.ok().flatten();
                 if status.is_some_and(|status| status.leader.is_some()) {
-                    self.done = id;
-                    self.stage = Stage::Next;
+                    self.restarted = id;
+                    self.stage = RestartStage::Idle;
                 }
             }
-            Stage::Done => {}
+            RestartStage::Done => {}
         }
         Ok(())
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        self.stage == RestartStage::Done
     }
 
     pub(super) async fn heal(
         self,
         testbed: &mut Testbed,
-        raise: bool,
+        raise_level: bool,
         notes: &mut Vec<String>,
         violations: &mut Vec<String>,
     ) -> Result<()> {
-        violations.extend(self.endings);
-        notes.push(format!("{} restarted", self.done));
+        violations.extend(self.unclean_exits);
+        notes.push(format!("{} restarted", self.restarted));
         for id in 1..=testbed.nodes.len() as u64 {
-            testbed.node(id).how.level_max = if raise { None } else { testbed.node(id).how.level_max };
+            testbed.node(id).options.level_max = if raise_level { None } else { testbed.node(id).options.level_max };
         }
-        if raise {
-            let (places, patience) = (testbed.places(), testbed.machine.patience(RAISE_MAX));
-            let mut result = testbed.target.raise_level(&places).await;
-            while result.is_err() && !patience.is_over() {
-                tokio::time::sleep(ANSWER_MAX).await;
-                result = testbed.target.raise_level(&places).await;
+        if raise_level {
+            let (specs, deadline) = (testbed.node_specs(), testbed.contention_monitor.deadline(RAISE_LEVEL_TIMEOUT));
+            let mut result = testbed.target.raise_level(&specs).await;
+            while result.is_err() && !deadline.has_expired() {
+                tokio::time::sleep(RESPONSE_TIMEOUT).await;
+                result = testbed.target.raise_level(&specs).await;
             }
             match result {
                 Ok(()) => notes.push("level raised".into()),
-                Err(error) => {
-                    violations.push(format!("the level was not raised within {:?}: {error:#}", patience.allowed()))
-                }
+                Err(error) => violations
+                    .push(format!("the level was not raised within {:?}: {error:#}", deadline.effective_timeout())),
             }
         }
         Ok(())

@@ -3,47 +3,49 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use super::{Host, Trouble};
+use super::{Host, PacketFault};
 
 /// The queue of an interface that is slower than its other one.
-pub(super) const LATE_QUEUE: &str = "1:2";
+pub(super) const REORDER_CLASS_ID: &str = "1:2";
 
 /// What is wrong between all hosts.
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    troubles: BTreeMap<(Host, Host), BTreeSet<Trouble>>,
+pub(super) struct PacketRules {
+    faults: BTreeMap<(Host, Host), BTreeSet<PacketFault>>,
     /// So many packets of a thousand that a host sends go through its second queue.
-    late: BTreeMap<Host, u32>,
+    reorder: BTreeMap<Host, u32>,
 }
 
-impl Links {
-    pub(super) fn trouble(&mut self, from: Host, to: Host, trouble: Trouble) {
-        self.troubles.entry((from, to)).or_default().insert(trouble);
+impl PacketRules {
+    pub(super) fn add_fault(&mut self, from: Host, to: Host, fault: PacketFault) {
+        self.faults.entry((from, to)).or_default().insert(fault);
     }
 
-    pub(super) fn late(&mut self, from: Host, share: u32) {
-        self.late.insert(from, share);
+    pub(super) fn reorder(&mut self, from: Host, per_mille: u32) {
+        self.reorder.insert(from, per_mille);
     }
 
-    pub(super) fn is_clear(&self) -> bool {
-        self.troubles.is_empty() && self.late.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        self.faults.is_empty() && self.reorder.is_empty()
     }
 
     /// The whole table of one host, in place of the one before.
-    pub(super) fn table(&self, host: Host) -> String {
+    pub(super) fn to_nft_table(&self, host: Host) -> String {
         let (mut input, mut output) = (String::new(), String::new());
-        for ((from, to), troubles) in &self.troubles {
-            for trouble in troubles {
+        for ((from, to), faults) in &self.faults {
+            for fault in faults {
                 let source = format!("ip saddr {}", from.address());
-                let of_thousand = |share: u32| format!("numgen random mod 1000 < {share}");
+                let random_match = |per_mille: u32| format!("numgen random mod 1000 < {per_mille}");
                 // Writing to a string does not fail.
-                let _ = match trouble {
-                    Trouble::Drop if *to == host => writeln!(input, "{source} drop"),
-                    Trouble::Lose(share) if *to == host => writeln!(input, "{source} {} drop", of_thousand(*share)),
-                    Trouble::Reset(share) if *to == host => {
-                        writeln!(input, "{source} meta l4proto tcp {} reject with tcp reset", of_thousand(*share))
+                let _ = match fault {
+                    PacketFault::Drop if *to == host => writeln!(input, "{source} drop"),
+                    PacketFault::Loss(per_mille) if *to == host => {
+                        writeln!(input, "{source} {} drop", random_match(*per_mille))
                     }
-                    Trouble::Duplicate if *from == host => {
+                    PacketFault::Reset(per_mille) if *to == host => {
+                        writeln!(input, "{source} meta l4proto tcp {} reject with tcp reset", random_match(*per_mille))
+                    }
+                    PacketFault::Duplicate if *from == host => {
                         let to = to.address();
                         writeln!(output, "ip daddr {to} dup to {to} device \"eth0\"")
                     }
@@ -51,8 +53,8 @@ impl Links {
                 };
             }
         }
-        if let Some(share) = self.late.get(&host) {
-            let _ = writeln!(output, "numgen random mod 1000 < {share} meta priority set {LATE_QUEUE}");
+        if let Some(per_mille) = self.reorder.get(&host) {
+            let _ = writeln!(output, "numgen random mod 1000 < {per_mille} meta priority set {REORDER_CLASS_ID}");
         }
         let mut table = String::from("table ip chaos {}\ndelete table ip chaos\ntable ip chaos {\n");
         for (name, hook, rules) in [
@@ -74,24 +76,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_lie_where_packets_arrive() {
+    fn drop_rules_are_installed_on_receiving_host() {
         let (one, two) = (Host::Node(1), Host::Node(2));
-        let mut links = Links::default();
-        assert!(links.is_clear());
-        links.trouble(one, two, Trouble::Drop);
-        links.trouble(one, two, Trouble::Lose(50));
-        assert!(!links.table(one).contains("chain"), "the other direction is open");
-        let table = links.table(two);
+        let mut rules = PacketRules::default();
+        assert!(rules.is_empty());
+        rules.add_fault(one, two, PacketFault::Drop);
+        rules.add_fault(one, two, PacketFault::Loss(50));
+        assert!(!rules.to_nft_table(one).contains("chain"), "the other direction is open");
+        let table = rules.to_nft_table(two);
         assert!(table.contains("ip saddr 10.99.0.1 drop"), "{table}");
         assert!(table.contains("numgen random mod 1000 < 50 drop"), "{table}");
     }
 
     #[test]
-    fn what_is_late_leaves_through_the_slow_queue_of_its_host() {
-        let mut links = Links::default();
-        links.late(Host::Node(1), 70);
-        assert!(!links.is_clear() && !links.table(Host::Node(2)).contains("chain"));
-        let table = links.table(Host::Node(1));
+    fn reordered_packets_use_senders_slow_queue() {
+        let mut rules = PacketRules::default();
+        rules.reorder(Host::Node(1), 70);
+        assert!(!rules.is_empty() && !rules.to_nft_table(Host::Node(2)).contains("chain"));
+        let table = rules.to_nft_table(Host::Node(1));
         assert!(table.contains("numgen random mod 1000 < 70 meta priority set 1:2"), "{table}");
     }
 }

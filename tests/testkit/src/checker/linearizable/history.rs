@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_reference::go_together;
+use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
-use super::super::facts::{Facts, Seen};
-use super::leases::Leases;
+use super::super::facts::{Facts, TokenHistory};
+use super::leases::LeaseIndex;
 use super::model::{LeaseNumber, Operation, TokenNumber};
 use super::search::Interval;
 use crate::clock::Moment;
@@ -25,115 +25,123 @@ pub(super) struct LockHistory {
     /// Its tokens: a token's number is its place here.
     pub(super) tokens: Vec<u64>,
     /// Refusals that somebody unseen may explain.
-    pub(super) left_out: usize,
+    pub(super) skipped_denials: usize,
 }
 
 /// One grant, as far as it is known.
-struct Known<'a> {
+struct KnownGrant<'a> {
     token: u64,
     mode: Mode,
     lease: Option<&'a str>,
     replaces: Option<u64>,
     begin: Moment,
     /// It was granted by then.
-    granted: Moment,
+    granted_by: Moment,
     /// What the clients did with it.
-    seen: Option<&'a Seen<'a>>,
+    token_history: Option<&'a TokenHistory<'a>>,
 }
 
-const EVER: Moment = Moment(u64::MAX);
+const FOREVER: Moment = Moment(u64::MAX);
 
 /// Builds the history of one lock from its records.
-pub(super) fn of_lock<'a>(facts: &'a Facts<'a>, leases: &Leases<'a>, records: &[&'a Record]) -> LockHistory {
-    let known = grants(facts, records);
-    let mut builder = Builder {
+pub(super) fn build_lock_history<'a>(
+    facts: &'a Facts<'a>,
+    leases: &LeaseIndex<'a>,
+    records: &[&'a Record],
+) -> LockHistory {
+    let known = known_grants(facts, records);
+    let mut builder = LockHistoryBuilder {
         facts,
         leases,
-        numbers: known.iter().enumerate().map(|(number, grant)| (grant.token, number as TokenNumber)).collect(),
+        token_numbers: known.iter().enumerate().map(|(number, grant)| (grant.token, number as TokenNumber)).collect(),
         lease_numbers: BTreeMap::new(),
         history: LockHistory { tokens: known.iter().map(|grant| grant.token).collect(), ..LockHistory::default() },
     };
-    let excluded = excluded_by(&known);
-    for (grant, excluded) in known.iter().zip(excluded) {
-        builder.grant(grant, excluded);
+    let superseded_at = superseded_times(&known);
+    for (grant, superseded_at) in known.iter().zip(superseded_at) {
+        builder.add_grant(grant, superseded_at);
     }
     builder.leases();
-    let mut unseen = Unseen::of(facts, leases, records);
-    unseen.settle();
+    let mut blockers = UnobservedBlockers::from_records(facts, leases, records);
+    blockers.build_index();
     for record in records {
-        builder.look(record, &unseen);
+        builder.add_observation(record, &blockers);
     }
     builder.history
 }
 
 /// All grants of the lock that anybody has seen, in token order.
-fn grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<Known<'a>> {
-    let mut known: BTreeMap<u64, Known<'a>> = BTreeMap::new();
+fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGrant<'a>> {
+    let mut known: BTreeMap<u64, KnownGrant<'a>> = BTreeMap::new();
     for record in records {
-        let (Some((acquire, token, lease)), Some(granted)) = (record.granted(), record.complete) else { continue };
-        let grant = known.entry(token).or_insert(Known {
+        let (Some((acquire, token, lease)), Some(granted_by)) = (record.as_grant(), record.completed_at) else {
+            continue;
+        };
+        let grant = known.entry(token).or_insert(KnownGrant {
             token,
             mode: acquire.mode,
             lease: Some(lease),
             replaces: acquire.replaces,
-            begin: record.invoke,
-            granted,
-            seen: facts.seen.get(&token),
+            begin: record.invoked_at,
+            granted_by,
+            token_history: facts.tokens.get(&token),
         });
-        (grant.begin, grant.granted) = (grant.begin.min(record.invoke), grant.granted.min(granted));
+        (grant.begin, grant.granted_by) = (grant.begin.min(record.invoked_at), grant.granted_by.min(granted_by));
     }
     for record in records {
-        let (Response::Seen { holders, .. }, Some(complete)) = (&record.response, record.complete) else { continue };
+        let (Response::Read { holders, .. }, Some(complete)) = (&record.response, record.completed_at) else {
+            continue;
+        };
         for holder in holders {
-            let grant = known.entry(holder.token).or_insert(Known {
+            let grant = known.entry(holder.token).or_insert(KnownGrant {
                 token: holder.token,
                 mode: holder.mode,
                 lease: None,
                 replaces: None,
                 begin: Moment::default(),
-                granted: complete,
-                seen: facts.seen.get(&holder.token),
+                granted_by: complete,
+                token_history: facts.tokens.get(&holder.token),
             });
-            grant.granted = grant.granted.min(complete);
+            grant.granted_by = grant.granted_by.min(complete);
         }
     }
     known.into_values().collect()
 }
 
 /// By when each grant was over because a later one that excludes it was answered.
-fn excluded_by(known: &[Known<'_>]) -> Vec<Option<Moment>> {
+fn superseded_times(known: &[KnownGrant<'_>]) -> Vec<Option<Moment>> {
     let mut earliest: BTreeMap<Mode, Moment> = BTreeMap::new();
-    let mut excluded: Vec<Option<Moment>> = known
+    let mut superseded_at: Vec<Option<Moment>> = known
         .iter()
         .rev()
         .map(|grant| {
-            let others = earliest.iter().filter(|(mode, _)| !go_together(**mode, grant.mode));
+            let others = earliest.iter().filter(|(mode, _)| !are_compatible(**mode, grant.mode));
             let by = others.map(|(_, granted)| *granted).min();
-            let own = earliest.entry(grant.mode).or_insert(grant.granted);
-            *own = grant.granted.min(*own);
+            let own = earliest.entry(grant.mode).or_insert(grant.granted_by);
+            *own = grant.granted_by.min(*own);
             by
         })
         .collect();
-    excluded.reverse();
-    excluded
+    superseded_at.reverse();
+    superseded_at
 }
 
-struct Builder<'a, 'b> {
+struct LockHistoryBuilder<'a, 'b> {
     facts: &'a Facts<'a>,
-    leases: &'b Leases<'a>,
-    numbers: BTreeMap<u64, TokenNumber>,
+    leases: &'b LeaseIndex<'a>,
+    token_numbers: BTreeMap<u64, TokenNumber>,
     lease_numbers: BTreeMap<&'a str, LeaseNumber>,
     history: LockHistory,
 }
 
-impl<'a> Builder<'a, '_> {
+impl<'a> LockHistoryBuilder<'a, '_> {
     fn add(&mut self, operation: Operation, begin: Moment, end: Option<Moment>) {
         self.history.intervals.push(Interval { operation, begin, end });
     }
 
     /// An answered call.
-    fn answered(&mut self, record: &Record, operation: Operation) {
-        self.add(operation, record.invoke, record.complete);
+    fn add_completed(&mut self, record: &Record, operation: Operation) {
+        self.add(operation, record.invoked_at, record.completed_at);
     }
 
     fn lease_number(&mut self, lease: Option<&'a str>) -> LeaseNumber {
@@ -143,24 +151,25 @@ impl<'a> Builder<'a, '_> {
     }
 
     /// The grant, and how it may have ended.
-    fn grant(&mut self, grant: &Known<'a>, excluded: Option<Moment>) {
-        let token = self.numbers[&grant.token];
-        let replaces = grant.replaces.and_then(|replaced| self.numbers.get(&replaced).copied());
+    fn add_grant(&mut self, grant: &KnownGrant<'a>, superseded_at: Option<Moment>) {
+        let token = self.token_numbers[&grant.token];
+        let replaces = grant.replaces.and_then(|replaced| self.token_numbers.get(&replaced).copied());
         let lease = self.lease_number(grant.lease);
         let operation = Operation::Grant { token, mode: grant.mode, lease, replaces };
-        self.add(operation, grant.begin, Some(grant.granted));
-        let mut ends = grant.lease.map_or(grant.begin, |lease| self.leases.may_expire(lease, grant.begin));
-        let given_up: Vec<&'a Record> = grant.seen.into_iter().flat_map(|seen| seen.given_up.iter().copied()).collect();
+        self.add(operation, grant.begin, Some(grant.granted_by));
+        let mut earliest_end = grant.lease.map_or(grant.begin, |lease| self.leases.earliest_expiry(lease, grant.begin));
+        let release_calls: Vec<&'a Record> =
+            grant.token_history.into_iter().flat_map(|seen| seen.release_calls.iter().copied()).collect();
         let (mut known_end, mut released) = (false, false);
-        for record in given_up {
+        for record in release_calls {
             match (&record.call, &record.response) {
                 (Call::Release(_) | Call::ForceRelease(_), Response::Released(true)) => {
                     // Two may be told so; it was released once.
                     if released {
-                        self.answered(record, Operation::HoldsNot(token));
+                        self.add_completed(record, Operation::IsNotHolder(token));
                     } else {
-                        let first = grant.seen.map_or(record, |seen| seen.may_have_released(record));
-                        self.add(Operation::Release(token), first.invoke, record.complete);
+                        let first = grant.token_history.map_or(record, |seen| seen.earliest_possible_release(record));
+                        self.add(Operation::Release(token), first.invoked_at, record.completed_at);
                     }
                     (known_end, released) = (true, true);
                 }
@@ -168,63 +177,69 @@ impl<'a> Builder<'a, '_> {
                 (Call::Acquire(_), Response::Granted { .. }) => known_end = true,
                 (_, Response::Failed { .. } | Response::Held | Response::Deadlock | Response::WaitEnded) => {}
                 (_, response) => {
-                    ends = ends.min(record.invoke);
+                    earliest_end = earliest_end.min(record.invoked_at);
                     if *response == Response::Released(false) {
-                        self.answered(record, Operation::HoldsNot(token));
+                        self.add_completed(record, Operation::IsNotHolder(token));
                     }
                 }
             }
         }
-        ends = ends.min(grant.lease.map_or(EVER, |lease| self.leases.may_be_closed(lease)));
+        earliest_end = earliest_end.min(grant.lease.map_or(FOREVER, |lease| self.leases.earliest_close(lease)));
         if !known_end {
-            self.add(Operation::End(token), ends, excluded.map(|excluded| excluded.max(ends)));
+            self.add(
+                Operation::EndGrant(token),
+                earliest_end,
+                superseded_at.map(|superseded_at| superseded_at.max(earliest_end)),
+            );
         }
     }
 
     /// What became of the leases that held the lock.
     fn leases(&mut self) {
         for (lease, number) in self.lease_numbers.clone() {
-            let of_lease = self.leases.get(lease);
-            for record in of_lease.into_iter().flat_map(|of_lease| &of_lease.closed) {
-                self.answered(record, Operation::Close(number));
+            let lease_facts = self.leases.get(lease);
+            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.successful_closes) {
+                self.add_completed(record, Operation::CloseLease(number));
             }
-            for record in of_lease.into_iter().flat_map(|of_lease| &of_lease.gone) {
-                self.answered(record, Operation::Gone(number));
+            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.failed_renewals) {
+                self.add_completed(record, Operation::LeaseGone(number));
             }
-            for record in of_lease.into_iter().flat_map(|of_lease| &of_lease.alive_alone) {
-                self.answered(record, Operation::Alive(number));
+            for record in lease_facts.into_iter().flat_map(|lease_facts| &lease_facts.single_lock_renewals) {
+                self.add_completed(record, Operation::LeaseAlive(number));
             }
         }
     }
 
     /// What was only looked at.
-    fn look(&mut self, record: &'a Record, unseen: &Unseen) {
-        let Some(complete) = record.complete else { return };
+    fn add_observation(&mut self, record: &'a Record, blockers: &UnobservedBlockers) {
+        let Some(complete) = record.completed_at else { return };
         match (&record.call, &record.response) {
-            (Call::Get, Response::Seen { holders, .. }) => {
-                let shown: BTreeSet<TokenNumber> = holders.iter().map(|holder| self.numbers[&holder.token]).collect();
-                self.answered(record, Operation::Read(shown.into_iter().collect()));
+            (Call::Get, Response::Read { holders, .. }) => {
+                let shown: BTreeSet<TokenNumber> =
+                    holders.iter().map(|holder| self.token_numbers[&holder.token]).collect();
+                self.add_completed(record, Operation::Read(shown.into_iter().collect()));
             }
             (Call::SetValue { token, .. }, Response::ValueSet { .. }) => {
-                if let Some(token) = self.numbers.get(token) {
-                    self.answered(record, Operation::Holds(*token));
+                if let Some(token) = self.token_numbers.get(token) {
+                    self.add_completed(record, Operation::IsHolder(*token));
                 }
             }
-            (Call::Believe { token }, _) => {
+            (Call::AssumeHeld { token }, _) => {
                 // Whom somebody else, or it itself, made give it up, hears of that later.
-                let seen = self.facts.seen.get(token);
-                let given_up = seen.into_iter().flat_map(|seen| self.facts.gave_up(seen));
-                if let Some(number) = self.numbers.get(token)
-                    && given_up.map(|record| record.invoke).min().is_none_or(|first| first > record.invoke)
+                let token_history = self.facts.tokens.get(token);
+                let release_calls =
+                    token_history.into_iter().flat_map(|token_history| self.facts.ending_calls(token_history));
+                if let Some(number) = self.token_numbers.get(token)
+                    && release_calls.map(|record| record.invoked_at).min().is_none_or(|first| first > record.invoked_at)
                 {
-                    self.answered(record, Operation::Holds(*number));
+                    self.add_completed(record, Operation::IsHolder(*number));
                 }
             }
-            (Call::Acquire(acquire), Response::Held) if is_plain_try(acquire) => {
-                if unseen.may_be_there(record.invoke, complete) {
-                    self.history.left_out += 1;
+            (Call::Acquire(acquire), Response::Held) if is_single_try_lock(acquire) => {
+                if blockers.overlaps(record.invoked_at, complete) {
+                    self.history.skipped_denials += 1;
                 } else {
-                    self.answered(record, Operation::Refused(acquire.mode));
+                    self.add_completed(record, Operation::Denied(acquire.mode));
                 }
             }
             _ => {}
@@ -232,50 +247,50 @@ impl<'a> Builder<'a, '_> {
     }
 }
 
-fn is_plain_try(acquire: &Acquire) -> bool {
-    acquire.wait_ms.is_none() && acquire.locks == 1 && acquire.replaces.is_none()
+fn is_single_try_lock(acquire: &Acquire) -> bool {
+    acquire.wait_ms.is_none() && acquire.lock_count == 1 && acquire.replaces.is_none()
 }
 
 /// From when until when somebody may have been in the way of whom nothing is known: a wait, a grant whose answer was
 /// lost, a lock-delay.
 #[derive(Default)]
-struct Unseen(Vec<(Moment, Moment)>);
+struct UnobservedBlockers(Vec<(Moment, Moment)>);
 
-impl Unseen {
-    fn of(facts: &Facts<'_>, leases: &Leases<'_>, records: &[&Record]) -> Self {
-        let mut unseen = Self::default();
+impl UnobservedBlockers {
+    fn from_records(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> Self {
+        let mut blockers = Self::default();
         for record in records {
             let Call::Acquire(acquire) = &record.call else { continue };
             let until = match &record.response {
                 // It waited, or was in nobody's way, until it was granted; its lock-delay may follow.
-                Response::Granted { .. } if acquire.lock_delay_ms > 0 => EVER,
-                Response::Granted { .. } if acquire.wait_ms.is_some() => record.complete.unwrap_or(EVER),
+                Response::Granted { .. } if acquire.lock_delay_ms > 0 => FOREVER,
+                Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(FOREVER),
                 Response::Granted { .. } => continue,
                 Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
                 Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
-                    record.complete.unwrap_or(EVER)
+                    record.completed_at.unwrap_or(FOREVER)
                 }
                 // Its lease may have run out.
-                _ if acquire.lock_delay_ms > 0 => EVER,
-                Response::Ended { .. } => record.complete.unwrap_or(EVER),
-                _ => acquire.request.and_then(|request| leases.cancelled(request)).unwrap_or(EVER),
+                _ if acquire.lock_delay_ms > 0 => FOREVER,
+                Response::Ended { .. } => record.completed_at.unwrap_or(FOREVER),
+                _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(FOREVER),
             };
-            unseen.0.push((record.invoke, until));
+            blockers.0.push((record.invoked_at, until));
         }
         // A convert keeps the lock-delay of what it replaced, which may be anybody's.
         let delayed = |record: &&&Record| {
-            let replaced = record.granted().and_then(|(acquire, ..)| acquire.replaces);
+            let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
             replaced.is_some_and(|replaced| {
-                let before = facts.seen.get(&replaced).and_then(|seen| seen.acquire()?.granted());
+                let before = facts.tokens.get(&replaced).and_then(|seen| seen.acquire()?.as_grant());
                 before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
             })
         };
-        unseen.0.extend(records.iter().filter(delayed).map(|record| (record.invoke, EVER)));
-        unseen
+        blockers.0.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, FOREVER)));
+        blockers
     }
 
     /// Sorts them, each to end when the last of those that began no later has ended.
-    fn settle(&mut self) {
+    fn build_index(&mut self) {
         self.0.sort_unstable();
         let mut last = Moment::default();
         for (_, end) in &mut self.0 {
@@ -284,7 +299,7 @@ impl Unseen {
         }
     }
 
-    fn may_be_there(&self, from: Moment, until: Moment) -> bool {
+    fn overlaps(&self, from: Moment, until: Moment) -> bool {
         let begun = self.0.partition_point(|(begin, _)| *begin <= until);
         begun.checked_sub(1).is_some_and(|last| self.0[last].1 >= from)
     }

@@ -4,79 +4,86 @@ use std::collections::BTreeMap;
 
 use leasehold_state_machine::RequestId;
 
-use super::super::facts::{Facts, SeenLease};
+use super::super::facts::{Facts, LeaseHistory};
 use crate::clock::Moment;
 use crate::history::{Call, Record, Response};
 
 /// What is known of one lease or session.
 #[derive(Default)]
-pub(super) struct OfLease<'a> {
+pub(super) struct LeaseFacts<'a> {
     /// It lives until then at least, once it has begun.
-    until: Option<Moment>,
+    guaranteed_until: Option<Moment>,
     /// From when on somebody may have closed it without knowing.
-    may_be_closed: Option<Moment>,
+    earliest_close: Option<Moment>,
     /// Calls that closed it.
-    pub(super) closed: Vec<&'a Record>,
+    pub(super) successful_closes: Vec<&'a Record>,
     /// Answers that it is gone.
-    pub(super) gone: Vec<&'a Record>,
+    pub(super) failed_renewals: Vec<&'a Record>,
     /// Answers that it lives, where it hangs on one lock alone.
-    pub(super) alive_alone: Vec<&'a Record>,
+    pub(super) single_lock_renewals: Vec<&'a Record>,
 }
 
 /// All leases, and the cancels.
-pub(super) struct Leases<'a> {
-    leases: BTreeMap<&'a str, OfLease<'a>>,
-    cancelled: BTreeMap<RequestId, Moment>,
+pub(super) struct LeaseIndex<'a> {
+    leases: BTreeMap<&'a str, LeaseFacts<'a>>,
+    canceled_at: BTreeMap<RequestId, Moment>,
 }
 
-impl<'a> Leases<'a> {
-    pub(super) fn gather(facts: &Facts<'a>) -> Self {
+impl<'a> LeaseIndex<'a> {
+    pub(super) fn from_facts(facts: &Facts<'a>) -> Self {
         let cancels = facts.records.iter().filter_map(|record| match (&record.call, &record.response) {
-            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.complete?)),
+            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
             _ => None,
         });
-        let leases = facts.leases.iter().map(|(lease, seen)| (*lease, OfLease::gather(seen)));
-        Self { leases: leases.collect(), cancelled: cancels.collect() }
+        let leases =
+            facts.leases.iter().map(|(lease, lease_history)| (*lease, LeaseFacts::from_history(lease_history)));
+        Self { leases: leases.collect(), canceled_at: cancels.collect() }
     }
 
-    pub(super) fn get(&self, lease: &str) -> Option<&OfLease<'a>> {
+    pub(super) fn get(&self, lease: &str) -> Option<&LeaseFacts<'a>> {
         self.leases.get(lease)
     }
 
     /// From when on a lease may have run out, for a grant that was asked for at `begin`.
-    pub(super) fn may_expire(&self, lease: &str, begin: Moment) -> Moment {
-        self.get(lease).and_then(|lease| lease.until).unwrap_or(begin).max(begin)
+    pub(super) fn earliest_expiry(&self, lease: &str, begin: Moment) -> Moment {
+        self.get(lease).and_then(|lease| lease.guaranteed_until).unwrap_or(begin).max(begin)
     }
 
     /// From when on somebody may have closed it without hearing so.
-    pub(super) fn may_be_closed(&self, lease: &str) -> Moment {
-        self.get(lease).and_then(|lease| lease.may_be_closed).unwrap_or(Moment(u64::MAX))
+    pub(super) fn earliest_close(&self, lease: &str) -> Moment {
+        self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(Moment(u64::MAX))
     }
 
     /// By when the wait or the grant of a request was over because its cancel was answered.
-    pub(super) fn cancelled(&self, request: RequestId) -> Option<Moment> {
-        self.cancelled.get(&request).copied()
+    pub(super) fn canceled_at(&self, request: RequestId) -> Option<Moment> {
+        self.canceled_at.get(&request).copied()
     }
 }
 
-impl<'a> OfLease<'a> {
-    fn gather(seen: &SeenLease<'a>) -> Self {
-        let mut lease = Self { until: seen.promised.map(|(until, _)| until), ..Self::default() };
+impl<'a> LeaseFacts<'a> {
+    fn from_history(lease_history: &LeaseHistory<'a>) -> Self {
+        let mut lease =
+            Self { guaranteed_until: lease_history.guaranteed_until.map(|(until, _)| until), ..Self::default() };
         // Its own acquire names how many locks it is for; a session is for any number.
-        let alone =
-            seen.kept_alive.iter().any(|record| record.granted().is_some_and(|(acquire, ..)| acquire.locks == 1));
-        for record in &seen.kept_alive {
+        let is_single_lock = lease_history
+            .extensions
+            .iter()
+            .any(|record| record.as_grant().is_some_and(|(acquire, ..)| acquire.lock_count == 1));
+        for record in &lease_history.extensions {
             match (&record.call, &record.response) {
-                (Call::Renew(_), Response::Gone) => lease.gone.push(record),
-                (Call::Renew(_), Response::Renewed { .. }) if alone => lease.alive_alone.push(record),
+                (Call::Renew(_), Response::LeaseGone) => lease.failed_renewals.push(record),
+                (Call::Renew(_), Response::Renewed { .. }) if is_single_lock => lease.single_lock_renewals.push(record),
                 _ => {}
             }
         }
-        for record in &seen.closes {
+        for record in &lease_history.closes {
             match record.response {
-                Response::Closed(true) => lease.closed.push(record),
+                Response::Closed(true) => lease.successful_closes.push(record),
                 Response::Failed { .. } => {}
-                _ => lease.may_be_closed = Some(lease.may_be_closed.map_or(record.invoke, |at| at.min(record.invoke))),
+                _ => {
+                    lease.earliest_close =
+                        Some(lease.earliest_close.map_or(record.invoked_at, |at| at.min(record.invoked_at)))
+                }
             }
         }
         lease

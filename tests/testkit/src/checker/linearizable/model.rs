@@ -1,6 +1,6 @@
 //! What one lock may do, one operation after the other, without time.
 
-use leasehold_reference::go_together;
+use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
 /// A token's place among those of its lock that anybody has seen, from the smallest.
@@ -23,28 +23,28 @@ pub(super) enum Operation {
         replaces: Option<TokenNumber>,
     },
     /// The grant may have ended, for whatever reason; it is over afterwards.
-    End(TokenNumber),
+    EndGrant(TokenNumber),
     /// A release ended the grant.
     Release(TokenNumber),
     /// The lease or session was closed.
-    Close(LeaseNumber),
+    CloseLease(LeaseNumber),
     /// The token was said to hold the lock.
-    Holds(TokenNumber),
+    IsHolder(TokenNumber),
     /// The token was said not to hold it any more.
-    HoldsNot(TokenNumber),
+    IsNotHolder(TokenNumber),
     /// A lease that hangs on this lock alone was said to live.
-    Alive(LeaseNumber),
+    LeaseAlive(LeaseNumber),
     /// The lease or session was said to be gone.
-    Gone(LeaseNumber),
+    LeaseGone(LeaseNumber),
     /// A try in this mode was told that the lock is held.
-    Refused(Mode),
+    Denied(Mode),
     /// A read showed these holders, in order, and no others.
     Read(Vec<TokenNumber>),
 }
 
 impl Operation {
     /// With the tokens' own numbers.
-    pub(super) fn in_words(&self, tokens: &[u64]) -> String {
+    pub(super) fn describe(&self, tokens: &[u64]) -> String {
         let token = |number: &TokenNumber| tokens[*number as usize];
         match self {
             Self::Grant { token: granted, mode, replaces, .. } => {
@@ -52,37 +52,40 @@ impl Operation {
                     replaces.map(|replaced| format!(" in place of {}", token(&replaced))).unwrap_or_default();
                 format!("the grant of token {}{replaces} ({mode:?})", token(granted))
             }
-            Self::End(ended) => format!("the end of token {}", token(ended)),
+            Self::EndGrant(ended) => format!("the end of token {}", token(ended)),
             Self::Release(released) => format!("the release of token {}", token(released)),
-            Self::Close(_) => "the closing of a lease".to_owned(),
-            Self::Holds(holder) => format!("token {}, which was said to hold it,", token(holder)),
-            Self::HoldsNot(holder) => format!("token {}, which was said not to hold it,", token(holder)),
-            Self::Alive(_) => "a renewal that found its lease alive".to_owned(),
-            Self::Gone(_) => "a renewal that found its lease gone".to_owned(),
-            Self::Refused(mode) => format!("a refused try ({mode:?})"),
+            Self::CloseLease(_) => "the closing of a lease".to_owned(),
+            Self::IsHolder(holder) => format!("token {}, which was said to hold it,", token(holder)),
+            Self::IsNotHolder(holder) => format!("token {}, which was said not to hold it,", token(holder)),
+            Self::LeaseAlive(_) => "a renewal that found its lease alive".to_owned(),
+            Self::LeaseGone(_) => "a renewal that found its lease gone".to_owned(),
+            Self::Denied(mode) => format!("a refused try ({mode:?})"),
             Self::Read(holders) => format!("a read of tokens {:?}", holders.iter().map(token).collect::<Vec<_>>()),
         }
     }
 
     /// Whether it may be that it cannot happen while this one holds the lock, or would do what another operation has to
     /// do.
-    pub(super) fn is_hindered_by(&self, holder: &Holder) -> bool {
+    pub(super) fn is_blocked_by(&self, holder: &Holder) -> bool {
         match self {
             Self::Grant { mode, .. } => !matches!((mode, holder.mode), (Mode::Shared, Mode::Shared)),
             Self::Read(shown) => !shown.contains(&holder.token),
-            Self::Gone(lease) | Self::Close(lease) => holder.lease == *lease,
-            Self::HoldsNot(token) | Self::End(token) => holder.token == *token,
-            Self::Release(_) | Self::Holds(_) | Self::Alive(_) | Self::Refused(_) => false,
+            Self::LeaseGone(lease) | Self::CloseLease(lease) => holder.lease == *lease,
+            Self::IsNotHolder(token) | Self::EndGrant(token) => holder.token == *token,
+            Self::Release(_) | Self::IsHolder(_) | Self::LeaseAlive(_) | Self::Denied(_) => false,
         }
     }
 
     /// Whether it only looks.
-    pub(super) fn only_looks(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         match self {
-            Self::Grant { .. } | Self::End(_) | Self::Release(_) | Self::Close(_) => false,
-            Self::Holds(_) | Self::HoldsNot(_) | Self::Alive(_) | Self::Gone(_) | Self::Refused(_) | Self::Read(_) => {
-                true
-            }
+            Self::Grant { .. } | Self::EndGrant(_) | Self::Release(_) | Self::CloseLease(_) => false,
+            Self::IsHolder(_)
+            | Self::IsNotHolder(_)
+            | Self::LeaseAlive(_)
+            | Self::LeaseGone(_)
+            | Self::Denied(_)
+            | Self::Read(_) => true,
         }
     }
 }
@@ -97,51 +100,55 @@ pub(super) struct Holder {
 
 /// The lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Lock {
+pub(super) struct LockModel {
     /// In token order.
     holders: Vec<Holder>,
     /// Tokens come in order: the next one.
-    next: TokenNumber,
+    next_token: TokenNumber,
 }
 
-impl Lock {
+impl LockModel {
     /// What the operation makes of the lock; None where it cannot happen now.
-    pub(super) fn after(&self, operation: &Operation) -> Option<Self> {
+    pub(super) fn apply(&self, operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Grant { token, mode, lease, replaces } => {
-                if *token != self.next || replaces.is_some_and(|replaced| !self.holds(replaced)) {
+                if *token != self.next_token || replaces.is_some_and(|replaced| !self.is_held_by(replaced)) {
                     return None;
                 }
                 let mut after = self.without(|holder| Some(holder.token) == *replaces);
-                after.admits(*mode).then(|| {
+                after.can_grant(*mode).then(|| {
                     after.holders.push(Holder { token: *token, mode: *mode, lease: *lease });
-                    after.next += 1;
+                    after.next_token += 1;
                     after
                 })
             }
-            Operation::End(token) => (*token < self.next).then(|| self.without(|holder| holder.token == *token)),
-            Operation::Release(token) => self.holds(*token).then(|| self.without(|holder| holder.token == *token)),
-            Operation::Close(lease) => Some(self.without(|holder| holder.lease == *lease)),
-            look => self.shows(look).then(|| self.clone()),
+            Operation::EndGrant(token) => {
+                (*token < self.next_token).then(|| self.without(|holder| holder.token == *token))
+            }
+            Operation::Release(token) => self.is_held_by(*token).then(|| self.without(|holder| holder.token == *token)),
+            Operation::CloseLease(lease) => Some(self.without(|holder| holder.lease == *lease)),
+            observation => self.is_consistent_with(observation).then(|| self.clone()),
         }
     }
 
     /// Whether an operation that only looks is right now. (Of others it tells nothing.)
-    pub(super) fn shows(&self, look: &Operation) -> bool {
-        match look {
-            Operation::Holds(token) => self.holds(*token),
-            Operation::HoldsNot(token) => *token < self.next && !self.holds(*token),
-            Operation::Alive(lease) => self.holders.iter().any(|holder| holder.lease == *lease),
-            Operation::Gone(lease) => self.holders.iter().all(|holder| holder.lease != *lease),
-            Operation::Refused(mode) => !self.admits(*mode),
+    pub(super) fn is_consistent_with(&self, observation: &Operation) -> bool {
+        match observation {
+            Operation::IsHolder(token) => self.is_held_by(*token),
+            Operation::IsNotHolder(token) => *token < self.next_token && !self.is_held_by(*token),
+            Operation::LeaseAlive(lease) => self.holders.iter().any(|holder| holder.lease == *lease),
+            Operation::LeaseGone(lease) => self.holders.iter().all(|holder| holder.lease != *lease),
+            Operation::Denied(mode) => !self.can_grant(*mode),
             Operation::Read(tokens) => self.tokens().eq(tokens.iter().copied()),
-            Operation::Grant { .. } | Operation::End(_) | Operation::Release(_) | Operation::Close(_) => false,
+            Operation::Grant { .. } | Operation::EndGrant(_) | Operation::Release(_) | Operation::CloseLease(_) => {
+                false
+            }
         }
     }
 
     /// Whether the end of a grant would change nothing, now and later.
-    pub(super) fn is_over(&self, token: TokenNumber) -> bool {
-        token < self.next && !self.holds(token)
+    pub(super) fn has_ended(&self, token: TokenNumber) -> bool {
+        token < self.next_token && !self.is_held_by(token)
     }
 
     /// Those who hold it.
@@ -150,8 +157,8 @@ impl Lock {
     }
 
     /// The next token.
-    pub(super) fn next(&self) -> TokenNumber {
-        self.next
+    pub(super) fn next_token(&self) -> TokenNumber {
+        self.next_token
     }
 
     /// The tokens of those who hold it.
@@ -159,25 +166,25 @@ impl Lock {
         self.holders.iter().map(|holder| holder.token)
     }
 
-    fn holds(&self, token: TokenNumber) -> bool {
+    fn is_held_by(&self, token: TokenNumber) -> bool {
         self.tokens().any(|holder| holder == token)
     }
 
-    fn without(&self, gone: impl Fn(&Holder) -> bool) -> Self {
-        let holders = self.holders.iter().filter(|holder| !gone(holder)).copied().collect();
-        Self { holders, next: self.next }
+    fn without(&self, is_removed: impl Fn(&Holder) -> bool) -> Self {
+        let holders = self.holders.iter().filter(|holder| !is_removed(holder)).copied().collect();
+        Self { holders, next_token: self.next_token }
     }
 
     /// Whether one more may hold it in this mode. The holders go together already, so they count as one holder of all
     /// their permits.
-    fn admits(&self, mode: Mode) -> bool {
+    fn can_grant(&self, mode: Mode) -> bool {
         let holders = self.holders.iter().map(|holder| holder.mode);
-        let all = holders.reduce(|one, other| match (one, other) {
+        let combined = holders.reduce(|one, other| match (one, other) {
             (Mode::Permits { permits, limit }, Mode::Permits { permits: more, .. }) => {
                 Mode::Permits { permits: permits.saturating_add(more), limit }
             }
             _ => one,
         });
-        all.is_none_or(|all| go_together(all, mode))
+        combined.is_none_or(|combined| are_compatible(combined, mode))
     }
 }

@@ -11,7 +11,7 @@
 
 use std::collections::HashSet;
 
-use super::model::{Holder, Lock, Operation};
+use super::model::{Holder, LockModel, Operation};
 use crate::clock::Moment;
 
 /// An operation and when it can have happened.
@@ -25,12 +25,12 @@ pub(super) struct Interval {
 
 /// What the search came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SearchResult {
     /// There is an order.
     Linearizable,
     /// There is none: the operation (its place in the input) that no order gets past, and the tokens that hold the lock
     /// there.
-    Not { stuck: usize, holders: Vec<u32> },
+    NotLinearizable { stuck_operation: usize, holders: Vec<u32> },
     /// The bound was reached first.
     Undecided,
 }
@@ -39,7 +39,7 @@ pub(super) enum Answer {
 #[derive(Debug, Clone, Copy)]
 struct Event {
     operation: usize,
-    begins: bool,
+    is_begin: bool,
     previous: usize,
     next: usize,
 }
@@ -51,73 +51,73 @@ struct Search<'a> {
     intervals: &'a [Interval],
     events: Vec<Event>,
     /// Where the begin and the end of an operation are among the events.
-    places: Vec<(usize, usize)>,
-    lock: Lock,
+    event_indexes: Vec<(usize, usize)>,
+    lock: LockModel,
     /// Operations that must still be placed.
-    required: usize,
+    remaining: usize,
     /// Identifies the set of placed operations.
-    placed: u128,
-    seen: HashSet<u128>,
-    frames: Vec<Frame>,
+    linearized_hash: u128,
+    visited: HashSet<u128>,
+    frames: Vec<SearchFrame>,
 }
 
 /// One operation that changed the lock.
-struct Frame {
+struct SearchFrame {
     event: usize,
-    pass: Pass,
-    before: Lock,
+    pass: SearchPass,
+    lock_before: LockModel,
     /// Placed right after it: they only look.
-    looks: Vec<usize>,
+    observations: Vec<usize>,
 }
 
 /// What is tried at a place of the search.
 #[derive(Debug, Clone, Copy)]
-enum Pass {
+enum SearchPass {
     /// Everything that takes no holder away.
-    First,
+    NonReleasing,
     /// What takes one away that is in the way of what comes before this event or ends there.
-    Second { blocked: usize },
+    Releasing { blocked_event: usize },
 }
 
 /// Searches for an order of the operations, in at most so many places.
-pub(super) fn search(intervals: &[Interval], places_max: usize) -> Answer {
+pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult {
     let mut search = Search::new(intervals);
     let mut furthest = (usize::MAX, 0, Vec::new());
-    search.look();
-    let (mut at, mut pass) = (search.events[HEAD].next, Pass::First);
+    search.linearize_observations();
+    let (mut at, mut pass) = (search.events[HEAD].next, SearchPass::NonReleasing);
     loop {
-        if search.required == 0 {
-            return Answer::Linearizable;
+        if search.remaining == 0 {
+            return SearchResult::Linearizable;
         }
         let event = search.events[at];
-        if at != HEAD && event.begins {
+        if at != HEAD && event.is_begin {
             let operation = &search.intervals[event.operation].operation;
-            let next = if search.belongs(event.operation, pass) { search.lock.after(operation) } else { None };
-            if let Some(next) = next.filter(|next| search.is_new(event.operation, next)) {
-                if search.seen.len() >= places_max {
-                    return Answer::Undecided;
+            let next = if search.is_candidate(event.operation, pass) { search.lock.apply(operation) } else { None };
+            if let Some(next) = next.filter(|next| search.mark_visited(event.operation, next)) {
+                if search.visited.len() >= states_max {
+                    return SearchResult::Undecided;
                 }
-                search.place(at, pass, next);
-                (at, pass) = (search.events[HEAD].next, Pass::First);
+                search.linearize(at, pass, next);
+                (at, pass) = (search.events[HEAD].next, SearchPass::NonReleasing);
             } else {
                 at = event.next;
             }
             continue;
         }
         // The end of what is not placed, or of the list.
-        if matches!(pass, Pass::First) {
-            (at, pass) = (search.events[HEAD].next, Pass::Second { blocked: at });
+        if matches!(pass, SearchPass::NonReleasing) {
+            (at, pass) = (search.events[HEAD].next, SearchPass::Releasing { blocked_event: at });
             continue;
         }
         // The way here was wrong.
-        if at != HEAD && search.required < furthest.0 {
-            furthest = (search.required, event.operation, search.lock.tokens().collect());
+        if at != HEAD && search.remaining < furthest.0 {
+            furthest = (search.remaining, event.operation, search.lock.tokens().collect());
         }
-        let Some((back, of_pass)) = search.take_back() else {
-            let (_, stuck, holders) = furthest;
-            return Answer::Not { stuck, holders };
+        let Some((back, previous_pass)) = search.backtrack() else {
+            let (_, stuck_operation, holders) = furthest;
+            return SearchResult::NotLinearizable { stuck_operation, holders };
         };
-        (at, pass) = (search.events[back].next, of_pass);
+        (at, pass) = (search.events[back].next, previous_pass);
     }
 }
 
@@ -131,64 +131,64 @@ impl<'a> Search<'a> {
             order.push((end.max(interval.begin), true, operation));
         }
         order.sort_unstable();
-        let mut places = vec![(0, 0); intervals.len()];
-        let mut events = vec![Event { operation: usize::MAX, begins: false, previous: HEAD, next: HEAD }];
+        let mut event_indexes = vec![(0, 0); intervals.len()];
+        let mut events = vec![Event { operation: usize::MAX, is_begin: false, previous: HEAD, next: HEAD }];
         for (_, ends, operation) in order {
             let at = events.len();
             if ends {
-                places[operation].1 = at;
+                event_indexes[operation].1 = at;
             } else {
-                places[operation].0 = at;
+                event_indexes[operation].0 = at;
             }
-            events.push(Event { operation, begins: !ends, previous: at - 1, next: at + 1 });
+            events.push(Event { operation, is_begin: !ends, previous: at - 1, next: at + 1 });
         }
         let last = events.len() - 1;
         events[last].next = HEAD;
         events[HEAD].previous = last;
         events[HEAD].next = if last == HEAD { HEAD } else { HEAD + 1 };
-        let required = intervals.iter().filter(|interval| interval.end.is_some()).count();
-        let (lock, seen, frames) = (Lock::default(), HashSet::new(), Vec::new());
-        Self { intervals, events, places, lock, required, placed: 0, seen, frames }
+        let remaining = intervals.iter().filter(|interval| interval.end.is_some()).count();
+        let (lock, visited, frames) = (LockModel::default(), HashSet::new(), Vec::new());
+        Self { intervals, events, event_indexes, lock, remaining, linearized_hash: 0, visited, frames }
     }
 
     /// Whether an operation is to be tried in this pass.
-    fn belongs(&self, operation: usize, pass: Pass) -> bool {
-        let taken = |holder: &Holder| match &self.intervals[operation].operation {
-            Operation::End(token) | Operation::Release(token) => holder.token == *token,
-            Operation::Close(lease) => holder.lease == *lease,
+    fn is_candidate(&self, operation: usize, pass: SearchPass) -> bool {
+        let is_released = |holder: &Holder| match &self.intervals[operation].operation {
+            Operation::EndGrant(token) | Operation::Release(token) => holder.token == *token,
+            Operation::CloseLease(lease) => holder.lease == *lease,
             _ => false,
         };
-        let takes_away = match &self.intervals[operation].operation {
+        let releases_holder = match &self.intervals[operation].operation {
             // A lease may have been closed before it held anything.
-            Operation::Close(_) => self.lock.holders().any(taken),
-            Operation::End(_) | Operation::Release(_) => true,
+            Operation::CloseLease(_) => self.lock.holders().any(is_released),
+            Operation::EndGrant(_) | Operation::Release(_) => true,
             _ => false,
         };
         match pass {
-            Pass::First => !takes_away,
-            Pass::Second { .. } if !takes_away => false,
-            Pass::Second { blocked } => {
-                (blocked != HEAD && self.events[blocked].operation == operation)
-                    || self.lock.holders().any(|holder| taken(holder) && self.is_in_the_way(holder, blocked))
+            SearchPass::NonReleasing => !releases_holder,
+            SearchPass::Releasing { .. } if !releases_holder => false,
+            SearchPass::Releasing { blocked_event } => {
+                (blocked_event != HEAD && self.events[blocked_event].operation == operation)
+                    || self.lock.holders().any(|holder| is_released(holder) && self.is_blocking(holder, blocked_event))
             }
         }
     }
 
     /// Whether this holder may hinder what has to be placed by this event, what else can be placed before it, or the
     /// next grant.
-    fn is_in_the_way(&self, holder: &Holder, blocked: usize) -> bool {
-        let hindered = |operation: usize| self.intervals[operation].operation.is_hindered_by(holder);
-        if blocked != HEAD && hindered(self.events[blocked].operation) {
+    fn is_blocking(&self, holder: &Holder, blocked_event: usize) -> bool {
+        let is_blocked = |operation: usize| self.intervals[operation].operation.is_blocked_by(holder);
+        if blocked_event != HEAD && is_blocked(self.events[blocked_event].operation) {
             return true;
         }
         let mut at = self.events[HEAD].next;
-        while at != blocked {
+        while at != blocked_event {
             let Event { operation, next, .. } = self.events[at];
             let counts = match self.intervals[operation].operation {
-                Operation::Grant { token, .. } => token == self.lock.next(),
-                ref other => other.only_looks(),
+                Operation::Grant { token, .. } => token == self.lock.next_token(),
+                ref other => other.is_read_only(),
             };
-            if counts && hindered(operation) {
+            if counts && is_blocked(operation) {
                 return true;
             }
             at = next;
@@ -197,59 +197,59 @@ impl<'a> Search<'a> {
     }
 
     /// Whether placing an operation leads to where the search has not been. Notes it.
-    fn is_new(&mut self, operation: usize, next: &Lock) -> bool {
-        let holders = next.tokens().fold(0, |sum, token| sum ^ mix(token.into(), 1));
-        self.seen.insert((self.placed ^ mix(operation as u64, 0)) ^ holders)
+    fn mark_visited(&mut self, operation: usize, next: &LockModel) -> bool {
+        let holders = next.tokens().fold(0, |sum, token| sum ^ hash_member(token.into(), 1));
+        self.visited.insert((self.linearized_hash ^ hash_member(operation as u64, 0)) ^ holders)
     }
 
     /// Places an operation that changes the lock, and then what only looks and is right now.
-    fn place(&mut self, event: usize, pass: Pass, next: Lock) {
+    fn linearize(&mut self, event: usize, pass: SearchPass, next: LockModel) {
         self.lift(event);
-        let before = std::mem::replace(&mut self.lock, next);
-        let looks = self.look();
-        self.frames.push(Frame { event, pass, before, looks });
+        let lock_before = std::mem::replace(&mut self.lock, next);
+        let observations = self.linearize_observations();
+        self.frames.push(SearchFrame { event, pass, lock_before, observations });
     }
 
     /// Takes the last change back. Returns where it was, and in which pass; None when there is none.
-    fn take_back(&mut self) -> Option<(usize, Pass)> {
+    fn backtrack(&mut self) -> Option<(usize, SearchPass)> {
         let frame = self.frames.pop()?;
-        for look in frame.looks.into_iter().rev() {
-            self.unlift(look);
+        for observation in frame.observations.into_iter().rev() {
+            self.unlift(observation);
         }
         self.unlift(frame.event);
-        self.lock = frame.before;
+        self.lock = frame.lock_before;
         Some((frame.event, frame.pass))
     }
 
     /// Places everything that changes nothing and is right now.
-    fn look(&mut self) -> Vec<usize> {
-        let mut placed = Vec::new();
+    fn linearize_observations(&mut self) -> Vec<usize> {
+        let mut linearized = Vec::new();
         let mut at = self.events[HEAD].next;
-        while at != HEAD && self.events[at].begins {
+        while at != HEAD && self.events[at].is_begin {
             let Event { operation, .. } = self.events[at];
-            let right = match &self.intervals[operation].operation {
-                Operation::End(token) => self.lock.is_over(*token),
-                look => look.only_looks() && self.lock.shows(look),
+            let is_consistent = match &self.intervals[operation].operation {
+                Operation::EndGrant(token) => self.lock.has_ended(*token),
+                observation => observation.is_read_only() && self.lock.is_consistent_with(observation),
             };
-            if right {
+            if is_consistent {
                 self.lift(at);
-                placed.push(at);
+                linearized.push(at);
             }
             // What was taken out still knows what came after it, unless that was its own end.
             at = self.events[at].next;
-            if right && at == self.places[operation].1 {
+            if is_consistent && at == self.event_indexes[operation].1 {
                 at = self.events[at].next;
             }
         }
-        placed
+        linearized
     }
 
     /// Takes an operation out of the list.
     fn lift(&mut self, begin: usize) {
         let operation = self.events[begin].operation;
-        self.placed ^= mix(operation as u64, 0);
-        self.required -= usize::from(self.intervals[operation].end.is_some());
-        for event in [begin, self.places[operation].1] {
+        self.linearized_hash ^= hash_member(operation as u64, 0);
+        self.remaining -= usize::from(self.intervals[operation].end.is_some());
+        for event in [begin, self.event_indexes[operation].1] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = next;
             self.events[next].previous = previous;
@@ -259,9 +259,9 @@ impl<'a> Search<'a> {
     /// Puts it back. Only in the reverse order of [`Self::lift`].
     fn unlift(&mut self, begin: usize) {
         let operation = self.events[begin].operation;
-        self.placed ^= mix(operation as u64, 0);
-        self.required += usize::from(self.intervals[operation].end.is_some());
-        for event in [self.places[operation].1, begin] {
+        self.linearized_hash ^= hash_member(operation as u64, 0);
+        self.remaining += usize::from(self.intervals[operation].end.is_some());
+        for event in [self.event_indexes[operation].1, begin] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = event;
             self.events[next].previous = event;
@@ -270,7 +270,7 @@ impl<'a> Search<'a> {
 }
 
 /// A number that stands for a member of a set: sets are told apart by the exclusive or of their members'.
-fn mix(value: u64, kind: u64) -> u128 {
+fn hash_member(value: u64, kind: u64) -> u128 {
     // SplitMix64, twice with other constants.
     let scramble = |seed: u64| {
         let mut x = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::clock::Moment;
-use crate::sim::stage::Stage;
+use crate::sim::monitor::Monitor;
 
 /// What happened to WebSocket clients. The counts show that a run covered each case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,120 +37,126 @@ pub enum WebSocketEvent {
 
 /// What a client may assume about one hold.
 #[derive(Debug)]
-struct Promise {
+struct HoldGuarantee {
     lock: String,
-    began: Moment,
+    began_at: Moment,
     /// Since when the hold has had its queue position without a gap.
     queued_since: Moment,
     /// The fencing token, and when the client first received it.
     grant: Option<(u64, Moment)>,
-    until: Moment,
+    guaranteed_until: Moment,
 }
 
 #[derive(Default)]
-struct Holds {
-    by_id: BTreeMap<String, Promise>,
+struct TrackedHolds {
+    by_id: BTreeMap<String, HoldGuarantee>,
     events: BTreeMap<WebSocketEvent, u64>,
 }
 
 #[derive(Clone)]
 pub(in crate::sim) struct HoldChecker {
-    stage: Stage,
-    holds: Arc<Mutex<Holds>>,
+    monitor: Monitor,
+    holds: Arc<Mutex<TrackedHolds>>,
 }
 
 impl HoldChecker {
-    pub(in crate::sim) fn new(stage: Stage) -> Self {
-        Self { stage, holds: Arc::default() }
+    pub(in crate::sim) fn new(monitor: Monitor) -> Self {
+        Self { monitor, holds: Arc::default() }
     }
 
     pub(in crate::sim) fn events(&self) -> BTreeMap<WebSocketEvent, u64> {
         self.holds.lock().events.clone()
     }
 
-    pub(super) fn count(&self, event: WebSocketEvent) {
+    pub(super) fn record_event(&self, event: WebSocketEvent) {
         *self.holds.lock().events.entry(event).or_default() += 1;
     }
 
-    pub(super) fn trace(&self, what: fmt::Arguments<'_>) {
-        self.stage.note(format_args!("websocket: {what}"));
+    pub(super) fn trace(&self, message: fmt::Arguments<'_>) {
+        self.monitor.log(format_args!("websocket: {message}"));
     }
 
-    pub(super) fn begin(&self, id: &str, lock: &str) {
+    pub(super) fn record_begin(&self, id: &str, lock: &str) {
         let now = Moment::now();
-        let promise = Promise { lock: lock.to_owned(), began: now, queued_since: now, grant: None, until: Moment(0) };
-        self.holds.lock().by_id.insert(id.to_owned(), promise);
+        let guarantee = HoldGuarantee {
+            lock: lock.to_owned(),
+            began_at: now,
+            queued_since: now,
+            grant: None,
+            guaranteed_until: Moment(0),
+        };
+        self.holds.lock().by_id.insert(id.to_owned(), guarantee);
     }
 
-    pub(super) fn waiting(&self, id: &str, until: Moment) {
+    pub(super) fn record_waiting(&self, id: &str, until: Moment) {
         self.update(id, |hold, now| {
             if hold.grant.is_some() {
                 return Some("a granted hold is waiting again");
             }
-            if now >= hold.until {
+            if now >= hold.guaranteed_until {
                 hold.queued_since = now;
             }
-            hold.until = hold.until.max(until);
+            hold.guaranteed_until = hold.guaranteed_until.max(until);
             None
         });
     }
 
-    pub(super) fn held(&self, id: &str, token: u64, until: Moment) {
+    pub(super) fn record_held(&self, id: &str, token: u64, until: Moment) {
         self.update(id, |hold, now| {
             // A queue position promises nothing about the length of the grant.
-            hold.until = if hold.grant.is_some() { hold.until.max(until) } else { until };
+            hold.guaranteed_until = if hold.grant.is_some() { hold.guaranteed_until.max(until) } else { until };
             (hold.grant.get_or_insert((token, now)).0 != token).then_some("the token of a hold changed")
         });
         let holds = self.holds.lock();
         let hold = &holds.by_id[id];
         for (other_id, other) in holds.by_id.iter().filter(|(key, other)| other.lock == hold.lock && *key != id) {
-            if let Some(problem) = conflict(other, hold).or_else(|| conflict(hold, other)) {
-                self.violation(format_args!("{problem}: {id} {hold:?} and {other_id} {other:?}"));
+            if let Some(problem) = find_conflict(other, hold).or_else(|| find_conflict(hold, other)) {
+                self.record_violation(format_args!("{problem}: {id} {hold:?} and {other_id} {other:?}"));
             }
         }
     }
 
-    pub(super) fn lost(&self, id: &str, reason: &str) {
+    pub(super) fn record_lost(&self, id: &str, reason: &str) {
         self.update(id, |hold, now| {
-            (now < hold.until || reason == "released").then_some("a hold was lost before the promised time")
+            (now < hold.guaranteed_until || reason == "released").then_some("a hold was lost before the promised time")
         });
     }
 
     /// Call this before the first release request is sent.
-    pub(super) fn releasing(&self, id: &str) {
+    pub(super) fn record_releasing(&self, id: &str) {
         self.update(id, |hold, now| {
-            hold.until = hold.until.min(now);
+            hold.guaranteed_until = hold.guaranteed_until.min(now);
             None
         });
     }
 
-    pub(super) fn rejected(&self, request: &Value, error: &Value) {
-        self.violation(format_args!("a valid request was rejected: {request}: {error}"));
+    pub(super) fn record_rejection(&self, request: &Value, error: &Value) {
+        self.record_violation(format_args!("a valid request was rejected: {request}: {error}"));
     }
 
     /// Applies `change` to a hold, and reports the problem that it returns.
-    fn update(&self, id: &str, change: impl FnOnce(&mut Promise, Moment) -> Option<&'static str>) {
+    fn update(&self, id: &str, change: impl FnOnce(&mut HoldGuarantee, Moment) -> Option<&'static str>) {
         let mut holds = self.holds.lock();
         let hold = holds.by_id.get_mut(id).expect("the hold has begun");
         if let Some(problem) = change(hold, Moment::now()) {
-            self.violation(format_args!("{problem}: {id} {hold:?}"));
+            self.record_violation(format_args!("{problem}: {id} {hold:?}"));
         }
     }
 
-    fn violation(&self, problem: fmt::Arguments<'_>) {
-        self.stage.violation(format!("C16 (Hold keeps its promises): on the WebSocket, {problem}"));
+    fn record_violation(&self, problem: fmt::Arguments<'_>) {
+        self.monitor.record_violation(format!("C16 (Hold keeps its promises): on the WebSocket, {problem}"));
     }
 }
 
 /// Returns the promise to `first` that the grant of `second` breaks. Both are holds of the same lock.
-fn conflict(first: &Promise, second: &Promise) -> Option<&'static str> {
+fn find_conflict(first: &HoldGuarantee, second: &HoldGuarantee) -> Option<&'static str> {
     let (token, granted) = second.grant?;
-    let is_promised = granted < first.until;
+    let is_guaranteed = granted < first.guaranteed_until;
     match first.grant {
-        None => (is_promised && first.queued_since < second.began).then_some("a hold overtook a queued one"),
+        None => (is_guaranteed && first.queued_since < second.began_at).then_some("a hold overtook a queued one"),
         Some((other, _)) if other == token => Some("two holds have the same token"),
-        Some((other, _)) if other < token => is_promised.then_some("two holds have the lock at once"),
-        Some((_, received)) => (received < second.began).then_some("a later hold has a smaller token"),
+        Some((other, _)) if other < token => is_guaranteed.then_some("two holds have the lock at once"),
+        Some((_, received)) => (received < second.began_at).then_some("a later hold has a smaller token"),
     }
 }
 
@@ -158,24 +164,24 @@ fn conflict(first: &Promise, second: &Promise) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn promise(began: u64, grant: Option<(u64, u64)>, until: u64) -> Promise {
-        let (began, grant) = (Moment(began), grant.map(|(token, at)| (token, Moment(at))));
-        Promise { lock: "a".to_owned(), began, queued_since: began, grant, until: Moment(until) }
+    fn guarantee(began_at: u64, grant: Option<(u64, u64)>, until: u64) -> HoldGuarantee {
+        let (began_at, grant) = (Moment(began_at), grant.map(|(token, at)| (token, Moment(at))));
+        HoldGuarantee { lock: "a".to_owned(), began_at, queued_since: began_at, grant, guaranteed_until: Moment(until) }
     }
 
     #[test]
-    fn each_broken_promise_is_found() {
-        let second = promise(20, Some((5, 30)), 90);
+    fn each_kind_of_conflict_is_detected() {
+        let second = guarantee(20, Some((5, 30)), 90);
         for (first, problem) in [
-            (promise(10, Some((4, 11)), 30), None),
-            (promise(10, Some((4, 11)), 31), Some("two holds have the lock at once")),
-            (promise(10, Some((5, 11)), 12), Some("two holds have the same token")),
-            (promise(10, Some((6, 11)), 12), Some("a later hold has a smaller token")),
-            (promise(10, None, 30), None),
-            (promise(21, None, 99), None),
-            (promise(10, None, 31), Some("a hold overtook a queued one")),
+            (guarantee(10, Some((4, 11)), 30), None),
+            (guarantee(10, Some((4, 11)), 31), Some("two holds have the lock at once")),
+            (guarantee(10, Some((5, 11)), 12), Some("two holds have the same token")),
+            (guarantee(10, Some((6, 11)), 12), Some("a later hold has a smaller token")),
+            (guarantee(10, None, 30), None),
+            (guarantee(21, None, 99), None),
+            (guarantee(10, None, 31), Some("a hold overtook a queued one")),
         ] {
-            assert_eq!(conflict(&first, &second), problem, "{first:?}");
+            assert_eq!(find_conflict(&first, &second), problem, "{first:?}");
         }
     }
 }

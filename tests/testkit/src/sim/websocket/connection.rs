@@ -23,8 +23,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::sim::host::http_address;
-use crate::sim::net::Network;
-use crate::sim::world::NODES;
+use crate::sim::net::SimNetwork;
+use crate::sim::world::INITIAL_NODES;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
@@ -36,11 +36,11 @@ type Socket = WebSocketStream<BufReader<Box<dyn ByteStream>>>;
 struct Request {
     call: &'static str,
     body: Value,
-    reply: oneshot::Sender<Response>,
+    reply: oneshot::Sender<CallResponse>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Response {
+pub(super) struct CallResponse {
     n: u64,
     pub(super) status: u16,
     pub(super) body: Value,
@@ -48,7 +48,7 @@ pub(super) struct Response {
 
 #[derive(Deserialize)]
 struct NodeMessage {
-    responses: Vec<Response>,
+    responses: Vec<CallResponse>,
 }
 
 /// An open WebSocket. It closes when the last request that uses it is dropped.
@@ -59,7 +59,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    async fn open(network: &Network, node: u64) -> Result<Self> {
+    async fn open(network: &SimNetwork, node: u64) -> Result<Self> {
         let address = http_address(node);
         let mut stream = BufReader::new(network.dial(address.clone()).await?);
         let upgrade = format!(
@@ -81,14 +81,14 @@ impl Connection {
     }
 
     /// Returns `None` if the connection breaks first.
-    pub(super) async fn call(&self, call: &'static str, body: Value) -> Option<Response> {
+    pub(super) async fn call(&self, call: &'static str, body: Value) -> Option<CallResponse> {
         let (reply, response) = oneshot::channel();
         self.requests.send(Request { call, body, reply }).ok()?;
         response.await.ok()
     }
 
     /// Drops the socket without a close frame, whatever is in flight.
-    pub(super) fn cut(&self) {
+    pub(super) fn abort(&self) {
         self.task.abort();
     }
 }
@@ -126,13 +126,13 @@ async fn multiplex(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Reques
 
 /// Provides the one connection that the workers of a host share. Each new one goes to a random node.
 pub(super) struct Connector {
-    network: Network,
+    network: SimNetwork,
     state: Mutex<(StdRng, Option<Rc<Connection>>)>,
 }
 
 impl Connector {
     pub(super) fn new(random: StdRng) -> Self {
-        Self { network: Network::local(), state: Mutex::new((random, None)) }
+        Self { network: SimNetwork::local(), state: Mutex::new((random, None)) }
     }
 
     /// Returns the current connection, and replaces it first if it is the one that `failed`.
@@ -145,7 +145,7 @@ impl Connector {
                 return Rc::clone(current);
             }
             sleep(RECONNECT_DELAY).await;
-            let opening = Connection::open(&self.network, random.random_range(1..=NODES));
+            let opening = Connection::open(&self.network, random.random_range(1..=INITIAL_NODES));
             *current = timeout(CONNECT_TIMEOUT, opening).await.ok().and_then(Result::ok).map(Rc::new);
         }
     }

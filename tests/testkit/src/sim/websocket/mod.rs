@@ -15,7 +15,7 @@ use turmoil::Sim;
 pub(super) use self::checker::HoldChecker;
 pub use self::checker::WebSocketEvent;
 use self::connection::Connector;
-use self::worker::Worker;
+use self::worker::HoldWorker;
 
 pub(super) const HOSTS: [&str; 2] = ["websocket-0", "websocket-1"];
 const WORKERS_PER_HOST: usize = 4;
@@ -30,7 +30,8 @@ pub(super) fn add_hosts(sim: &mut Sim<'_>, mut random: StdRng, checker: &HoldChe
 
 async fn run_host(mut random: StdRng, checker: HoldChecker, stop: CancellationToken) -> turmoil::Result {
     let connector = Connector::new(StdRng::from_rng(&mut random));
-    let workers = (0..WORKERS_PER_HOST).map(|_| Worker::new(&connector, &checker, StdRng::from_rng(&mut random)).run());
+    let workers =
+        (0..WORKERS_PER_HOST).map(|_| HoldWorker::new(&connector, &checker, StdRng::from_rng(&mut random)).run());
     stop.run_until_cancelled(join_all(workers)).await;
     Ok(())
 }

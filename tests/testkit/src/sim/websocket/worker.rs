@@ -15,16 +15,16 @@ use super::checker::{HoldChecker, WebSocketEvent};
 use super::connection::{Connection, Connector};
 use crate::clock::Moment;
 
-const LOCKS: u32 = 3;
+const LOCK_COUNT: u32 = 3;
 const TTLS_MS: [u64; 3] = [400, 900, 2_400];
 /// A response is late this long after its `wait_ms`. It covers a commit between distant sites.
-const LATE_AFTER_MS: u64 = 1_000;
+const RESPONSE_SLACK_MS: u64 = 1_000;
 /// One request in this many has its connection cut while it is in flight.
-const CUT_ONE_IN: u32 = 50;
+const DISCONNECT_ONE_IN: u32 = 50;
 
 #[derive(Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
-enum State {
+enum HoldState {
     Held { locks: [Grant; 1], ttl_ms: u64 },
     Waiting { ttl_ms: u64 },
     Lost { reason: String },
@@ -35,52 +35,52 @@ struct Grant {
     token: String,
 }
 
-pub(super) struct Worker<'a> {
+pub(super) struct HoldWorker<'a> {
     connector: &'a Connector,
     checker: &'a HoldChecker,
     random: StdRng,
 }
 
-impl<'a> Worker<'a> {
+impl<'a> HoldWorker<'a> {
     pub(super) fn new(connector: &'a Connector, checker: &'a HoldChecker, random: StdRng) -> Self {
         Self { connector, checker, random }
     }
 
     pub(super) async fn run(mut self) {
         loop {
-            self.hold().await;
+            self.run_hold().await;
             self.pause(0..100).await;
         }
     }
 
-    async fn hold(&mut self) {
+    async fn run_hold(&mut self) {
         let id = format!("{:032x}", self.random.random::<u128>());
-        let lock = format!("websocket-{}", self.random.random_range(0..LOCKS));
+        let lock = format!("websocket-{}", self.random.random_range(0..LOCK_COUNT));
         let ttl_ms = TTLS_MS[self.random.random_range(0..TTLS_MS.len())];
         let mut renewals = if self.random.random_ratio(1, 5) { self.random.random_range(1..4) } else { 0 };
         let mut body = json!({ "id": id, "lock": lock, "ttl_ms": ttl_ms, "owner": "websocket" });
         let (mut wait_ms, mut failed) = (0, None);
-        self.checker.begin(&id, &lock);
+        self.checker.record_begin(&id, &lock);
         for send in 1_u32.. {
             (body["send"], body["wait_ms"]) = (send.into(), wait_ms.into());
             let Some((sent, response)) = self.call("hold", &body, wait_ms, &mut failed).await else {
                 wait_ms = 0;
                 continue;
             };
-            match State::deserialize(&response).unwrap_or_else(|error| panic!("{error}: {response}")) {
-                State::Lost { reason } => return self.checker.lost(&id, &reason),
-                State::Waiting { ttl_ms: left_ms } => {
-                    self.checker.waiting(&id, sent.plus_ms(left_ms));
+            match HoldState::deserialize(&response).unwrap_or_else(|error| panic!("{error}: {response}")) {
+                HoldState::Lost { reason } => return self.checker.record_lost(&id, &reason),
+                HoldState::Waiting { ttl_ms: left_ms } => {
+                    self.checker.record_waiting(&id, sent.plus_ms(left_ms));
                     match self.random.random_range(0..40) {
-                        0 => return self.checker.count(WebSocketEvent::Abandoned),
+                        0 => return self.checker.record_event(WebSocketEvent::Abandoned),
                         // The later the long poll follows, the more of the TTL the node must deduct.
                         1..10 => self.pause(0..ttl_ms / 4).await,
                         _ => {}
                     }
                 }
-                State::Held { locks: [Grant { token }], ttl_ms: left_ms } => {
-                    self.checker.held(&id, token.parse().expect("a token is a number"), sent.plus_ms(left_ms));
-                    self.checker.count(match (body.get("token"), send, wait_ms) {
+                HoldState::Held { locks: [Grant { token }], ttl_ms: left_ms } => {
+                    self.checker.record_held(&id, token.parse().expect("a token is a number"), sent.plus_ms(left_ms));
+                    self.checker.record_event(match (body.get("token"), send, wait_ms) {
                         (Some(_), ..) => WebSocketEvent::Renewed,
                         (None, 2, 1..) => WebSocketEvent::GrantedInFirstLongPoll,
                         (None, ..) => WebSocketEvent::Granted,
@@ -95,10 +95,10 @@ impl<'a> Worker<'a> {
             wait_ms = ttl_ms / 6;
         }
         if self.random.random_ratio(1, 6) {
-            return self.checker.count(WebSocketEvent::Abandoned);
+            return self.checker.record_event(WebSocketEvent::Abandoned);
         }
         self.pause(0..30).await;
-        self.checker.releasing(&id);
+        self.checker.record_releasing(&id);
         while self.call("release", &json!({ "id": id }), 0, &mut failed).await.is_none() {}
     }
 
@@ -111,19 +111,19 @@ impl<'a> Worker<'a> {
         failed: &mut Option<Rc<Connection>>,
     ) -> Option<(Moment, Value)> {
         let connection = self.connector.get(failed.take()).await;
-        let is_cut = self.random.random_ratio(1, CUT_ONE_IN);
-        let limit_ms = if is_cut { self.random.random_range(1..20) } else { wait_ms + LATE_AFTER_MS };
+        let should_disconnect = self.random.random_ratio(1, DISCONNECT_ONE_IN);
+        let limit_ms = if should_disconnect { self.random.random_range(1..20) } else { wait_ms + RESPONSE_SLACK_MS };
         let sent = Moment::now();
         let response = timeout(Duration::from_millis(limit_ms), connection.call(call, body.clone())).await;
-        if is_cut {
-            connection.cut();
-            self.checker.count(WebSocketEvent::Cut);
+        if should_disconnect {
+            connection.abort();
+            self.checker.record_event(WebSocketEvent::Cut);
         }
         let response = response.ok().flatten();
         self.checker.trace(format_args!("{call} {body} sent to node {} at {sent}: {response:?}", connection.node));
         match response {
             Some(response) if response.status == 200 => return Some((sent, response.body)),
-            Some(response) if response.status < 500 => self.checker.rejected(body, &response.body),
+            Some(response) if response.status < 500 => self.checker.record_rejection(body, &response.body),
             _ => {}
         }
         *failed = Some(connection);

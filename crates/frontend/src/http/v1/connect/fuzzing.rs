@@ -5,21 +5,21 @@ use std::io::{self, Cursor, Read, Write};
 use leasehold_state_machine::Limits;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocket};
 
-use super::message::{self, Operation, Responses};
+use super::message::{self, Operation, ResponseBuffer};
 use super::task;
 use crate::http::v1::error::HttpError;
 use crate::validate;
 
 /// Reads the input, and discards what is written.
-struct Socket<'a>(Cursor<&'a [u8]>);
+struct InputSocket<'a>(Cursor<&'a [u8]>);
 
-impl Read for Socket<'_> {
+impl Read for InputSocket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }
 }
 
-impl Write for Socket<'_> {
+impl Write for InputSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(bytes.len())
     }
@@ -31,12 +31,13 @@ impl Write for Socket<'_> {
 
 /// Decodes frames and their requests. The errors must form a valid message. Returns whether a request was valid.
 pub(crate) fn run(data: &[u8]) -> bool {
-    let mut socket = WebSocket::from_raw_socket(Socket(Cursor::new(data)), Role::Server, Some(task::config()));
-    let (mut responses, mut has_valid) = (Responses::default(), false);
+    let mut socket =
+        WebSocket::from_raw_socket(InputSocket(Cursor::new(data)), Role::Server, Some(task::websocket_config()));
+    let (mut responses, mut has_valid) = (ResponseBuffer::default(), false);
     while let Ok(message) = socket.read() {
-        for request in message::parse(&message.into_data()).unwrap_or_default() {
+        for request in message::parse_requests(&message.into_data()).unwrap_or_default() {
             let n = request.n;
-            match request.read().1.and_then(validate) {
+            match request.into_operation().1.and_then(validate) {
                 Ok(()) => has_valid = true,
                 Err(error) => responses.push_error(n, &error),
             }
@@ -58,9 +59,9 @@ fn validate(operation: Operation) -> Result<(), HttpError> {
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     // The mask is zero, so mutations of the payload stay readable.
-    let frame = |first: u8, text: &str| {
+    let frame = |first_byte: u8, text: &str| {
         let length = u16::try_from(text.len()).expect("seeds are short").to_be_bytes();
-        [&[first, 0xfe], &length[..], &[0; 4], text.as_bytes()].concat()
+        [&[first_byte, 0xfe], &length[..], &[0; 4], text.as_bytes()].concat()
     };
     let id = r#""id":"00112233445566778899aabbccddeeff""#;
     let locks = r#""locks":["a",{"name":"b","permits":1,"limit":5}],"owner":"o","ttl_ms":900,"wait_ms":0,"send":1"#;

@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 
 use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
-use crate::http::v1::hold::{end_hold_request, hold_request};
+use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request};
 
 /// A message is complete once it has this size. One more response may exceed it.
-const MESSAGE_BYTES: usize = 256 * 1024;
+const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
 
 /// One element of a client's message.
 #[derive(Debug, Deserialize)]
@@ -38,21 +38,21 @@ pub(super) enum Operation {
     Release(v1::EndHoldRequest),
 }
 
-pub(super) fn parse(message: &[u8]) -> Result<Vec<Request>, serde_json::Error> {
+pub(super) fn parse_requests(message: &[u8]) -> Result<Vec<Request>, serde_json::Error> {
     serde_json::from_slice(message)
 }
 
 impl Request {
     /// The name of the call in metrics, and its operation.
-    pub(super) fn read(self) -> (&'static str, Result<Operation, HttpError>) {
+    pub(super) fn into_operation(self) -> (&'static str, Result<Operation, HttpError>) {
         let fields = body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
         match self.call {
-            CallName::Hold => match fields.and_then(|fields| Ok(hold_request(fields)?)) {
+            CallName::Hold => match fields.and_then(|fields| Ok(parse_hold_request(fields)?)) {
                 Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),
                 hold => ("hold", hold.map(Operation::Hold)),
             },
             CallName::Release => {
-                ("end_hold", fields.and_then(|fields| Ok(Operation::Release(end_hold_request(fields)?))))
+                ("end_hold", fields.and_then(|fields| Ok(Operation::Release(parse_end_hold_request(fields)?))))
             }
             CallName::Unknown => ("unknown", Err(HttpError::UnknownOperation)),
         }
@@ -61,8 +61,8 @@ impl Request {
 
 /// Responses that have not been sent, as the contents of the lists of one or more messages.
 #[derive(Default)]
-pub(super) struct Responses {
-    lists: VecDeque<Vec<u8>>,
+pub(super) struct ResponseBuffer {
+    batches: VecDeque<Vec<u8>>,
 }
 
 #[derive(Serialize)]
@@ -72,22 +72,22 @@ struct Response<'a, T> {
     body: &'a T,
 }
 
-impl Responses {
+impl ResponseBuffer {
     pub(super) fn is_empty(&self) -> bool {
-        self.lists.is_empty()
+        self.batches.is_empty()
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.lists.iter().map(Vec::len).sum()
+    pub(super) fn size_bytes(&self) -> usize {
+        self.batches.iter().map(Vec::len).sum()
     }
 
     pub(super) fn push<T: Serialize>(&mut self, n: u64, status: StatusCode, body: &T) {
-        match self.lists.back_mut() {
-            Some(list) if list.len() < MESSAGE_BYTES => list.push(b','),
-            _ => self.lists.push_back(Vec::with_capacity(1024)),
+        match self.batches.back_mut() {
+            Some(batch) if batch.len() < MESSAGE_TARGET_BYTES => batch.push(b','),
+            _ => self.batches.push_back(Vec::with_capacity(1024)),
         }
-        let list = self.lists.back_mut().expect("a list was just added");
-        serde_json::to_writer(list, &Response { n, status: status.as_u16(), body }).expect("all keys are strings");
+        let batch = self.batches.back_mut().expect("a list was just added");
+        serde_json::to_writer(batch, &Response { n, status: status.as_u16(), body }).expect("all keys are strings");
     }
 
     pub(super) fn push_error(&mut self, n: u64, error: &HttpError) {
@@ -98,7 +98,7 @@ impl Responses {
     /// Removes the oldest responses. Without any, the message has an empty list.
     pub(super) fn next_message(&mut self, is_leader: bool) -> String {
         let start = if is_leader { r#"{"leader":true,"responses":["# } else { r#"{"leader":false,"responses":["# };
-        let list = self.lists.pop_front().unwrap_or_default();
-        [start, str::from_utf8(&list).expect("serde_json writes UTF-8"), "]}"].concat()
+        let batch = self.batches.pop_front().unwrap_or_default();
+        [start, str::from_utf8(&batch).expect("serde_json writes UTF-8"), "]}"].concat()
     }
 }

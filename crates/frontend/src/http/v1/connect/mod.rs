@@ -25,31 +25,32 @@ use sha1::{Digest, Sha1};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::caller::HttpCaller;
+use super::client::HttpClient;
 use super::error::HttpError;
 use crate::accept::connections::Peer;
-use crate::auth::Caller;
-use crate::calls::{Call, Calls};
-use crate::metrics::Door;
+use crate::auth::ClientContext;
+use crate::calls::{CallHandler, CallTimer};
+use crate::metrics::Api;
 
-pub(super) const NAME: &str = "connect";
-const PROTOCOL: &str = "leasehold.v1";
+pub(super) const ENDPOINT_NAME: &str = "connect";
+const SUBPROTOCOL: &str = "leasehold.v1";
 /// Browsers cannot set headers on a WebSocket, so they offer the token as a subprotocol with this prefix.
-const TOKEN_PROTOCOL: &str = "leasehold.bearer.";
+const TOKEN_SUBPROTOCOL_PREFIX: &str = "leasehold.bearer.";
 /// From RFC 6455, section 1.3.
-const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Ties an upgraded connection to its listener, which hyper no longer does.
 #[derive(Clone)]
-pub(crate) struct Shutdown {
+pub(crate) struct ShutdownHandle {
     pub(crate) stop: CancellationToken,
     /// The listener waits until this is dropped.
-    pub(crate) _open: watch::Receiver<()>,
+    pub(crate) _drain_guard: watch::Receiver<()>,
 }
 
 /// Prepares a request with an `Upgrade` header, before anything authenticates it.
-pub(crate) fn prepare<B>(request: &mut Request<B>, shutdown: Shutdown) {
-    let token = items(request.headers(), &SEC_WEBSOCKET_PROTOCOL).find_map(|item| item.strip_prefix(TOKEN_PROTOCOL));
+pub(crate) fn prepare_upgrade<B>(request: &mut Request<B>, shutdown: ShutdownHandle) {
+    let token = header_items(request.headers(), &SEC_WEBSOCKET_PROTOCOL)
+        .find_map(|item| item.strip_prefix(TOKEN_SUBPROTOCOL_PREFIX));
     if let Some(Ok(authorization)) = token.map(|token| HeaderValue::try_from(format!("Bearer {token}"))) {
         request.headers_mut().insert(AUTHORIZATION, authorization);
     }
@@ -57,46 +58,48 @@ pub(crate) fn prepare<B>(request: &mut Request<B>, shutdown: Shutdown) {
 }
 
 /// Accepts the upgrade of an authenticated client, and starts its task.
-pub(super) fn accept(calls: &Arc<Calls>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
-    let caller = Caller { door: Door::WebSocket, ..HttpCaller::of(peer, request.headers(), calls).who };
-    let call = Call::begin(Door::WebSocket, NAME);
+pub(super) fn accept(calls: &Arc<CallHandler>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
+    let caller =
+        ClientContext { api: Api::WebSocket, ..HttpClient::authenticate(peer, request.headers(), calls).identity };
+    let call = CallTimer::start(Api::WebSocket, ENDPOINT_NAME);
     let accepted = upgrade(calls, caller, &mut request);
     match &accepted {
-        Ok(_) => call.end("ok"),
-        Err(error) => error.count(call, &caller),
+        Ok(_) => call.finish_with_label("ok"),
+        Err(error) => error.record_failure(call, &caller),
     }
     accepted
 }
 
-fn upgrade(calls: &Arc<Calls>, caller: Caller, request: &mut Request) -> Result<Response, HttpError> {
+fn upgrade(calls: &Arc<CallHandler>, caller: ClientContext, request: &mut Request) -> Result<Response, HttpError> {
     let extensions = request.extensions_mut();
-    let upgrading = extensions.remove::<OnUpgrade>().zip(extensions.remove::<Shutdown>());
+    let on_upgrade = extensions.remove::<OnUpgrade>().zip(extensions.remove::<ShutdownHandle>());
     let headers = request.headers();
-    let has = |name, wanted: &str| items(headers, &name).any(|item| item.eq_ignore_ascii_case(wanted));
-    let is_websocket = request.method() == Method::GET && has(UPGRADE, "websocket") && has(SEC_WEBSOCKET_VERSION, "13");
-    let (true, Some(key), Some((upgrading, shutdown))) = (is_websocket, headers.get(SEC_WEBSOCKET_KEY), upgrading)
+    let has_item = |name, expected: &str| header_items(headers, &name).any(|item| item.eq_ignore_ascii_case(expected));
+    let is_websocket =
+        request.method() == Method::GET && has_item(UPGRADE, "websocket") && has_item(SEC_WEBSOCKET_VERSION, "13");
+    let (true, Some(key), Some((on_upgrade, shutdown))) = (is_websocket, headers.get(SEC_WEBSOCKET_KEY), on_upgrade)
     else {
         return Err(HttpError::NotWebSocket);
     };
-    caller.check_known(&calls.node().state())?;
-    let share = calls.quotas.streams.take(calls.standing(caller.principal))?;
+    caller.check_authenticated(&calls.node().state())?;
+    let share = calls.quotas.streams.try_acquire(calls.quota_class(caller.principal))?;
     let calls = Arc::clone(calls);
     runtime::spawn(async move {
         let _share = share;
         // The upgrade fails if the client has already disconnected.
-        if let Ok(upgraded) = upgrading.await {
+        if let Ok(upgraded) = on_upgrade.await {
             task::serve(TokioIo::new(upgraded), calls, caller, &shutdown.stop.child_token()).await;
         }
         drop(shutdown);
     });
-    let accept = BASE64_STANDARD.encode(Sha1::new().chain_update(key).chain_update(ACCEPT_SUFFIX).finalize());
+    let accept = BASE64_STANDARD.encode(Sha1::new().chain_update(key).chain_update(WEBSOCKET_GUID).finalize());
     let upgraded = [(CONNECTION, "Upgrade"), (UPGRADE, "websocket"), (SEC_WEBSOCKET_ACCEPT, &accept)];
-    let protocol = has(SEC_WEBSOCKET_PROTOCOL, PROTOCOL).then_some([(SEC_WEBSOCKET_PROTOCOL, PROTOCOL)]);
+    let protocol = has_item(SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL).then_some([(SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL)]);
     Ok((StatusCode::SWITCHING_PROTOCOLS, upgraded, protocol, ()).into_response())
 }
 
 /// The comma-separated items of all headers with this name.
-fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
+fn header_items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
 }

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, SinkExt, StreamExt};
-use leasehold_consensus::{Settled, Submissions};
+use leasehold_consensus::{Completion, Submissions};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
@@ -26,14 +26,14 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::message::{self, Operation, Request, Responses};
-use crate::auth::Caller;
-use crate::calls::{Call, CallTime, Calls, PendingHold, end_hold_response};
+use super::message::{self, Operation, Request, ResponseBuffer};
+use crate::auth::ClientContext;
+use crate::calls::{CallHandler, CallTimer, CallTiming, PendingHold, end_hold_response};
 use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::http::v1::error::HttpError;
-use crate::http::v1::hold::{HoldJson, ReleasedJson, result};
-use crate::quota::Share;
+use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
+use crate::quota::SharePermit;
 
 /// tungstenite clears this buffer before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;
@@ -42,55 +42,55 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client has to confirm a close. Closing the socket sooner could reset it, and discard unread responses.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection may have this much unread even when the node has reached `unread_bytes_max`.
-const UNREAD_BYTES_MIN: usize = 64 * 1024;
+const FAIR_SHARE_BYTES: usize = 64 * 1024;
 /// Further long polls end after a random part of their time. Otherwise thousands that started together would also be
 /// repeated together, and delay handovers.
-const UNSPREAD_LONG_POLLS_MAX: usize = 100;
+const LONG_POLL_JITTER_THRESHOLD: usize = 100;
 /// RFC 6455 limits the payload of a close frame, which starts with the code, to 125 bytes.
-const REASON_BYTES_MAX: usize = 123;
+const CLOSE_REASON_BYTES_MAX: usize = 123;
 
 /// A request that is one command. Nearly all are, and they need no future of their own.
-struct Command {
+struct SingleCommandRequest {
     n: u64,
-    call: Call,
+    call: CallTimer,
     /// None for a release.
     hold: Option<PendingHold>,
 }
 
 /// A hold request that needed a future.
-struct Finished {
+struct FinishedHold {
     n: u64,
-    call: Call,
+    call: CallTimer,
     state: Result<State, CallError>,
     was_long_poll: bool,
 }
 
-struct Task {
-    calls: Arc<Calls>,
-    caller: Caller,
+struct WebSocketTask {
+    calls: Arc<CallHandler>,
+    caller: ClientContext,
     leader: watch::Receiver<Option<u64>>,
     /// Requests that were read and have not started.
     queued: std::vec::IntoIter<Request>,
-    commands: Submissions<Command>,
-    running: FuturesUnordered<BoxFuture<'static, Finished>>,
+    commands: Submissions<SingleCommandRequest>,
+    running: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
     /// How many of `running` are long polls.
     long_polls: usize,
-    responses: Responses,
+    responses: ResponseBuffer,
 }
 
 /// Serves the connection until it breaks, or until `stop` and the last response.
-pub(super) async fn serve<S>(stream: S, calls: Arc<Calls>, caller: Caller, stop: &CancellationToken)
+pub(super) async fn serve<S>(stream: S, calls: Arc<CallHandler>, caller: ClientContext, stop: &CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config())).await;
-    let mut task = Task {
+    let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
+    let mut task = WebSocketTask {
         leader: calls.node().leader(),
         queued: Vec::new().into_iter(),
         commands: calls.node().submissions(),
         running: FuturesUnordered::new(),
         long_polls: 0,
-        responses: Responses::default(),
+        responses: ResponseBuffer::default(),
         calls,
         caller,
     };
@@ -105,7 +105,7 @@ where
     let _confirmed = timeout(CLOSE_TIMEOUT, closing).await;
 }
 
-pub(super) fn config() -> WebSocketConfig {
+pub(super) fn websocket_config() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_write_buffer_size(4 << 20)
@@ -113,7 +113,7 @@ pub(super) fn config() -> WebSocketConfig {
         .max_frame_size(Some(BODY_BYTES_MAX))
 }
 
-impl Task {
+impl WebSocketTask {
     /// Returns why this node closes the connection, or None if it is broken.
     async fn run<S>(&mut self, socket: &mut WebSocketStream<S>, stop: &CancellationToken) -> Option<CloseFrame>
     where
@@ -121,24 +121,24 @@ impl Task {
     {
         let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
         let mut settled = Vec::new();
-        self.send(socket).await?;
+        self.send_next_message(socket).await?;
         loop {
             self.start_queued();
             while !self.responses.is_empty() {
-                self.send(socket).await?;
+                self.send_next_message(socket).await?;
             }
             if is_stopping && self.commands.is_empty() && self.running.is_empty() {
-                return Some(close(CloseCode::Away, "this node is stopping"));
+                return Some(close_frame(CloseCode::Away, "this node is stopping"));
             }
             tokio::select! {
                 biased;
-                () = self.commands.settle(&mut settled), if !self.commands.is_empty() => {
+                () = self.commands.wait_for_completions(&mut settled), if !self.commands.is_empty() => {
                     settled.drain(..).for_each(|settled| self.finish_command(settled));
                 }
-                Some(finished) = self.running.next(), if !self.running.is_empty() => self.finish(finished),
+                Some(finished) = self.running.next(), if !self.running.is_empty() => self.finish_hold(finished),
                 () = &mut stopped, if !is_stopping => is_stopping = true,
-                message = socket.next(), if !is_stopping && self.has_room() => {
-                    if let Err(frame) = self.receive(message?) {
+                message = socket.next(), if !is_stopping && self.has_capacity() => {
+                    if let Err(frame) = self.handle_message(message?) {
                         return frame;
                     }
                 }
@@ -147,17 +147,17 @@ impl Task {
             while !self.running.is_empty()
                 && let Some(finished) = self.running.next().now_or_never().flatten()
             {
-                self.finish(finished);
+                self.finish_hold(finished);
             }
         }
     }
 
     /// Sends one message. None: the connection is broken, or its client does not read.
-    async fn send<S>(&mut self, socket: &mut WebSocketStream<S>) -> Option<()>
+    async fn send_next_message<S>(&mut self, socket: &mut WebSocketStream<S>) -> Option<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let bytes = self.responses.bytes();
+        let bytes = self.responses.size_bytes();
         let is_leader = *self.leader.borrow() == Some(self.calls.node().id());
         let mut sending = socket.send(Message::text(self.responses.next_message(is_leader)));
         if let Some(sent) = (&mut sending).now_or_never() {
@@ -165,36 +165,42 @@ impl Task {
         }
         let (options, unread) = (self.calls.options(), &self.calls.unread_bytes);
         let is_node_full = unread.fetch_add(bytes, Ordering::Relaxed) >= options.unread_bytes_max;
-        let is_too_much = bytes > options.stream_unread_bytes_max || is_node_full && bytes > UNREAD_BYTES_MIN;
-        let sent = if is_too_much { None } else { timeout(WRITE_TIMEOUT, sending).await.ok() };
+        let exceeds_limit = bytes > options.stream_unread_bytes_max || is_node_full && bytes > FAIR_SHARE_BYTES;
+        let sent = if exceeds_limit { None } else { timeout(WRITE_TIMEOUT, sending).await.ok() };
         unread.fetch_sub(bytes, Ordering::Relaxed);
         sent?.ok()
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.commands.len() + self.running.len() - self.long_polls < self.calls.options().stream_operations_max
     }
 
     /// Queues the requests of a message. An error ends the connection, as in [`Self::run`].
-    fn receive(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
+    fn handle_message(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
         let data = match message {
             Ok(message @ (Message::Text(_) | Message::Binary(_))) => message.into_data(),
             // tungstenite responds to pings and to a close.
             Ok(_) => return Ok(()),
             Err(Error::Capacity(_)) => {
-                return Err(Some(close(CloseCode::Size, &format!("a message exceeds {BODY_BYTES_MAX} bytes"))));
+                return Err(Some(close_frame(CloseCode::Size, &format!("a message exceeds {BODY_BYTES_MAX} bytes"))));
             }
-            Err(Error::Protocol(error)) => return Err(Some(close(CloseCode::Protocol, &error.to_string()))),
-            Err(Error::Utf8(_)) => return Err(Some(close(CloseCode::Invalid, "a message is not UTF-8"))),
+            Err(Error::Protocol(error)) => return Err(Some(close_frame(CloseCode::Protocol, &error.to_string()))),
+            Err(Error::Utf8(_)) => return Err(Some(close_frame(CloseCode::Invalid, "a message is not UTF-8"))),
             Err(_) => return Err(None),
         };
-        if self.caller.check_known(&self.calls.node().state()).is_err() {
-            return Err(Some(close(CloseCode::Policy, "the token is missing or revoked: reconnect with a valid one")));
+        if self.caller.check_authenticated(&self.calls.node().state()).is_err() {
+            return Err(Some(close_frame(
+                CloseCode::Policy,
+                "the token is missing or revoked: reconnect with a valid one",
+            )));
         }
-        let requests = message::parse(&data).map_err(|error| {
+        let requests = message::parse_requests(&data).map_err(|error| {
             let expected = r#"expected [{"n": 1, "call": "hold", "body": {}}]"#;
             // The text of the error could quote a hold's id, which is a secret.
-            close(CloseCode::Invalid, &format!("{expected}: error at line {}, column {}", error.line(), error.column()))
+            close_frame(
+                CloseCode::Invalid,
+                &format!("{expected}: error at line {}, column {}", error.line(), error.column()),
+            )
         })?;
         debug_assert_eq!(self.queued.len(), 0, "a message is read only after all earlier requests have started");
         self.queued = requests.into_iter();
@@ -205,19 +211,19 @@ impl Task {
         if self.queued.len() == 0 {
             return;
         }
-        let time = CallTime::begin(None, self.calls.options());
-        while self.has_room()
+        let time = CallTiming::start(None, self.calls.options());
+        while self.has_capacity()
             && let Some(request) = self.queued.next()
         {
-            self.caller.count();
+            self.caller.count_if_anonymous();
             let n = request.n;
-            let (name, operation) = request.read();
-            let call = Call::begun_at(time.begun(), self.caller.door, name);
+            let (name, operation) = request.into_operation();
+            let call = CallTimer::with_start_time(time.started_at(), self.caller.api, name);
             match operation {
                 Ok(Operation::Hold(message)) => self.start_hold(n, call, message, time),
-                Ok(Operation::Release(message)) => match self.calls.check_end_hold(&message, &self.caller) {
+                Ok(Operation::Release(message)) => match self.calls.validate_end_hold(&message, &self.caller) {
                     Ok(end) => {
-                        let command = Command { n, call, hold: None };
+                        let command = SingleCommandRequest { n, call, hold: None };
                         self.commands.submit(command, self.caller.principal, end, time.deadline());
                     }
                     Err(error) => self.fail(n, call, &error.into()),
@@ -227,82 +233,90 @@ impl Task {
         }
     }
 
-    fn start_hold(&mut self, n: u64, call: Call, mut message: v1::HoldRequest, time: CallTime) {
-        if self.long_polls > UNSPREAD_LONG_POLLS_MAX {
+    fn start_hold(&mut self, n: u64, call: CallTimer, mut message: v1::HoldRequest, time: CallTiming) {
+        if self.long_polls > LONG_POLL_JITTER_THRESHOLD {
             message.wait_ms = message.wait_ms.map(|wait_ms| wait_ms - random::rng().random_range(0..=wait_ms / 2));
         }
-        let checked = self.admit_long_poll(&mut message).and_then(|share| {
+        let validated = self.admit_long_poll(&mut message).and_then(|share| {
             let was_long_poll = message.wait_ms() > 0;
-            Ok((share, was_long_poll, self.calls.check_hold(message, &self.caller)?))
+            Ok((share, was_long_poll, self.calls.validate_hold(message, &self.caller)?))
         });
-        let (share, was_long_poll, hold) = match checked {
-            Ok(checked) => checked,
+        let (share, was_long_poll, hold) = match validated {
+            Ok(validated) => validated,
             Err(error) => return self.fail(n, call, &error.into()),
         };
-        if hold.is_one_command() {
+        if hold.is_single_command() {
             let (operation, pending) = hold.into_command();
-            let command = Command { n, call, hold: Some(pending) };
+            let command = SingleCommandRequest { n, call, hold: Some(pending) };
             return self.commands.submit(command, self.caller.principal, operation, time.deadline());
         }
         self.long_polls += usize::from(was_long_poll);
         let (calls, caller) = (Arc::clone(&self.calls), self.caller);
         self.running.push(Box::pin(async move {
             let _share = share;
-            Finished { n, call, state: calls.run_hold(hold, time, caller).await, was_long_poll }
+            FinishedHold { n, call, state: calls.run_hold(hold, time, caller).await, was_long_poll }
         }));
     }
 
     /// Applies the limits on long polls. A holder's renewal is never rejected: beyond a limit, it just does not wait.
-    fn admit_long_poll(&self, message: &mut v1::HoldRequest) -> Result<Option<Share>, CallError> {
+    fn admit_long_poll(&self, message: &mut v1::HoldRequest) -> Result<Option<SharePermit>, CallError> {
         if message.wait_ms() == 0 {
             return Ok(None);
         }
         // A late request is repeated while the earlier one still waits.
         let max = self.calls.options().stream_waits_max;
-        let has_room = self.long_polls < max.saturating_mul(2);
+        let has_capacity = self.long_polls < max.saturating_mul(2);
         if message.token == 0 {
-            return if has_room { Ok(None) } else { Err(CallError::LimitReached { limit: "stream_waits_max", max }) };
+            return if has_capacity {
+                Ok(None)
+            } else {
+                Err(CallError::LimitReached { limit: "stream_waits_max", max })
+            };
         }
-        let standing = self.calls.standing(self.caller.principal);
-        let share = self.calls.quotas.waits.take(standing).ok().filter(|_| has_room);
+        let quota_class = self.calls.quota_class(self.caller.principal);
+        let share = self.calls.quotas.waits.try_acquire(quota_class).ok().filter(|_| has_capacity);
         if share.is_none() {
             message.wait_ms = Some(0);
         }
         Ok(share)
     }
 
-    fn finish_command(&mut self, (Command { n, call, hold }, submitted): Settled<Command>) {
+    fn finish_command(
+        &mut self,
+        (SingleCommandRequest { n, call, hold }, submitted): Completion<SingleCommandRequest>,
+    ) {
         if let Some(hold) = hold {
             let state = self.calls.hold_state(&hold, submitted, &self.caller);
-            return self.finish(Finished { n, call, state, was_long_poll: false });
+            return self.finish_hold(FinishedHold { n, call, state, was_long_poll: false });
         }
         match end_hold_response(submitted) {
             Ok(ended) => {
-                call.end("ok");
-                self.responses.push(n, StatusCode::OK, &ReleasedJson::from(ended));
+                call.finish_with_label("ok");
+                self.responses.push(n, StatusCode::OK, &ReleaseJson::from(ended));
             }
             Err(error) => self.fail(n, call, &error.into()),
         }
     }
 
-    fn finish(&mut self, Finished { n, call, state, was_long_poll }: Finished) {
+    fn finish_hold(&mut self, FinishedHold { n, call, state, was_long_poll }: FinishedHold) {
         self.long_polls -= usize::from(was_long_poll);
         match state {
             Ok(state) => {
-                call.end(result(&state));
+                call.finish_with_label(result_label(&state));
                 self.responses.push(n, StatusCode::OK, &HoldJson::from(&state));
             }
             Err(error) => self.fail(n, call, &error.into()),
         }
     }
 
-    fn fail(&mut self, n: u64, call: Call, error: &HttpError) {
-        error.count(call, &self.caller);
+    fn fail(&mut self, n: u64, call: CallTimer, error: &HttpError) {
+        error.record_failure(call, &self.caller);
         self.responses.push_error(n, error);
     }
 }
 
-fn close(code: CloseCode, reason: &str) -> CloseFrame {
-    let fits = reason.char_indices().take_while(|(at, character)| at + character.len_utf8() <= REASON_BYTES_MAX);
+fn close_frame(code: CloseCode, reason: &str) -> CloseFrame {
+    let fits =
+        reason.char_indices().take_while(|(offset, character)| offset + character.len_utf8() <= CLOSE_REASON_BYTES_MAX);
     CloseFrame { code, reason: fits.map(|(_, character)| character).collect::<String>().into() }
 }

@@ -18,20 +18,20 @@ const ADDRESSES: [(&str, &str); 6] = [
     ("5", "[::1]:53"),
     ("6", "[fe80::53%1]:53"),
 ];
-const SLOW: Duration = Duration::from_millis(1_300);
-const A: u8 = 1;
-const CNAME: u8 = 5;
+const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(1_300);
+const TYPE_A: u8 = 1;
+const TYPE_CNAME: u8 = 5;
 
-pub(super) struct Servers {
+pub(super) struct FakeDnsServers {
     rules: Vec<Vec<String>>,
     /// The server, name and type of each query that a rule with `once` has matched.
-    seen: Mutex<BTreeSet<String>>,
+    matched_once: Mutex<BTreeSet<String>>,
 }
 
-impl Servers {
+impl FakeDnsServers {
     pub(super) async fn start(rules: impl Iterator<Item = &str>) -> Arc<Self> {
         let rules = rules.map(|rule| rule.split(' ').map(str::to_owned).collect()).collect();
-        let servers = Arc::new(Self { rules, seen: Mutex::default() });
+        let servers = Arc::new(Self { rules, matched_once: Mutex::default() });
         for (id, address) in ADDRESSES {
             // Only some scenarios have the IPv6 addresses.
             if let (Ok(udp), Ok(tcp)) = (UdpSocket::bind(address).await, TcpListener::bind(address).await) {
@@ -48,7 +48,7 @@ impl Servers {
     }
 
     pub(super) fn reset(&self) {
-        self.seen.lock().clear();
+        self.matched_once.lock().clear();
     }
 
     async fn serve_udp(self: Arc<Self>, id: &'static str, socket: Arc<UdpSocket>) -> io::Result<()> {
@@ -75,8 +75,8 @@ impl Servers {
     }
 
     /// Returns the actions of the first rule that matches.
-    fn actions(&self, id: &str, name: &str, record_type: u8) -> Vec<&str> {
-        let typed = format!("{name}/{}", if record_type == A { "A" } else { "AAAA" });
+    fn matching_actions(&self, id: &str, name: &str, record_type: u8) -> Vec<&str> {
+        let typed = format!("{name}/{}", if record_type == TYPE_A { "A" } else { "AAAA" });
         let matches = |pattern: &str| {
             let subject = if pattern.contains('/') { &typed } else { name };
             pattern.strip_prefix('*').map_or(subject == pattern, |suffix| subject.ends_with(suffix))
@@ -84,7 +84,7 @@ impl Servers {
         let rule = self.rules.iter().find(|rule| {
             (rule[0] == "*" || rule[0] == id)
                 && rule[1].split(',').any(matches)
-                && (rule[2] != "once" || self.seen.lock().insert(format!("{id} {typed}")))
+                && (rule[2] != "once" || self.matched_once.lock().insert(format!("{id} {typed}")))
         });
         rule.map_or(vec!["nxdomain"], |rule| rule[2..].iter().map(String::as_str).collect())
     }
@@ -97,21 +97,21 @@ impl Servers {
             end = next;
         }
         let (name, record_type, has_edns) = (labels.join("."), request[end + 2], request[11] > 0);
-        let actions = self.actions(id, &name, record_type);
+        let actions = self.matching_actions(id, &name, record_type);
         let has = |action| actions.contains(&action);
         if has("drop") || has(if is_tcp { "udp-only" } else { "tcp-only" }) {
             return Vec::new();
         }
         if has("slow") {
-            tokio::time::sleep(SLOW).await;
+            tokio::time::sleep(SLOW_RESPONSE_DELAY).await;
         }
         let mut records = Vec::new();
         let mut owner = &b"\xc0\x0c"[..];
         for target in [b"\x03a_1\x04test\0", b"\x03b_2\x04test\0"].into_iter().filter(|_| has("cname")) {
-            records.push(record(std::mem::replace(&mut owner, target), CNAME, target));
+            records.push(encode_record(std::mem::replace(&mut owner, target), TYPE_CNAME, target));
         }
         for index in 0..[("ok", 1), ("many", 35)].iter().find(|(action, _)| has(action)).map_or(0, |found| found.1) {
-            records.push(record(owner, record_type, &address((id, &name, index), record_type)));
+            records.push(encode_record(owner, record_type, &fake_address((id, &name, index), record_type)));
         }
         let is_large = records.concat().len() > if has_edns { 1_100 } else { 450 };
         let is_truncated = !is_tcp && (is_large || has("truncate"));
@@ -140,14 +140,14 @@ impl Servers {
     }
 }
 
-fn record(owner: &[u8], record_type: u8, data: &[u8]) -> Vec<u8> {
+fn encode_record(owner: &[u8], record_type: u8, data: &[u8]) -> Vec<u8> {
     [owner, &[0, record_type, 0, 1, 0, 0, 0, 60, 0, data.len().try_into().unwrap()], data].concat()
 }
 
 /// Each server has other addresses for each name, so a result shows which server and search domain were used.
-fn address(key: (&str, &str, u8), record_type: u8) -> Vec<u8> {
+fn fake_address(key: (&str, &str, u8), record_type: u8) -> Vec<u8> {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     let hash = hasher.finish().to_be_bytes();
-    if record_type == A { [&[10], &hash[..3]].concat() } else { [[0x20, 1, 0xd, 0xb8, 0, 0, 0, 0], hash].concat() }
+    if record_type == TYPE_A { [&[10], &hash[..3]].concat() } else { [[0x20, 1, 0xd, 0xb8, 0, 0, 0, 0], hash].concat() }
 }

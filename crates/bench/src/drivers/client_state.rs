@@ -1,0 +1,134 @@
+//! A caller of another system. It works in the same closed loop as Leasehold's callers.
+
+use std::sync::Arc;
+
+use leasehold_client::clock::Moment;
+use leasehold_platform::random;
+use rand::Rng;
+
+use super::{CompareWorkload, Job};
+use crate::load::stats::{LatencyKind, Stats};
+use crate::load::worker::ContendedLock;
+
+/// What all seats of a job share.
+#[derive(Debug)]
+pub(crate) struct JobState {
+    workload: CompareWorkload,
+    prefix: String,
+    /// Locks that the callers share.
+    pub(crate) shared_locks: Vec<ContendedLock>,
+    origin: Moment,
+}
+
+impl JobState {
+    pub(crate) fn new(job: &Job, origin: Moment) -> Arc<Self> {
+        let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
+        let locks = if job.workload == CompareWorkload::Uncontended { 0 } else { job.locks };
+        let shared_locks = (0..locks).map(|lock| ContendedLock::new(format!("{prefix}shared-{lock}"))).collect();
+        Arc::new(Self { workload: job.workload, prefix, shared_locks, origin })
+    }
+
+    /// The callers, spread over the connections.
+    pub(crate) fn client_states(self: &Arc<Self>, job: &Job) -> Vec<Vec<ClientState>> {
+        let mut connections: Vec<Vec<ClientState>> = (0..job.connections).map(|_| Vec::new()).collect();
+        for index in 0..job.clients {
+            connections[index % job.connections].push(ClientState::new(self, index));
+        }
+        connections
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Request {
+    Take,
+    Give,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Reply {
+    Acquired,
+    AlreadyHeld,
+    Released,
+    /// The lock was not held.
+    NotHeld,
+}
+
+pub(crate) struct ClientState {
+    job_state: Arc<JobState>,
+    pub(crate) lock_name: String,
+    shared_lock_index: Option<usize>,
+    /// When the present request was first sent.
+    sent_at: Moment,
+}
+
+impl ClientState {
+    fn new(job_state: &Arc<JobState>, index: usize) -> Self {
+        let shared_lock_index = (!job_state.shared_locks.is_empty()).then(|| index % job_state.shared_locks.len());
+        let lock_name = match shared_lock_index {
+            Some(lock_name) => job_state.shared_locks[lock_name].name.clone(),
+            None => format!("{}own-{index}", job_state.prefix),
+        };
+        Self { job_state: Arc::clone(job_state), lock_name, shared_lock_index, sent_at: job_state.origin }
+    }
+
+    /// The first request. None if the time is over.
+    pub(crate) fn first_request(&mut self, now: Moment, is_ending: bool) -> Option<Request> {
+        self.sent_at = now;
+        (!is_ending).then_some(Request::Take)
+    }
+
+    /// The request after this reply. None if the caller is done.
+    pub(crate) fn next_request(
+        &mut self,
+        reply: &Reply,
+        now: Moment,
+        is_ending: bool,
+        stats: &mut Stats,
+    ) -> Option<Request> {
+        let latency = now.since(self.sent_at);
+        match (reply, self.job_state.workload) {
+            (Reply::Acquired, workload) => {
+                stats.record_latency(LatencyKind::Acquire, latency, now);
+                let handover = self
+                    .shared_lock_index
+                    .and_then(|lock| self.job_state.shared_locks[lock].record_handover(self.job_state.origin, now));
+                match workload {
+                    CompareWorkload::Uncontended => {}
+                    CompareWorkload::Contended => {
+                        stats.record_completed(1, now);
+                        handover
+                            .into_iter()
+                            .for_each(|latency| stats.record_latency(LatencyKind::Handover, latency, now));
+                    }
+                    CompareWorkload::TryBusy => stats.record_error("a held lock was granted again"),
+                }
+                self.sent_at = now;
+                Some(Request::Give)
+            }
+            (Reply::AlreadyHeld, CompareWorkload::TryBusy) => {
+                stats.record_latency(LatencyKind::DeniedTryLock, latency, now);
+                stats.record_completed(1, now);
+                self.first_request(now, is_ending)
+            }
+            // This system has no queue. So the caller asks again at once, which is the fastest way to the lock.
+            (Reply::AlreadyHeld, CompareWorkload::Contended) => (!is_ending).then_some(Request::Take),
+            // The caller holds the lock itself: an earlier request succeeded, and its reply was lost.
+            (Reply::AlreadyHeld, CompareWorkload::Uncontended) => {
+                stats.record_error("an uncontended lock was already held");
+                self.sent_at = now;
+                Some(Request::Give)
+            }
+            (Reply::Released, workload) => {
+                stats.record_latency(LatencyKind::Release, latency, now);
+                if workload == CompareWorkload::Uncontended {
+                    stats.record_completed(1, now);
+                }
+                self.first_request(now, is_ending)
+            }
+            (Reply::NotHeld, _) => {
+                stats.record_error("a lock was lost before its release");
+                self.first_request(now, is_ending)
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! A gRPC server that answers at once (`noop_server.rs`): the most that any service can do with unary calls.
+
+use std::path::Path;
+use std::time::Duration;
+
+use leasehold_cli::exit::Failure;
+use leasehold_platform::net::Dialer;
+use tokio::process::Command;
+
+use super::processes::{ChildProcesses, free_ports};
+use super::{Job, SystemDescription, leasehold};
+use crate::load::connection::dial;
+use crate::load::schedule::StopFlag;
+use crate::load::stats::Stats;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct NoopGrpc {
+    pub(crate) processes: ChildProcesses,
+    address: String,
+}
+
+impl NoopGrpc {
+    pub(crate) async fn start(dir: &Path) -> Result<Self, Failure> {
+        let program = std::env::current_exe()
+            .map_err(|error| Failure::internal(format!("cannot find the path of this executable: {error}")))?;
+        let address = format!("127.0.0.1:{}", free_ports(1)?[0]);
+        let mut processes = ChildProcesses::default();
+        let mut command = Command::new(program);
+        processes.start("grpc", dir, command.args(["bench", "hollow", "--listen", &address]))?;
+        processes
+            .wait_until("the gRPC server to listen", || async { dial(&address, CONNECT_TIMEOUT).await.ok() })
+            .await?;
+        Ok(Self { processes, address })
+    }
+
+    pub(crate) fn describe() -> SystemDescription {
+        SystemDescription {
+            name: "grpc",
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            durability: "none: one process that responds immediately and stores nothing",
+            operations: "the same messages as Leasehold's, in unary calls",
+        }
+    }
+
+    pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
+        self.processes.ensure_running()?;
+        leasehold::run_job(job, vec![self.address.clone()], &Dialer::tcp(), CONNECT_TIMEOUT, stop).await
+    }
+}

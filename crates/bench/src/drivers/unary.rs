@@ -1,0 +1,66 @@
+//! Drives systems of unary calls: every caller is a task of its own.
+
+use std::future::Future;
+use std::time::Duration;
+
+use leasehold_cli::exit::Failure;
+use tokio::task::JoinSet;
+
+use super::client_state::{ClientState, Reply, Request};
+use super::processes::unavailable;
+use crate::load::schedule::Schedule;
+use crate::load::stats::Stats;
+use crate::load::virtual_client::RETRY_DELAY;
+
+/// How long operations that are under way at the end may take.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How a system is called.
+pub(crate) trait UnaryClient: Send + 'static {
+    /// One request of the seat, and its reply. An error is a text for people.
+    fn call(&mut self, request: Request, state: &ClientState) -> impl Future<Output = Result<Reply, String>> + Send;
+}
+
+/// Lets all callers work until the end of the schedule.
+pub(crate) async fn drive<C: UnaryClient>(
+    clients: Vec<(C, ClientState)>,
+    schedule: &Schedule,
+) -> Result<Stats, Failure> {
+    let mut tasks = JoinSet::new();
+    for (client, state) in clients {
+        tasks.spawn(run_client(client, state, schedule.clone()));
+    }
+    let join_all = async {
+        let mut stats = Stats::default();
+        while let Some(task) = tasks.join_next().await {
+            stats.merge(&task.map_err(|error| Failure::internal(error.to_string()))?);
+        }
+        Ok(stats)
+    };
+    let timeout = schedule.window.ends_at.since(schedule.clock.now()) + DRAIN_TIMEOUT;
+    let result = tokio::time::timeout(timeout, join_all).await;
+    result.unwrap_or_else(|_| Err(unavailable("clients did not finish in time")))
+}
+
+async fn run_client<C: UnaryClient>(mut client: C, mut state: ClientState, schedule: Schedule) -> Stats {
+    let mut stats = Stats::default();
+    stats.set_window(schedule.window);
+    let now = schedule.clock.now();
+    let mut next = state.first_request(now, schedule.is_ending(now));
+    while let Some(request) = next {
+        match client.call(request, &state).await {
+            Ok(reply) => {
+                let now = schedule.clock.now();
+                next = state.next_request(&reply, now, schedule.is_ending(now), &mut stats);
+            }
+            Err(error) => {
+                stats.record_error(&error);
+                if schedule.is_ending(schedule.clock.now()) {
+                    break;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+    stats
+}

@@ -1,0 +1,75 @@
+//! The caller that holds the locks which others are to find held.
+
+use std::sync::Arc;
+
+use leasehold_proto::v1::AcquireResponse;
+use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::answer::Answer;
+
+use super::virtual_client::{
+    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, acquire, close_lease, new_session_id,
+    open_session, record_unexpected_response,
+};
+use super::worker::SharedState;
+
+/// A namespace allows so many locks in one acquire.
+const LOCKS_PER_ACQUIRE_MAX: usize = 64;
+
+pub(crate) struct BusyLockHolder {
+    shared: Arc<SharedState>,
+    session: String,
+    is_session_open: bool,
+    /// Locks that it has.
+    held_count: usize,
+    request_ids: RequestIdGenerator,
+}
+
+impl BusyLockHolder {
+    pub(crate) fn new(shared: &Arc<SharedState>) -> Self {
+        let mut request_ids = RequestIdGenerator::new();
+        request_ids.start_new_request();
+        Self {
+            shared: Arc::clone(shared),
+            session: new_session_id(),
+            is_session_open: false,
+            held_count: 0,
+            request_ids,
+        }
+    }
+
+    fn prepare(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match response {
+            None => {}
+            Some(Answer::OpenSession(_)) => self.is_session_open = true,
+            Some(Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+                self.held_count += granted.grants.len();
+                self.request_ids.start_new_request();
+            }
+            Some(other) => return record_unexpected_response(context, &other),
+        }
+        if !self.is_session_open {
+            return Step::Send(open_session(&self.shared.namespace, &self.session, self.shared.session_ttl_ms));
+        }
+        let remaining = self.shared.busy_locks.get(self.held_count..).unwrap_or_default();
+        if remaining.is_empty() {
+            return Step::Done;
+        }
+        let names = &remaining[..remaining.len().min(LOCKS_PER_ACQUIRE_MAX)];
+        Step::Send(self.request_ids.next_attempt(acquire(
+            &self.shared.namespace,
+            names,
+            LeaseSource::Session(&self.session),
+            None,
+        )))
+    }
+}
+
+impl VirtualClient for BusyLockHolder {
+    fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match (context.phase, response) {
+            (Phase::Prepare, response) => self.prepare(context, response),
+            (Phase::Cleanup, None) => Step::Send(close_lease(&self.session)),
+            (Phase::Run, _) | (Phase::Cleanup, Some(_)) => Step::Done,
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! A lane: one connection with its callers. On a stream, one task drives all callers. It hands them the answers of one
+//! message, and sends their next operations together.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::time::Duration;
+
+use leasehold_client::clock::Moment;
+use leasehold_platform::net::{AuthChannel, Dialer};
+use leasehold_proto::v1::Error;
+use leasehold_proto::v1::answer::Answer;
+use leasehold_proto::v1::operation::Operation as Asked;
+use tokio::time::MissedTickBehavior;
+
+use super::connection::{OperationStream, dial_authenticated};
+use super::schedule::Schedule;
+use super::stats::Stats;
+use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
+
+/// How often a lane looks at what is due.
+const TICK_INTERVAL: Duration = Duration::from_millis(5);
+/// Pause between two attempts to reopen a broken connection.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+pub(crate) struct ClientGroup {
+    /// It connects to one of these, and to the next one after a failure.
+    addresses: Vec<String>,
+    address_index: usize,
+    dialer: Dialer,
+    connect_timeout: Duration,
+    pub(crate) channel: AuthChannel,
+    stream: Option<OperationStream>,
+    pub(crate) clients: Vec<Box<dyn VirtualClient>>,
+    pub(crate) stats: Stats,
+}
+
+/// The state of a lane during one phase.
+struct PhaseState<'a> {
+    phase: Phase,
+    schedule: &'a Schedule,
+    outbox: Vec<(u64, Asked)>,
+    /// Callers that wait for an answer.
+    in_flight: Vec<bool>,
+    timers: BinaryHeap<Reverse<(Moment, usize)>>,
+    /// Callers that are not done.
+    unfinished: usize,
+}
+
+impl ClientGroup {
+    /// Connects to the address with this number, or to the next one that can be reached. Addresses that cannot be
+    /// reached count as errors.
+    pub(crate) async fn open(
+        dialer: Dialer,
+        addresses: &[String],
+        index: usize,
+        unary: bool,
+        connect_timeout: Duration,
+    ) -> Result<Self, String> {
+        let mut stats = Stats::default();
+        let mut problem = "no address to connect to".to_owned();
+        for offset in 0..addresses.len() {
+            let address_index = (index + offset) % addresses.len();
+            match connect(&dialer, &addresses[address_index], unary, connect_timeout).await {
+                Ok((channel, stream)) => {
+                    let (addresses, clients) = (addresses.to_vec(), Vec::new());
+                    return Ok(Self {
+                        addresses,
+                        address_index,
+                        dialer,
+                        connect_timeout,
+                        channel,
+                        stream,
+                        clients,
+                        stats,
+                    });
+                }
+                Err(error) => {
+                    stats.record_error(&format!("connect: {}", addresses[address_index]));
+                    problem = error;
+                }
+            }
+        }
+        Err(problem)
+    }
+
+    /// Lets every caller go through a phase, on the stream.
+    pub(crate) async fn run_phase(
+        &mut self,
+        phase: Phase,
+        schedule: &Schedule,
+        deadline: Moment,
+    ) -> Result<(), String> {
+        let result = self.run_event_loop(phase, schedule, deadline).await;
+        if result.is_err() {
+            // Answers to old operations must not reach the next phase.
+            self.stream = None;
+        }
+        result
+    }
+
+    async fn run_event_loop(&mut self, phase: Phase, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
+        let count = self.clients.len();
+        let mut state = PhaseState {
+            phase,
+            schedule,
+            outbox: Vec::with_capacity(count),
+            in_flight: vec![false; count],
+            timers: BinaryHeap::new(),
+            unfinished: count,
+        };
+        let now = schedule.clock.now();
+        for client_index in 0..count {
+            state.step_client(&mut self.clients, &mut self.stats, client_index, None, now);
+        }
+        let mut tick = tokio::time::interval(TICK_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        while state.unfinished > 0 {
+            let Some(stream) = &mut self.stream else {
+                self.reconnect(schedule, deadline).await?;
+                state.retry_in_flight();
+                continue;
+            };
+            stream.send(&mut state.outbox);
+            tokio::select! {
+                biased;
+                message = stream.responses.message() => match message {
+                    Ok(Some(message)) => {
+                        let now = schedule.clock.now();
+                        for answer in message.answers {
+                            state.handle_response(&mut self.clients, &mut self.stats, answer.id, answer.answer, now)?;
+                        }
+                    }
+                    ended => {
+                        let why = ended.err().map_or("ended".to_owned(), |status| format!("{:?}", status.code()));
+                        self.stats.record_error(&format!("stream: {why}"));
+                        self.stream = None;
+                    }
+                },
+                _ = tick.tick() => {
+                    let now = schedule.clock.now();
+                    if now > deadline {
+                        return Err(format!("{} of {count} clients did not finish in time", state.unfinished));
+                    }
+                    state.wake_due_clients(&mut self.clients, &mut self.stats, now);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the connection again, to the next address.
+    async fn reconnect(&mut self, schedule: &Schedule, deadline: Moment) -> Result<(), String> {
+        loop {
+            self.address_index = (self.address_index + 1) % self.addresses.len();
+            match connect(&self.dialer, &self.addresses[self.address_index], false, self.connect_timeout).await {
+                Ok((channel, stream)) => {
+                    (self.stream, self.channel) = (stream, channel);
+                    return Ok(());
+                }
+                Err(error) if schedule.clock.now() > deadline => return Err(error),
+                Err(_) => self.stats.record_error(&format!("connect: {}", self.addresses[self.address_index])),
+            }
+            tokio::time::sleep(RECONNECT_DELAY).await;
+        }
+    }
+}
+
+/// A connection, and the stream on it unless calls are unary.
+async fn connect(
+    dialer: &Dialer,
+    address: &str,
+    unary: bool,
+    connect_timeout: Duration,
+) -> Result<(AuthChannel, Option<OperationStream>), String> {
+    let channel = dial_authenticated(dialer, address, connect_timeout).await?;
+    let stream = if unary { None } else { Some(OperationStream::open(channel.clone(), connect_timeout).await?) };
+    Ok((channel, stream))
+}
+
+impl PhaseState<'_> {
+    fn step_client(
+        &mut self,
+        clients: &mut [Box<dyn VirtualClient>],
+        stats: &mut Stats,
+        client_index: usize,
+        response: Option<Answer>,
+        now: Moment,
+    ) {
+        let is_ending = self.phase == Phase::Run && self.schedule.is_ending(now);
+        let mut context = StepContext { phase: self.phase, now, is_ending, stats };
+        match clients[client_index].step(&mut context, response) {
+            Step::Send(operation) => {
+                self.in_flight[client_index] = true;
+                self.outbox.push((client_index as u64 + 1, operation));
+            }
+            Step::WaitUntil(moment) => self.timers.push(Reverse((moment, client_index))),
+            Step::Done => self.unfinished -= 1,
+        }
+    }
+
+    fn handle_response(
+        &mut self,
+        clients: &mut [Box<dyn VirtualClient>],
+        stats: &mut Stats,
+        id: u64,
+        response: Option<Answer>,
+        now: Moment,
+    ) -> Result<(), String> {
+        let client_index = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
+        let Some(client_index) = client_index.filter(|client_index| self.in_flight.get(*client_index) == Some(&true))
+        else {
+            stats.record_error("response to an unknown request");
+            return Ok(());
+        };
+        self.in_flight[client_index] = false;
+        match response {
+            Some(Answer::Error(error)) => {
+                record_rejection(&error, stats)?;
+                self.timers.push(Reverse((now.after(RETRY_DELAY), client_index)));
+            }
+            response => self.step_client(clients, stats, client_index, response, now),
+        }
+        Ok(())
+    }
+
+    /// Lets the callers go on whose time has come.
+    fn wake_due_clients(&mut self, clients: &mut [Box<dyn VirtualClient>], stats: &mut Stats, now: Moment) {
+        while let Some(Reverse((moment, client_index))) = self.timers.peek().copied()
+            && moment <= now
+        {
+            self.timers.pop();
+            self.step_client(clients, stats, client_index, None, now);
+        }
+    }
+
+    /// After a connection broke, the fate of its operations is unknown, so they are sent again.
+    fn retry_in_flight(&mut self) {
+        self.outbox.clear();
+        let now = self.schedule.clock.now();
+        for (client_index, in_flight) in self.in_flight.iter_mut().enumerate().filter(|(_, in_flight)| **in_flight) {
+            *in_flight = false;
+            self.timers.push(Reverse((now, client_index)));
+        }
+    }
+}
+
+/// Counts a refusal. It is an error if a repetition cannot help.
+pub(crate) fn record_rejection(error: &Error, stats: &mut Stats) -> Result<(), String> {
+    let code = tonic::Code::from_i32(error.code);
+    let reason = if error.reason.is_empty() { format!("{code:?}") } else { error.reason.clone() };
+    stats.record_error(&reason);
+    match code {
+        tonic::Code::InvalidArgument | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
+            Err(error.message.clone())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,138 @@
+//! The caller of `expiry`. It lets its lease run out while it waits for the same lock again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_client::clock::Moment;
+use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::answer::Answer;
+use leasehold_proto::v1::operation::Operation;
+use leasehold_proto::v1::{AcquireResponse, RenewLease, RenewRequest};
+
+use super::stats::LatencyKind;
+use super::virtual_client::{
+    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, WAIT_MS, acquire,
+    record_unexpected_response, release,
+};
+use super::worker::SharedState;
+
+#[derive(Debug, Clone)]
+enum ExpiryState {
+    Idle,
+    Waiting,
+    Renewing { lease: String, sent_at: Moment },
+    Releasing,
+}
+
+pub(crate) struct ExpiryClient {
+    shared: Arc<SharedState>,
+    lock_name: String,
+    ttl_ms: u64,
+    request_ids: RequestIdGenerator,
+    state: ExpiryState,
+    token: u64,
+    /// No other grant may come before this moment.
+    expires_at: Option<Moment>,
+}
+
+impl ExpiryClient {
+    pub(crate) fn new(shared: &Arc<SharedState>, index: usize, ttl_ms: u64) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            lock_name: format!("{}expiry-{index}", shared.prefix),
+            ttl_ms,
+            request_ids: RequestIdGenerator::new(),
+            state: ExpiryState::Idle,
+            token: 0,
+            expires_at: None,
+        }
+    }
+
+    fn current_operation(&mut self) -> Operation {
+        let shared = Arc::clone(&self.shared);
+        match &self.state {
+            ExpiryState::Renewing { lease, .. } => {
+                let renewal = RenewLease { lease: lease.clone(), ttl_ms: 0, exact_for_token: 0 };
+                Operation::Renew(RenewRequest { leases: vec![renewal], all_or_nothing: false })
+            }
+            ExpiryState::Releasing => release(&shared.namespace, &self.lock_name, self.token),
+            ExpiryState::Waiting | ExpiryState::Idle => {
+                let names = std::slice::from_ref(&self.lock_name);
+                let request = acquire(&shared.namespace, names, LeaseSource::OwnLease(self.ttl_ms), Some(WAIT_MS));
+                self.request_ids.next_attempt(request)
+            }
+        }
+    }
+
+    fn next_step(&mut self, context: &StepContext<'_>) -> Step {
+        if let ExpiryState::Idle = self.state {
+            self.state = match (context.is_ending, self.token) {
+                (true, 0) => return Step::Done,
+                (true, _) => ExpiryState::Releasing,
+                (false, _) => {
+                    self.request_ids.start_new_request();
+                    ExpiryState::Waiting
+                }
+            };
+        }
+        Step::Send(self.current_operation())
+    }
+
+    fn record_grant(&mut self, context: &mut StepContext<'_>) {
+        let now = context.now;
+        let Some(expires_at) = self.expires_at.take() else { return };
+        if now < expires_at {
+            context.stats.record_error("a lock was granted before the previous lease was due to expire");
+        }
+        context.stats.record_latency(LatencyKind::ExpiryLag, now.since(expires_at), now);
+        context.stats.record_completed(1, now);
+    }
+
+    fn handle_response(&mut self, context: &mut StepContext<'_>, response: Answer) -> Step {
+        match (self.state.clone(), response) {
+            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+                self.record_grant(context);
+                self.token = granted.grants.first().map_or(0, |grant| grant.token);
+                // The moment of the grant is not known exactly. The end of a renewed lease is.
+                self.state = ExpiryState::Renewing { lease: granted.lease, sent_at: context.now };
+                if context.is_ending {
+                    self.state = ExpiryState::Releasing;
+                }
+                Step::Send(self.current_operation())
+            }
+            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(Acquired::WaitEnded(_)) })) => {
+                self.state = if context.is_ending { ExpiryState::Idle } else { ExpiryState::Waiting };
+                self.next_step(context)
+            }
+            (ExpiryState::Renewing { sent_at, .. }, Answer::Renew(renewed)) => {
+                match renewed.leases.first() {
+                    Some(lease) if lease.alive => {
+                        self.expires_at = Some(sent_at.after(Duration::from_millis(lease.ttl_ms)));
+                    }
+                    _ => context.stats.record_error("a lease expired before it was renewed"),
+                }
+                self.state = ExpiryState::Idle;
+                self.next_step(context)
+            }
+            (ExpiryState::Releasing, Answer::Release(_)) => {
+                self.token = 0;
+                self.state = ExpiryState::Idle;
+                Step::Done
+            }
+            (_, other) => {
+                self.request_ids.start_new_request();
+                record_unexpected_response(context, &other)
+            }
+        }
+    }
+}
+
+impl VirtualClient for ExpiryClient {
+    fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match (context.phase, response) {
+            (Phase::Run, Some(response)) => self.handle_response(context, response),
+            (Phase::Run, None) => self.next_step(context),
+            (Phase::Prepare | Phase::Cleanup, _) => Step::Done,
+        }
+    }
+}

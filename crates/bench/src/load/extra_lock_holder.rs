@@ -1,0 +1,91 @@
+//! The caller that fills the tables. It holds many locks beside the load, each under its own lease.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use leasehold_client::clock::Moment;
+use leasehold_proto::v1::AcquireResponse;
+use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::answer::Answer;
+
+use super::to_millis;
+use super::virtual_client::{
+    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, acquire, record_unexpected_response,
+    release,
+};
+use super::worker::SharedState;
+
+/// Most keepers of a run. Each has one operation under way while it takes its locks.
+pub(crate) const EXTRA_LOCK_HOLDERS_MAX: usize = 512;
+
+pub(crate) struct ExtraLockHolder {
+    shared: Arc<SharedState>,
+    /// Its number among the keepers.
+    index: usize,
+    /// How many locks it is to hold.
+    lock_count: usize,
+    /// When their leases end. None: after the run.
+    expires_at: Option<Moment>,
+    /// Their tokens, in the order of the names.
+    tokens: Vec<u64>,
+    request_ids: RequestIdGenerator,
+}
+
+impl ExtraLockHolder {
+    pub(crate) fn new(shared: &Arc<SharedState>, index: usize, lock_count: usize, expires_at: Option<Moment>) -> Self {
+        let mut request_ids = RequestIdGenerator::new();
+        request_ids.start_new_request();
+        shared.clients_preparing.fetch_add(1, Ordering::Relaxed);
+        Self {
+            shared: Arc::clone(shared),
+            index,
+            lock_count,
+            expires_at,
+            tokens: Vec::with_capacity(lock_count),
+            request_ids,
+        }
+    }
+
+    fn lock_name(&self, lock_index: usize) -> String {
+        format!("{}held-{}-{lock_index}", self.shared.prefix, self.index)
+    }
+
+    fn acquire_next(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match response {
+            None => {}
+            Some(Answer::Acquire(AcquireResponse { result: Some(Acquired::Granted(granted)) })) => {
+                self.tokens.extend(granted.grants.first().map(|grant| grant.token));
+                self.request_ids.start_new_request();
+            }
+            Some(other) => return record_unexpected_response(context, &other),
+        }
+        if self.tokens.len() >= self.lock_count {
+            self.shared.clients_preparing.fetch_sub(1, Ordering::Relaxed);
+            return Step::Done;
+        }
+        let names = [self.lock_name(self.tokens.len())];
+        let remaining_ms = |expires_at: Moment| to_millis(expires_at.since(context.now));
+        let lease = LeaseSource::OwnLease(self.expires_at.map_or(self.shared.session_ttl_ms, remaining_ms));
+        Step::Send(self.request_ids.next_attempt(acquire(&self.shared.namespace, &names, lease, None)))
+    }
+
+    fn release_next(&mut self, response: Option<Answer>) -> Step {
+        if response.is_some() {
+            self.tokens.pop();
+        }
+        match self.tokens.last() {
+            Some(token) => Step::Send(release(&self.shared.namespace, &self.lock_name(self.tokens.len() - 1), *token)),
+            None => Step::Done,
+        }
+    }
+}
+
+impl VirtualClient for ExtraLockHolder {
+    fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
+        match context.phase {
+            Phase::Prepare => self.acquire_next(context, response),
+            Phase::Run => Step::Done,
+            Phase::Cleanup => self.release_next(response),
+        }
+    }
+}

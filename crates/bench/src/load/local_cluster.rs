@@ -1,0 +1,64 @@
+//! Starts three nodes of this binary to measure them, with default settings and temporary data.
+
+use std::path::Path;
+use std::time::Duration;
+
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
+use leasehold_platform::net::Dialer;
+
+pub(crate) const NODES: u64 = 3;
+/// How long they may take to form a cluster.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Their data lies below `parent`, or in the folder for temporary files.
+pub(crate) fn cluster_options(parent_dir: Option<&Path>) -> LocalClusterOptions<'_> {
+    LocalClusterOptions {
+        dir_prefix: "leasehold-bench-",
+        parent_dir,
+        prefer_default_ports: false,
+        redis: false,
+        flags: &[],
+    }
+}
+
+/// Starts all nodes and waits until they have formed a cluster.
+pub(crate) async fn start(nodes: &mut LocalCluster, dialer: &Dialer) -> Result<(), Failure> {
+    for id in nodes.ids() {
+        nodes.start(id)?;
+    }
+    let formed = async {
+        loop {
+            nodes.check_none_exited()?;
+            if let Ok(status) = fetch_status(nodes, dialer).await
+                && status.leader.is_some()
+                && status.nodes.len() == nodes.ids().len()
+                && status.nodes.iter().all(|node| node.up)
+            {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    match tokio::time::timeout(BOOTSTRAP_TIMEOUT, formed).await {
+        Ok(formed) => formed,
+        Err(_) => Err(Failure::new(
+            Exit::Unavailable,
+            format!("unavailable: the cluster did not form within {BOOTSTRAP_TIMEOUT:?}"),
+        )),
+    }
+}
+
+async fn fetch_status(nodes: &LocalCluster, dialer: &Dialer) -> Result<StatusResponse, Failure> {
+    let options = ClientOptions { dialer: dialer.clone(), ..ClientOptions::new(nodes.endpoints()) };
+    Ok(cluster_status(&options).await?)
+}
+
+/// The process id of the leader.
+pub(crate) async fn leader_pid(nodes: &LocalCluster, dialer: &Dialer) -> Result<Option<u32>, Failure> {
+    let status = fetch_status(nodes, dialer).await?;
+    let leader = status.nodes.iter().find(|node| node.role() == Role::Leader);
+    Ok(leader.and_then(|leader| nodes.pid(leader.id)))
+}

@@ -1,0 +1,248 @@
+//! Starts nodes of this binary on loopback with temporary data, for `demo` and `bench`.
+
+use std::ffi::OsString;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use crate::exit::Failure;
+
+/// Variables that also count for these nodes: the filter of the log, and failpoints in builds that have them.
+const INHERITED_ENV_VARS: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
+
+/// Variables with settings of the operator's own nodes. The started nodes must not read them.
+fn env_vars_to_remove() -> impl Iterator<Item = OsString> {
+    let names = std::env::vars_os().map(|(name, _)| name);
+    names.filter(|name| {
+        let name = name.to_string_lossy();
+        name.starts_with("LEASEHOLD_") && !INHERITED_ENV_VARS.contains(&&*name)
+    })
+}
+
+/// Pause between two looks whether all nodes have started, and how often to look.
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const STARTUP_POLLS_MAX: usize = 200;
+/// The default port of clients.
+const CLIENT_PORT_DEFAULT: u16 = 7400;
+
+/// Where the nodes run, and how.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalClusterOptions<'a> {
+    /// The beginning of their folder's name.
+    pub dir_prefix: &'a str,
+    /// The folder that contains theirs. None: the one for temporary files.
+    pub parent_dir: Option<&'a Path>,
+    /// Use the default ports and the next ones if they are free.
+    pub prefer_default_ports: bool,
+    /// Listen for Redis clients, too.
+    pub redis: bool,
+    /// More flags of `leasehold serve`.
+    pub flags: &'a [&'a str],
+}
+
+/// The nodes. Dropping this kills them and removes their data.
+#[derive(Debug)]
+pub struct LocalCluster {
+    program: PathBuf,
+    dir: TempDir,
+    flags: Vec<String>,
+    nodes: Vec<Node>,
+}
+
+/// The addresses of one node, each `HOST:PORT`.
+#[derive(Debug, Clone)]
+pub struct Addresses {
+    pub client: String,
+    pub peer: String,
+    pub http: String,
+    pub redis: Option<String>,
+}
+
+#[derive(Debug)]
+struct Node {
+    id: u64,
+    addresses: Addresses,
+    process: Option<Child>,
+}
+
+/// The first node gets ports from 7400, the second from 7410, and so on.
+fn bind_default_ports(count: u64, ports_per_node: u16) -> io::Result<Vec<TcpListener>> {
+    let first = |node| CLIENT_PORT_DEFAULT + 10 * u16::try_from(node).unwrap_or_default();
+    let ports = (0..count).flat_map(|node| (0..ports_per_node).map(move |port| first(node) + port));
+    ports.map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port))).collect()
+}
+
+impl LocalCluster {
+    /// Chooses a folder and ports. No node is started.
+    pub fn prepare(count: u64, options: LocalClusterOptions<'_>) -> Result<Self, Failure> {
+        let failed = |context: &str, error: io::Error| Failure::internal(format!("{context}: {error}"));
+        let program =
+            std::env::current_exe().map_err(|error| failed("cannot find the path of this executable", error))?;
+        let parent = options.parent_dir.map_or_else(std::env::temp_dir, Path::to_owned);
+        let dir = tempfile::Builder::new()
+            .prefix(options.dir_prefix)
+            .tempdir_in(&parent)
+            .map_err(|error| failed(&format!("cannot create a directory in {}", parent.display()), error))?;
+        let ports_per_node: u16 = if options.redis { 4 } else { 3 };
+        let default_listeners =
+            if options.prefer_default_ports { bind_default_ports(count, ports_per_node).ok() } else { None };
+        // All are bound at the same time, so that no two are equal.
+        let bind_free_ports = || {
+            (0..count * u64::from(ports_per_node))
+                .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
+                .collect::<io::Result<Vec<_>>>()
+        };
+        let listeners =
+            default_listeners.map_or_else(bind_free_ports, Ok).map_err(|error| failed("no free port", error))?;
+        let addresses = listeners
+            .iter()
+            .map(|listener| listener.local_addr().map(|address| address.to_string()))
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(|error| failed("no free port", error))?;
+        let node = |(id, addresses): (u64, &[String])| {
+            let [client, peer, http, redis @ ..] = addresses else { return None };
+            let (client, peer, http) = (client.clone(), peer.clone(), http.clone());
+            let addresses = Addresses { client, peer, http, redis: redis.first().cloned() };
+            Some(Node { id, addresses, process: None })
+        };
+        let nodes = (1..).zip(addresses.chunks(ports_per_node.into())).filter_map(node).collect();
+        let flags = options.flags.iter().map(ToString::to_string).collect();
+        Ok(Self { program, dir, flags, nodes })
+    }
+
+    pub fn ids(&self) -> Vec<u64> {
+        self.nodes.iter().map(|node| node.id).collect()
+    }
+
+    pub fn endpoints(&self) -> Vec<String> {
+        self.addresses().map(|addresses| addresses.client.clone()).collect()
+    }
+
+    pub fn addresses(&self) -> impl Iterator<Item = &Addresses> {
+        self.nodes.iter().map(|node| &node.addresses)
+    }
+
+    pub fn endpoint(&self, id: u64) -> Result<String, Failure> {
+        let node = self.nodes.iter().find(|node| node.id == id);
+        node.map(|node| node.addresses.client.clone())
+            .ok_or_else(|| Failure::internal(format!("there is no node {id}")))
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Starts a node with the data that it has. Its log goes to a file in the same folder.
+    pub fn start(&mut self, id: u64) -> Result<(), Failure> {
+        let failed = |error: io::Error| Failure::internal(format!("cannot start node {id}: {error}"));
+        let peers: Vec<String> = self.nodes.iter().map(|node| format!("{}={}", node.id, node.addresses.peer)).collect();
+        let log = self.open_log(id).map_err(failed)?;
+        let data_dir = self.dir.path().join(format!("node-{id}"));
+        let (program, flags) = (self.program.clone(), self.flags.clone());
+        let node = self.node(id)?;
+        let mut command = Command::new(program);
+        for variable in env_vars_to_remove() {
+            command.env_remove(variable);
+        }
+        let Addresses { client, peer, http, redis } = &node.addresses;
+        let redis = redis.iter().flat_map(|redis| ["--redis-listen", redis]);
+        let process = command
+            .arg("serve")
+            .args(["--node-id", &id.to_string()])
+            .arg("--data-dir")
+            .arg(data_dir)
+            .args(["--listen", client, "--peer-listen", peer, "--http-listen", http])
+            .args(redis)
+            .args(["--peers", &peers.join(","), "--bootstrap", "--end-with-parent"])
+            .args(flags)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().map_err(failed)?)
+            .stderr(log)
+            // With a process group of its own it gets no signals of the terminal. This process ends it in order.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(failed)?;
+        node.process = Some(process);
+        Ok(())
+    }
+
+    /// Starts all nodes. Returns false if one of them ends at once, as it does when it does not get its ports.
+    pub async fn start_all(&mut self) -> Result<bool, Failure> {
+        for id in self.ids() {
+            self.start(id)?;
+        }
+        for _ in 0..STARTUP_POLLS_MAX {
+            if self.check_none_exited().is_err() {
+                return Ok(false);
+            }
+            let log = |id: &u64| std::fs::read_to_string(self.log_path(*id)).unwrap_or_default();
+            if self.ids().iter().all(|id| log(id).contains("node started")) {
+                break;
+            }
+            tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+        }
+        Ok(true)
+    }
+
+    fn log_path(&self, id: u64) -> PathBuf {
+        self.dir.path().join(format!("node-{id}.log"))
+    }
+
+    fn open_log(&self, id: u64) -> io::Result<File> {
+        OpenOptions::new().create(true).append(true).open(self.log_path(id))
+    }
+
+    fn node(&mut self, id: u64) -> Result<&mut Node, Failure> {
+        let node = self.nodes.iter_mut().find(|node| node.id == id);
+        node.ok_or_else(|| Failure::internal(format!("there is no node {id}")))
+    }
+
+    /// Kills a node and waits for its end. Returns the process id that it had.
+    pub async fn kill(&mut self, id: u64) -> Result<u32, Failure> {
+        let failed = |error: io::Error| Failure::internal(format!("cannot kill node {id}: {error}"));
+        let mut process =
+            self.node(id)?.process.take().ok_or_else(|| Failure::internal(format!("node {id} is not running")))?;
+        let pid = process.id().unwrap_or_default();
+        process.kill().await.map_err(failed)?;
+        Ok(pid)
+    }
+
+    /// The process id of a running node.
+    pub fn pid(&self, id: u64) -> Option<u32> {
+        let node = self.nodes.iter().find(|node| node.id == id)?;
+        node.process.as_ref()?.id()
+    }
+
+    /// Fails if a node has ended by itself.
+    pub fn check_none_exited(&mut self) -> Result<(), Failure> {
+        for node in &mut self.nodes {
+            if let Some(Ok(Some(status))) = node.process.as_mut().map(Child::try_wait) {
+                return Err(Failure::internal(format!("node {} exited: {status}", node.id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills all nodes and waits for their ends.
+    pub async fn kill_all(&mut self) {
+        for node in &mut self.nodes {
+            if let Some(mut process) = node.process.take() {
+                // This fails if the process has ended already.
+                let _ = process.kill().await;
+            }
+        }
+    }
+
+    /// Keeps the folder, so that the user can see what went wrong.
+    pub fn keep_dir(self) -> PathBuf {
+        let Self { dir, .. } = self;
+        dir.keep()
+    }
+}

@@ -1,0 +1,226 @@
+//! An acquire with a guard: which locks to take, and what they hang on. If the default session ends, the wait goes on
+//! under a new one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::acquire::execute::{deadline_for_wait, execute_acquire};
+use crate::acquire::request::{AcquireOutcome, AcquireSpec, LeaseSpec, Wait};
+use crate::clock::Moment;
+use crate::error::Error;
+use crate::lease::client_core::ClientCore;
+use crate::lease::guard_core::GuardCore;
+use crate::lease::held_lease::{HeldLease, LeaseKind};
+use crate::lease::inner::Inner;
+use crate::lease::session::SessionCore;
+use crate::loss::Loss;
+use crate::mode::LockSpec;
+use crate::options::TTL_DEFAULT;
+use crate::types::{Acquired, HeldInfo};
+use crate::wire::call::ceil_millis;
+
+/// What the grants are to hang on.
+#[derive(Debug, Clone)]
+pub(crate) enum LeaseSource {
+    /// The client's default session.
+    DefaultSession,
+    /// This session.
+    Session(Arc<SessionCore>),
+    /// A lease of their own.
+    OwnLease(Duration),
+}
+
+/// An acquire that is not sent yet.
+#[derive(Debug, Clone)]
+pub(crate) struct AcquireBuilder {
+    shared: Arc<ClientCore>,
+    lease_source: LeaseSource,
+    pub(crate) spec: AcquireSpec,
+}
+
+/// The outcome of an acquire with a guard.
+#[derive(Debug)]
+enum GuardOutcome {
+    Acquired(GuardCore),
+    Held(HeldInfo),
+    TimedOut,
+}
+
+/// The outcome of a try with a guard.
+#[derive(Debug)]
+pub(crate) enum TryOutcome {
+    Acquired(GuardCore),
+    Held(HeldInfo),
+}
+
+impl AcquireBuilder {
+    pub(crate) fn new(shared: Arc<ClientCore>, lease_source: LeaseSource, locks: Vec<LockSpec>) -> Self {
+        let spec = AcquireSpec {
+            namespace: shared.inner.options.namespace.clone(),
+            locks,
+            // Empty for the owner of the session.
+            owner: String::new(),
+            metadata: String::new(),
+            // Replaced when it is known.
+            lease: LeaseSpec::OwnLease { ttl_ms: 0 },
+            actor: String::new(),
+            lock_delay_ms: 0,
+            value: Vec::new(),
+            parent_lease: None,
+        };
+        Self { shared, lease_source, spec }
+    }
+
+    pub(crate) fn inner(&self) -> &Arc<Inner> {
+        &self.shared.inner
+    }
+
+    pub(crate) fn use_own_lease(&mut self) {
+        if !matches!(self.lease_source, LeaseSource::OwnLease(_)) {
+            self.set_ttl(TTL_DEFAULT);
+        }
+    }
+
+    pub(crate) fn set_ttl(&mut self, ttl: Duration) {
+        self.lease_source = LeaseSource::OwnLease(ttl);
+        self.spec.lease = LeaseSpec::OwnLease { ttl_ms: ceil_millis(ttl) };
+    }
+
+    pub(crate) fn set_lock_delay(&mut self, delay: Duration) {
+        self.spec.lock_delay_ms = if delay.is_zero() { 0 } else { ceil_millis(delay) };
+    }
+
+    /// Returns what to ask for, with an owner if it needs one. Limits are checked by the cluster.
+    pub(crate) fn build_spec(&self) -> Result<AcquireSpec, Error> {
+        if self.spec.locks.is_empty() {
+            return Err(Error::Options { field: "locks", problem: "at least one lock is required".to_owned() });
+        }
+        let mut spec = self.spec.clone();
+        let has_own_lease =
+            matches!(self.lease_source, LeaseSource::OwnLease(_)) && matches!(spec.lease, LeaseSpec::OwnLease { .. });
+        if has_own_lease && spec.owner.is_empty() {
+            spec.owner.clone_from(&self.inner().options.owner);
+        }
+        Ok(spec)
+    }
+
+    pub(crate) async fn acquire(self) -> Result<GuardCore, Error> {
+        match self.run(Wait::Forever).await? {
+            GuardOutcome::Acquired(core) => Ok(core),
+            _ => Err(Error::Server { message: "unexpected response to a blocking acquire request".to_owned() }),
+        }
+    }
+
+    pub(crate) async fn acquire_timeout(self, wait: Duration) -> Result<Option<GuardCore>, Error> {
+        match self.run(Wait::For(wait)).await? {
+            GuardOutcome::Acquired(core) => Ok(Some(core)),
+            GuardOutcome::TimedOut => Ok(None),
+            GuardOutcome::Held(_) => {
+                Err(Error::Server { message: "unexpected try-lock response to an acquire".to_owned() })
+            }
+        }
+    }
+
+    pub(crate) async fn try_acquire(self) -> Result<TryOutcome, Error> {
+        match self.run(Wait::Try).await? {
+            GuardOutcome::Acquired(core) => Ok(TryOutcome::Acquired(core)),
+            GuardOutcome::Held(held) => Ok(TryOutcome::Held(held)),
+            GuardOutcome::TimedOut => {
+                Err(Error::Server { message: "unexpected timeout response to a try-lock".to_owned() })
+            }
+        }
+    }
+
+    async fn run(self, wait: Wait) -> Result<GuardOutcome, Error> {
+        let wait_deadline = deadline_for_wait(self.inner(), wait);
+        let spec = self.build_spec()?;
+        match &self.lease_source {
+            LeaseSource::OwnLease(ttl) => {
+                let inner = self.inner();
+                let acquiring = async {
+                    let outcome = execute_acquire(inner, &spec, wait, wait_deadline, None).await?;
+                    to_guard_outcome(outcome, |acquired| {
+                        let lease = HeldLease::new(LeaseKind::OwnLease, acquired.lease, *ttl, acquired.deadline);
+                        GuardCore::with_own_lease(inner, spec.namespace.clone(), Arc::new(lease), acquired.grants)
+                    })
+                };
+                inner.shutdown_gate.run_unless_closed(Box::pin(acquiring)).await
+            }
+            LeaseSource::Session(core) => acquire_in_session(core, &spec, wait, wait_deadline).await,
+            LeaseSource::DefaultSession => loop {
+                let core = self.default_session(wait_deadline).await?;
+                match acquire_in_session(&core, &spec, wait, wait_deadline).await {
+                    // The wait goes on under a new session, at the end of the queue. If the session was closed here,
+                    // the caller wants no other one.
+                    Err(Error::SessionLost { loss }) if loss != Loss::Closed => {
+                        tracing::debug!(session = %core.id, %loss, "retrying an acquire under a new session");
+                        if wait_deadline.is_some_and(|end| self.inner().clock.now() >= end) {
+                            return Ok(GuardOutcome::TimedOut);
+                        }
+                    }
+                    Err(Error::SessionLost { .. }) if self.inner().stop.is_cancelled() => return Err(Error::Closed),
+                    result => return result,
+                }
+            },
+        }
+    }
+
+    async fn default_session(&self, wait_deadline: Option<Moment>) -> Result<Arc<SessionCore>, Error> {
+        let inner = self.inner();
+        let end = inner.call_deadline();
+        // Even a wait of no length gets an answer from the cluster.
+        let end = wait_deadline
+            .map_or(end, |wait_deadline| wait_deadline.max(inner.clock.now().after(SESSION_OPEN_TIMEOUT_MIN)).min(end));
+        self.shared.default_session.get_or_open(&self.shared, inner.time_until(end)).await
+    }
+}
+
+/// The least time to give to the opening of a session.
+const SESSION_OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+fn to_guard_outcome(
+    outcome: AcquireOutcome,
+    make_core: impl FnOnce(Acquired) -> GuardCore,
+) -> Result<GuardOutcome, Error> {
+    match outcome {
+        AcquireOutcome::Acquired(acquired) => Ok(GuardOutcome::Acquired(make_core(acquired))),
+        AcquireOutcome::Held(held) => Ok(GuardOutcome::Held(held)),
+        AcquireOutcome::TimedOut => Ok(GuardOutcome::TimedOut),
+        AcquireOutcome::Deadlock(deadlock) => Err(Error::Deadlock(deadlock)),
+        AcquireOutcome::Ended(_) => {
+            Err(Error::Server { message: "unexpected conversion response to an acquire".to_owned() })
+        }
+    }
+}
+
+/// Acquires under a session that is alive. If the session ends first, returns [`Error::SessionLost`].
+async fn acquire_in_session(
+    core: &Arc<SessionCore>,
+    spec: &AcquireSpec,
+    wait: Wait,
+    wait_deadline: Option<Moment>,
+) -> Result<GuardOutcome, Error> {
+    let (lease, parent_lease) = (LeaseSpec::Session(core.id), Some(core.as_parent_lease()));
+    let spec = AcquireSpec { lease, parent_lease, ..spec.clone() };
+    if let Some(loss) = core.loss() {
+        return Err(Error::SessionLost { loss });
+    }
+    // From here on, the news that a grant has ended can be faster than the grant.
+    let _in_flight = core.tracker.begin_request();
+    let outcome = tokio::select! {
+        biased;
+        outcome = execute_acquire(&core.inner, &spec, wait, wait_deadline, None) => outcome,
+        loss = core.wait_until_lost() => return Err(Error::SessionLost { loss }),
+    };
+    match outcome {
+        Ok(outcome) => {
+            to_guard_outcome(outcome, |acquired| GuardCore::in_session(core.clone(), spec.namespace, acquired))
+        }
+        Err(error) if error.is_session_not_found() => {
+            core.handle_not_found().await;
+            let loss = core.loss().unwrap_or(Loss::SessionEnded { reason: None });
+            Err(Error::SessionLost { loss })
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,333 @@
+//! Sends one acquire until it is answered. It waits in the queue without polling, follows failover, and confirms grants
+//! that came late.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_proto::v1::acquire_response;
+use leasehold_proto::v1::{self, answer::Answer};
+
+use crate::acquire::request::{AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Request, Wait};
+use crate::clock::Moment;
+use crate::error::Error;
+use crate::ids::LeaseId;
+use crate::lease::inner::{Inner, RenewalOutcome};
+use crate::mode::GrantInfo;
+use crate::runtime::{sleep, with_timeout};
+use crate::types::Acquired;
+use crate::wire::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, timeout_after_error};
+use crate::wire::retry_decision::RetryDecision;
+use crate::wire::stream::{Stream, StreamError};
+
+/// One attempt waits in the queue for at most this long (`wait_max` of the cluster; RULES.md, M14).
+const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A longer wait sends its next attempt after this time, while it still has its place in the queue (M15).
+const WAIT_REFRESH_INTERVAL: Duration = Duration::from_secs(20);
+/// However short the wait, the cluster has this long to return a first result: the limit applies to queueing. It covers
+/// a commit between distant sites, or the failover from a hung node.
+const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a node may take, beyond the caller's time, to say that the wait has ended. After that the client cancels.
+const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
+/// How long to wait for the answer to that cancel. After that, the caller hears that the fate of its request is
+/// unknown. A commit between distant sites takes up to a second, and the cancel may need two attempts.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
+/// If an attempt was under way for this long before its stream broke, earlier trouble is over: pings were answered.
+const BROKEN_STREAM_RESET_THRESHOLD: Duration = Duration::from_secs(3);
+/// The same for an attempt that a node answered "unavailable". It is longer than nodes hold a call without a leader.
+const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
+/// These reasons of an "unavailable" say that the request never reached the log. With other reasons, a node that stops
+/// or loses its leader ends the waits that it holds, and they stay in the queue.
+const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED"];
+
+/// The outcome of one request id.
+pub(crate) enum RequestOutcome {
+    Granted(v1::Granted),
+    /// An answer without a grant.
+    NotGranted(AcquireOutcome),
+    /// The caller's time is up, and no node has answered.
+    DeadlineExceeded,
+}
+
+/// One acquire, which can take several request ids.
+pub(crate) struct AcquireCall<'a> {
+    inner: &'a Arc<Inner>,
+    spec: &'a AcquireSpec,
+    wait: Wait,
+    wait_deadline: Option<Moment>,
+    /// When attempts stop. It equals `give_up` after the first result, and may be later before.
+    retry_deadline: Option<Moment>,
+    /// Whether anything was sent yet, under any id.
+    has_sent: bool,
+    retry_state: RetryState,
+    /// Since when no attempt has worked. A wait survives this for `call_timeout`.
+    outage_start: Moment,
+}
+
+impl<'a> AcquireCall<'a> {
+    pub(crate) fn new(inner: &'a Arc<Inner>, spec: &'a AcquireSpec, wait: Wait, wait_deadline: Option<Moment>) -> Self {
+        let outage_start = inner.clock.now();
+        let first_result_deadline = outage_start.after(FIRST_RESULT_TIMEOUT.min(inner.options.call_timeout));
+        let retry_deadline = wait_deadline.map(|end| end.max(first_result_deadline));
+        Self {
+            inner,
+            spec,
+            wait,
+            wait_deadline,
+            retry_deadline,
+            has_sent: false,
+            retry_state: RetryState::new(true),
+            outage_start,
+        }
+    }
+
+    /// Returns whether the request may have had an effect that this client does not know of.
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        self.retry_state.attempts.is_outcome_unknown()
+    }
+
+    /// Sends attempts of one request id until one of them is answered.
+    pub(crate) async fn send_with_retries(&mut self, request: &mut Request) -> Result<RequestOutcome, Error> {
+        let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
+        if self.wait != Wait::Try {
+            // The request before this one was answered, perhaps after a long wait.
+            self.outage_start = self.inner.clock.now();
+        }
+        loop {
+            let now = self.inner.clock.now();
+            if self.has_sent && self.retry_deadline.is_some_and(|end| now >= end) {
+                return match (self.retry_state.last_failed_endpoint, request.first_sent_at()) {
+                    (Some(_), _) => Err(self.timeout_error()),
+                    (None, Some(_)) => Ok(RequestOutcome::DeadlineExceeded),
+                    (None, None) => Ok(RequestOutcome::NotGranted(AcquireOutcome::TimedOut)),
+                };
+            }
+            let stream = self.wait_for_stream(now).await?;
+            let sent = self.inner.clock.now();
+            let wait_ms = self.wait_ms(sent);
+            let operation = request.next_attempt(self.spec, wait_ms);
+            self.has_sent = true;
+            let timeout = self.attempt_timeout(sent, resend_timeout);
+            // The node says that it cannot do it before this client sends it elsewhere. So nothing is in doubt.
+            let timeout_ms = match self.wait {
+                Wait::Try => ceil_millis(timeout),
+                _ => ceil_millis(self.outage_deadline().since(sent)),
+            };
+            let pause = match with_timeout(timeout, stream.call(operation, timeout_ms)).await {
+                Some(Ok(answer)) => match self.handle_response(answer, stream.endpoint, sent)? {
+                    NextStep::Done(outcome) => return Ok(outcome),
+                    NextStep::RetryAfter(pause) => {
+                        resend_timeout = timeout_after_error(resend_timeout, self.inner.clock.now().since(sent));
+                        pause
+                    }
+                },
+                Some(Err(stream_error)) => {
+                    self.record_failure(sent, BROKEN_STREAM_RESET_THRESHOLD);
+                    let text = self.inner.connection_lost_message(stream.endpoint);
+                    self.retry_state.record_failure(stream.endpoint, stream_error == StreamError::Closed, text)
+                }
+                None if wait_ms.is_some() => {
+                    // It is time to re-arm, or the caller's time is up. The stream is alive, so there is no trouble.
+                    // But from now on, the request may have a place in the queue, whatever the next attempt is told.
+                    self.retry_state.reset();
+                    self.retry_state.attempts.record_unknown_outcome("the request may be queued");
+                    self.outage_start = self.inner.clock.now();
+                    Duration::ZERO
+                }
+                None => {
+                    self.inner.endpoints.demote(stream.endpoint);
+                    resend_timeout *= 2;
+                    let text = self.inner.timeout_message(stream.endpoint);
+                    self.retry_state.record_failure(stream.endpoint, true, text);
+                    Duration::ZERO
+                }
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Returns a live stream, within the caller's time and the bound on outages.
+    async fn wait_for_stream(&self, now: Moment) -> Result<Arc<Stream>, Error> {
+        let end = self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()));
+        let remaining = end.since(now);
+        // A wait of no length is sent all the same, so that the node can say what is wrong with it.
+        let timeout = if self.has_sent { remaining } else { remaining.max(Duration::from_millis(1)) };
+        if timeout.is_zero() {
+            return Err(self.timeout_error());
+        }
+        let stream = tokio::select! {
+            biased;
+            () = self.inner.stop.cancelled() => None,
+            stream = self.inner.endpoints.wait_for_stream(self.retry_state.last_failed_endpoint, timeout) => stream,
+        };
+        stream.ok_or_else(|| self.timeout_error())
+    }
+
+    fn outage_deadline(&self) -> Moment {
+        self.outage_start.after(self.inner.options.call_timeout)
+    }
+
+    fn timeout_error(&self) -> Error {
+        self.retry_state.timeout_error(self.inner)
+    }
+
+    /// How long this attempt asks to wait in the queue. It is rounded up, so it is zero only if the caller said so.
+    fn wait_ms(&self, sent: Moment) -> Option<u64> {
+        match (self.wait, self.wait_deadline) {
+            (Wait::Try, _) => None,
+            (Wait::For(Duration::ZERO), _) => Some(0),
+            (_, None) => Some(ceil_millis(ATTEMPT_WAIT_MAX)),
+            (_, Some(end)) => Some(ceil_millis(end.since(sent).min(ATTEMPT_WAIT_MAX))),
+        }
+    }
+
+    /// How long to wait for an answer to this attempt.
+    fn attempt_timeout(&self, sent: Moment, resend_timeout: Duration) -> Duration {
+        match (self.wait, self.retry_deadline) {
+            (Wait::Try, _) => resend_timeout.min(self.outage_deadline().since(sent)),
+            (_, Some(end)) if end.since(sent) <= ATTEMPT_WAIT_MAX => end.since(sent) + WAIT_TIMEOUT_SLACK,
+            _ => WAIT_REFRESH_INTERVAL,
+        }
+    }
+
+    /// Notes since when there is trouble, after an attempt has failed.
+    fn record_failure(&mut self, sent: Moment, reset_threshold: Duration) {
+        let now = self.inner.clock.now();
+        if self.wait == Wait::Try {
+            return;
+        }
+        if now.since(sent) >= reset_threshold {
+            self.retry_state.reset();
+            self.outage_start = now;
+        } else if self.retry_state.last_failed_endpoint.is_none() {
+            self.outage_start = sent;
+        }
+    }
+
+    fn handle_response(&mut self, answer: Answer, endpoint: usize, sent: Moment) -> Result<NextStep, Error> {
+        let result = match answer {
+            Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
+            Answer::Error(error) => return self.handle_error(error, endpoint, sent),
+            other => return Err(Error::unexpected_response(&other)),
+        };
+        self.retry_state.reset();
+        self.retry_state.attempts.record_definitive_response();
+        self.retry_deadline = self.wait_deadline;
+        Ok(match result {
+            acquire_response::Result::Granted(granted) => NextStep::Done(RequestOutcome::Granted(granted)),
+            acquire_response::Result::Held(held) => {
+                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Held(held.into())))
+            }
+            acquire_response::Result::Deadlock(deadlock) => {
+                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Deadlock(deadlock.into())))
+            }
+            acquire_response::Result::Ended(ended) => {
+                NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::Ended(ended.reason())))
+            }
+            acquire_response::Result::WaitEnded(_) => {
+                let now = self.inner.clock.now();
+                self.outage_start = now;
+                // The node rounds down. Less than a millisecond that is left is no reason to ask again.
+                let remaining = self.wait_deadline.map_or(ATTEMPT_WAIT_MAX, |end| end.since(now));
+                if remaining < Duration::from_millis(2) {
+                    NextStep::Done(RequestOutcome::NotGranted(AcquireOutcome::TimedOut))
+                } else {
+                    NextStep::RetryAfter(Duration::ZERO)
+                }
+            }
+        })
+    }
+
+    fn handle_error(&mut self, error: v1::Error, endpoint: usize, sent: Moment) -> Result<NextStep, Error> {
+        let may_be_queued = self.wait != Wait::Try && !NOT_PROPOSED_REASONS.contains(&error.reason.as_str());
+        match RetryDecision::from(error) {
+            RetryDecision::Fail(rejection) => Err(self.retry_state.attempts.rejection_error(rejection)),
+            RetryDecision::Retry(mut retry) => {
+                self.record_failure(sent, UNAVAILABLE_RESET_THRESHOLD);
+                self.inner.endpoints.demote(endpoint);
+                retry.outcome_unknown |= may_be_queued;
+                Ok(NextStep::RetryAfter(self.retry_state.record_retryable_error(self.inner, endpoint, retry)))
+            }
+        }
+    }
+
+    /// Cancels the request, because the caller's time is up. A convert that had been granted stays.
+    pub(crate) async fn cancel_after_timeout(&self, request: Request) -> Result<AcquireOutcome, Error> {
+        let sent = request.first_sent_at();
+        let cancelled = request
+            .cancel(CANCEL_TIMEOUT)
+            .await
+            .map_err(|error| follow_up_error("could not confirm that the wait was cancelled", &error))?;
+        match (cancelled, self.spec.locks.first()) {
+            (CancelOutcome::AlreadyConverted(token), Some(lock)) => {
+                let grant = GrantInfo { name: lock.name.clone(), mode: lock.mode, token };
+                let deadline = sent.unwrap_or_else(|| self.inner.clock.now());
+                // The cancel does not tell what is left of the lease.
+                let lease = LeaseId(String::new());
+                Ok(AcquireOutcome::Acquired(Acquired::new(vec![grant], lease, Duration::ZERO, deadline)))
+            }
+            _ => Ok(AcquireOutcome::TimedOut),
+        }
+    }
+
+    /// Returns a grant with a deadline that the caller can count on. If need be, it renews the lease first
+    /// (RULES.md, M50).
+    pub(crate) async fn confirm_grant(
+        &self,
+        request: &Request,
+        granted: &v1::Granted,
+    ) -> Result<AcquireOutcome, Error> {
+        let inner = self.inner;
+        let grants: Vec<GrantInfo> = granted.grants.iter().map(GrantInfo::from).collect();
+        let requested_names = self.spec.locks.iter().map(|lock| &lock.name);
+        if grants.is_empty() || !requested_names.eq(grants.iter().map(|grant| &grant.name)) {
+            return Err(Error::Server { message: format!("requested {}, granted {grants:?}", self.spec.names()) });
+        }
+        let lease = LeaseId(granted.lease.clone());
+        let mut ttl = Duration::from_millis(granted.ttl_ms);
+        let sent = request.first_sent_at().unwrap_or_else(|| inner.clock.now());
+        let mut deadline = sent.after(inner.options.minus_drift(ttl));
+        // A grant that ended a wait has no deadline that counts from a send. One whose answer was slow may have too
+        // little left.
+        let needs_renewal = match self.spec.lease {
+            LeaseSpec::OwnLease { ttl_ms } => inner.time_until(deadline) < Duration::from_millis(ttl_ms) / 2,
+            LeaseSpec::Session(_) | LeaseSpec::Convert(_) => false,
+        };
+        if granted.confirm || needs_renewal {
+            match inner.renew(&lease, 0, inner.call_deadline()).await.map_err(confirmation_error)? {
+                RenewalOutcome::Alive { deadline: renewed_deadline, ttl: renewed_ttl } => {
+                    (deadline, ttl) = (renewed_deadline, renewed_ttl)
+                }
+                RenewalOutcome::Ended(reason) => {
+                    tracing::info!(names = self.spec.names(), ?reason, "a grant ended before it was confirmed");
+                    return Ok(AcquireOutcome::Ended(reason));
+                }
+            }
+        }
+        let acquired = Acquired::new(grants, lease, ttl, deadline);
+        Ok(AcquireOutcome::Acquired(Acquired { force_release_count: granted.forced, ..acquired }))
+    }
+}
+
+/// The error of an acquire that was granted, and whose renewal failed. The grant is cancelled in the background.
+fn confirmation_error(error: Error) -> Error {
+    match error {
+        Error::Closed => error,
+        _ => follow_up_error("the lock was granted, but could not be renewed and is being released", &error),
+    }
+}
+
+/// The error of an acquire whose follow-up request failed. A node's message describes only that request.
+fn follow_up_error(step: &str, error: &Error) -> Error {
+    let message = match error {
+        Error::Refused { reason, .. } => format!("{step} ({reason})"),
+        Error::FateUnknown { message } => format!("{step}: {message}"),
+        Error::Unavailable { .. } => format!("{step}: no node is available"),
+        _ => format!("{step}: {error}"),
+    };
+    Error::FateUnknown { message }
+}
+
+enum NextStep {
+    Done(RequestOutcome),
+    RetryAfter(Duration),
+}

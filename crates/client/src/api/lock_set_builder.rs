@@ -1,0 +1,120 @@
+//! The builder for several locks at once.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use crate::acquire::builder::AcquireBuilder;
+use crate::acquire::request::Wait;
+use crate::actor::Actor;
+use crate::api::guard::TryAcquire;
+use crate::api::multi_guard::MultiGuard;
+use crate::api::raw::acquire_raw;
+use crate::error::Error;
+use crate::mode::{InSession, LockSpec, OwnLease};
+use crate::types::Acquisition;
+
+/// A builder that requests several locks; see [`Client::locks`](crate::Client::locks). They are granted in one log
+/// entry, all or nothing. Their names must be distinct, and their modes may differ.
+///
+/// Every future is safe to drop. The client then cancels the request, and retries the cancellation until it is
+/// acknowledged.
+#[must_use = "no request is sent until you call an acquire method"]
+pub struct LockSetBuilder<L = InSession> {
+    builder: AcquireBuilder,
+    kind: PhantomData<fn() -> L>,
+}
+
+impl LockSetBuilder {
+    pub(crate) fn new(builder: AcquireBuilder) -> Self {
+        Self { builder, kind: PhantomData }
+    }
+
+    /// Gives the locks one lease of their own instead of the session.
+    pub fn own_lease(mut self) -> LockSetBuilder<OwnLease> {
+        self.builder.use_own_lease();
+        LockSetBuilder { builder: self.builder, kind: PhantomData }
+    }
+
+    /// Identifies the requesting task within the session; see [`LockBuilder::actor`](crate::LockBuilder::actor).
+    pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
+        self.builder.spec.actor = actor.into().name().to_owned();
+        self
+    }
+}
+
+impl LockSetBuilder<OwnLease> {
+    /// Sets the TTL of the lease. The default is 30 s.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.builder.set_ttl(ttl);
+        self
+    }
+
+    /// Acquires without a guard: the client neither renews the lease nor releases the locks.
+    pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
+        acquire_raw(self.builder.inner(), &self.builder.build_spec()?, wait).await
+    }
+}
+
+impl<L> LockSetBuilder<L> {
+    /// Adds a lock.
+    pub fn and(mut self, lock: impl Into<LockSpec>) -> Self {
+        self.builder.spec.locks.push(lock.into());
+        self
+    }
+
+    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
+    /// owner, or the client's for locks with their own lease.
+    pub fn owner(mut self, owner: impl Into<String>) -> Self {
+        self.builder.spec.owner = owner.into();
+        self
+    }
+
+    /// Sets the holder's metadata, which is shown to other clients.
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.builder.spec.metadata = metadata.into();
+        self
+    }
+
+    /// Sets the value published with each grant, as version 0.
+    pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
+        self.builder.spec.value = value.into();
+        self
+    }
+
+    /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
+    /// The default is none.
+    pub fn lock_delay(mut self, delay: Duration) -> Self {
+        self.builder.set_lock_delay(delay);
+        self
+    }
+
+    /// Acquires the locks if all of them are available immediately.
+    pub async fn try_acquire(self) -> Result<TryAcquire<MultiGuard>, Error> {
+        Ok(TryAcquire::from_outcome(self.builder.try_acquire().await?, MultiGuard::new))
+    }
+
+    /// Waits in the queues of the locks until all are granted; see
+    /// [`LockBuilder::acquire`](crate::LockBuilder::acquire). While the request waits for one lock, it also blocks the
+    /// requests behind it in the other queues.
+    pub async fn acquire(self) -> Result<MultiGuard, Error> {
+        self.builder.acquire().await.map(MultiGuard::new)
+    }
+
+    /// Like [`acquire`](Self::acquire), with a timeout. Returns `None` if it times out.
+    pub async fn acquire_timeout(self, wait: Duration) -> Result<Option<MultiGuard>, Error> {
+        Ok(self.builder.acquire_timeout(wait).await?.map(MultiGuard::new))
+    }
+}
+
+impl<L> Clone for LockSetBuilder<L> {
+    fn clone(&self) -> Self {
+        Self { builder: self.builder.clone(), kind: PhantomData }
+    }
+}
+
+impl<L> fmt::Debug for LockSetBuilder<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LockSetBuilder").field(&self.builder.spec).finish()
+    }
+}

@@ -1,0 +1,220 @@
+//! What every guard is made of: granted locks, and how they are given back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Error;
+use crate::ids::{LeaseId, SessionId};
+use crate::lease::background_releases::PendingRelease;
+use crate::lease::held_grants::HeldGrants;
+use crate::lease::held_lease::{HeldLease, ParentLease};
+use crate::lease::inner::Inner;
+use crate::lease::session::{InFlightRequest, SessionCore};
+use crate::loss::Loss;
+use crate::mode::GrantInfo;
+use crate::runtime::with_timeout;
+use crate::types::{Acquired, ReleasedLock};
+
+/// The locks are kept alive until this is released, dropped or lost.
+#[derive(Debug)]
+pub(crate) struct GuardCore {
+    pub(crate) inner: Arc<Inner>,
+    pub(crate) namespace: String,
+    pub(crate) grants: Arc<HeldGrants>,
+    parent_lease: LeaseHandle,
+    /// Whether nothing is left to release here, or another part of the client does it.
+    release_handled: bool,
+}
+
+#[derive(Debug, Clone)]
+enum LeaseHandle {
+    /// The key of the lease in the keeper. If several locks hang on the lease, a task looks for single losses until the
+    /// token is cancelled.
+    OwnLease(u64, CancellationToken),
+    Session(Arc<SessionCore>),
+}
+
+impl GuardCore {
+    pub(crate) fn with_own_lease(
+        inner: &Arc<Inner>,
+        namespace: String,
+        lease: Arc<HeldLease>,
+        grants: Vec<GrantInfo>,
+    ) -> Self {
+        let key = inner.renewer.register(lease.clone());
+        let grants = Arc::new(HeldGrants::new(lease, grants));
+        // The only lock of a lease ends with the lease, and the renewals tell of that.
+        let stop = CancellationToken::new();
+        if grants.grants.len() > 1 {
+            let monitor = monitor_grants(inner.clone(), namespace.clone(), grants.clone(), stop.clone());
+            inner.spawner.spawn(monitor);
+        }
+        Self {
+            inner: inner.clone(),
+            namespace,
+            grants,
+            parent_lease: LeaseHandle::OwnLease(key, stop),
+            release_handled: false,
+        }
+    }
+
+    pub(crate) fn in_session(core: Arc<SessionCore>, namespace: String, acquired: Acquired) -> Self {
+        let grants = Arc::new(HeldGrants::new(core.lease().clone(), acquired.grants));
+        core.tracker.track(&grants);
+        core.lease().check_missed_force_releases(acquired.force_release_count);
+        Self {
+            inner: core.inner.clone(),
+            namespace,
+            grants,
+            parent_lease: LeaseHandle::Session(core),
+            release_handled: false,
+        }
+    }
+
+    /// Returns the lease for the caller, who may give its id to others.
+    pub(crate) fn share_lease_id(&self) -> &LeaseId {
+        self.grants.lease.mark_shared();
+        &self.grants.lease.id
+    }
+
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        match &self.parent_lease {
+            LeaseHandle::OwnLease(..) => None,
+            LeaseHandle::Session(core) => Some(core.share_id()),
+        }
+    }
+
+    /// Returns what the locks hang on.
+    pub(crate) fn parent_lease(&self) -> ParentLease {
+        match &self.parent_lease {
+            LeaseHandle::OwnLease(..) => ParentLease::RenewedLocally(self.grants.lease.clone()),
+            LeaseHandle::Session(core) => core.as_parent_lease(),
+        }
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.grants.is_held(&self.inner.clock)
+    }
+
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        self.grants.loss(&self.inner.clock)
+    }
+
+    pub(crate) fn deadline_left(&self) -> Duration {
+        if self.is_held() { self.inner.time_until(self.grants.lease.deadline()) } else { Duration::ZERO }
+    }
+
+    /// Returns a scope for a conversion. While it lives, the end of the old grant is no loss.
+    pub(crate) fn begin_conversion(&self) -> Option<InFlightRequest> {
+        match &self.parent_lease {
+            LeaseHandle::OwnLease(..) => None,
+            LeaseHandle::Session(core) => Some(core.tracker.begin_conversion(self.grants.first().token)),
+        }
+    }
+
+    /// Returns the same lock under its new grant.
+    pub(crate) fn into_converted(mut self, grant: GrantInfo) -> Self {
+        self.release_handled = true;
+        let grants = Arc::new(self.grants.with_converted_grant(grant));
+        if let LeaseHandle::Session(core) = &self.parent_lease {
+            core.tracker.untrack(&self.grants);
+            core.tracker.track(&grants);
+            // It is not known when the new grant was made.
+            core.lease().check_missed_force_releases(0);
+        }
+        let (inner, namespace, parent_lease) = (self.inner.clone(), self.namespace.clone(), self.parent_lease.clone());
+        Self { inner, namespace, grants, parent_lease, release_handled: false }
+    }
+
+    /// Stops keeping the locks. The caller must release them.
+    pub(crate) fn detach(&mut self) {
+        self.release_handled = true;
+        self.stop_tracking();
+    }
+
+    /// Returns whether there may be something to give back.
+    fn stop_tracking(&self) -> bool {
+        match &self.parent_lease {
+            LeaseHandle::OwnLease(key, stop_monitor) => {
+                self.inner.renewer.unregister(*key);
+                stop_monitor.cancel();
+                true
+            }
+            LeaseHandle::Session(core) => core.tracker.untrack(&self.grants),
+        }
+    }
+
+    /// Gives all locks back and waits for the answer. If the future is dropped or no answer comes in time, this goes on
+    /// in the background.
+    pub(crate) async fn release(mut self) -> Result<Vec<ReleasedLock>, Error> {
+        self.detach();
+        let (result_tx, result_rx) = oneshot::channel();
+        let (inner, namespace, grants) = (self.inner.clone(), self.namespace.clone(), self.grants.clone());
+        let parent_lease = self.parent_lease();
+        let in_flight = inner.in_flight_releases.begin(&grants.grants);
+        self.inner.spawner.spawn_tracked(async move {
+            let _in_flight = in_flight;
+            let result = inner.release_grants(&namespace, &grants.grants, inner.call_deadline()).await;
+            let should_retry = result.as_ref().is_err_and(Error::is_retryable);
+            // This must be known before the answer is sent: the caller may be the last user of the session.
+            let unreleased = if should_retry { grants.releasable_grants() } else { Vec::new() };
+            // The caller may have gone.
+            let _ = result_tx.send(result);
+            inner.release_with_retries(&namespace, &unreleased, &parent_lease).await;
+        });
+        result_rx.await.unwrap_or(Err(Error::Closed))
+    }
+
+    /// Like dropping the hold, but later acquires of its locks wait for the release.
+    pub(crate) fn release_in_background(mut self) {
+        let pending = self.inner.background_releases.begin(&self.grants.grants);
+        self.spawn_release(Some(pending));
+    }
+
+    fn spawn_release(&mut self, pending: Option<PendingRelease>) {
+        if std::mem::replace(&mut self.release_handled, true) || !self.stop_tracking() {
+            return;
+        }
+        let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
+        // This must be known now: with its last user, the session is closed, too.
+        let parent_lease = self.parent_lease();
+        let grants = self.grants.releasable_grants();
+        if grants.is_empty() {
+            return;
+        }
+        let in_flight = inner.in_flight_releases.begin(&grants);
+        self.inner.spawner.spawn_tracked(async move {
+            inner.release_with_retries(&namespace, &grants, &parent_lease).await;
+            drop((in_flight, pending));
+        });
+    }
+}
+
+impl Drop for GuardCore {
+    fn drop(&mut self) {
+        self.spawn_release(None);
+    }
+}
+
+/// Notices single locks that were lost while their lease lives. It looks when renewals tell of a lock that was ended by
+/// force. It also looks now and then, because anybody who knows a token can release its lock.
+async fn monitor_grants(inner: Arc<Inner>, namespace: String, grants: Arc<HeldGrants>, stop: CancellationToken) {
+    let monitor = async {
+        loop {
+            let _notified = with_timeout(grants.lease.ttl / 3, grants.lease.recheck_grants.notified()).await;
+            for grant in &grants.grants {
+                if let Some(loss) = inner.check_for_loss(&namespace, &grant.name, grant.token).await {
+                    grants.mark_lost(grant.token, loss);
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = grants.lease.loss_token().cancelled() => {}
+        () = monitor => {}
+    }
+}

@@ -1,0 +1,273 @@
+//! Keeps the leases and sessions of a client alive, and notices when one is lost.
+//!
+//! One task sleeps until the next renewal is due, and sends all that are due in one message. It reads the clock at
+//! least every 100 ms, because timers do not count the time in which the machine is suspended, and leases do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::{Clock, Moment};
+use crate::error::is_access_denied;
+use crate::ids::LeaseId;
+use crate::lease::held_lease::{HeldLease, LeaseKind};
+use crate::loss::Loss;
+use crate::options::ClientOptions;
+use crate::runtime::{Spawner, sleep, with_timeout};
+use crate::wire::backoff::jitter;
+use crate::wire::call::ceil_millis;
+use crate::wire::endpoints::Endpoints;
+
+/// The longest time for which the keeper trusts a timer.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Renewals that are due this soon are sent with those that are due now.
+const BATCH_WINDOW: Duration = Duration::from_millis(20);
+/// The number of renewals in one message.
+const RENEWALS_PER_MESSAGE: usize = 1_000;
+/// A renewal without an answer is sent again elsewhere after this time, or sooner for a short lease.
+const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// The pause before a refused renewal is sent again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// All leases that this client keeps alive.
+#[derive(Debug)]
+pub(crate) struct Renewer {
+    clock: Clock,
+    endpoints: Arc<Endpoints>,
+    options: ClientOptions,
+    table: Mutex<LeaseTable>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct LeaseTable {
+    last_key: u64,
+    entries: BTreeMap<u64, LeaseEntry>,
+    /// When to look at which lease: at its next renewal or its deadline, whichever comes first.
+    wakeups: BTreeSet<(Moment, u64)>,
+    closed: bool,
+}
+
+#[derive(Debug)]
+struct LeaseEntry {
+    lease: Arc<HeldLease>,
+    renew_at: Moment,
+    wake_at: Moment,
+}
+
+impl LeaseTable {
+    fn schedule(&mut self, key: u64, renew_at: Moment) {
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        self.wakeups.remove(&(entry.wake_at, key));
+        entry.renew_at = renew_at;
+        entry.wake_at = renew_at.min(entry.lease.deadline());
+        self.wakeups.insert((entry.wake_at, key));
+    }
+
+    fn remove(&mut self, key: u64) {
+        if let Some(entry) = self.entries.remove(&key) {
+            self.wakeups.remove(&(entry.wake_at, key));
+        }
+    }
+}
+
+impl Renewer {
+    /// Starts the task. It ends with `stop`, and then every lease counts as lost.
+    pub(crate) fn start(
+        options: &ClientOptions,
+        endpoints: Arc<Endpoints>,
+        spawner: &Spawner,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let renewer = Arc::new(Self {
+            clock: options.clock.clone(),
+            endpoints,
+            options: options.clone(),
+            table: Mutex::default(),
+            changed: Notify::new(),
+        });
+        spawner.spawn(run_renewer(renewer.clone(), spawner.clone(), stop.clone()));
+        renewer
+    }
+
+    /// Renews `lease` from now on, until [`Keeper::forget`] gets the key.
+    pub(crate) fn register(&self, lease: Arc<HeldLease>) -> u64 {
+        let mut table = self.table.lock();
+        if table.closed {
+            lease.mark_lost(Loss::Closed);
+        }
+        table.last_key += 1;
+        let key = table.last_key;
+        // The answer that made the lease may have come late.
+        let (now, remaining) = (self.clock.now(), lease.deadline().since(self.clock.now()));
+        let renew_at = now.after((lease.ttl / 3).min(remaining.saturating_sub(lease.ttl / 3)));
+        let wake_at = renew_at.min(lease.deadline());
+        table.entries.insert(key, LeaseEntry { lease, renew_at, wake_at });
+        table.wakeups.insert((wake_at, key));
+        drop(table);
+        self.changed.notify_one();
+        key
+    }
+
+    pub(crate) fn unregister(&self, key: u64) {
+        self.table.lock().remove(key);
+    }
+
+    /// Takes out the leases that were made with one acquire each. Their guards are lost, and the caller must close the
+    /// leases.
+    pub(crate) fn take_own_leases(&self) -> Vec<Arc<HeldLease>> {
+        let mut table = self.table.lock();
+        let own = table.entries.iter().filter(|(_, entry)| entry.lease.kind == LeaseKind::OwnLease);
+        let own: Vec<_> = own.map(|(key, entry)| (*key, entry.lease.clone())).collect();
+        let remove_lease = |(key, lease): (u64, Arc<HeldLease>)| {
+            table.remove(key);
+            lease.mark_lost(Loss::Closed);
+            lease
+        };
+        own.into_iter().map(remove_lease).collect()
+    }
+
+    /// Returns for how long no lease needs a look.
+    fn time_until_next_wakeup(&self) -> Option<Duration> {
+        let first = self.table.lock().wakeups.first().copied();
+        first.map(|(at, _)| at.since(self.clock.now()))
+    }
+
+    /// Ends the leases that have expired. Returns those that are to be renewed now.
+    fn take_due(&self) -> Vec<(u64, Arc<HeldLease>)> {
+        let now = self.clock.now();
+        let horizon = now.after(BATCH_WINDOW);
+        let mut due = Vec::new();
+        let mut table = self.table.lock();
+        let due_keys: Vec<u64> =
+            table.wakeups.iter().take_while(|(at, _)| *at <= horizon).map(|(_, key)| *key).collect();
+        for key in due_keys {
+            let Some(entry) = table.entries.get(&key) else { continue };
+            if !entry.lease.is_held(&self.clock) {
+                table.remove(key);
+            } else if entry.renew_at <= horizon {
+                let lease = entry.lease.clone();
+                let resend_at = now.after(resend_timeout(lease.ttl));
+                table.schedule(key, resend_at);
+                due.push((key, lease));
+            }
+        }
+        due
+    }
+
+    /// Sends one message of renewals, and takes in its answer.
+    async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
+        let shortest = batch.iter().map(|(_, lease)| lease.ttl).min().unwrap_or_default();
+        let longest = batch.iter().map(|(_, lease)| lease.ttl).max().unwrap_or_default();
+        let Some(stream) = self.endpoints.pick(None) else {
+            return self.schedule_retry(&batch);
+        };
+        // Another client may have renewed the lease for another time. That counts once: the next renewals are spaced
+        // for this one.
+        let leases = batch.iter().map(|(_, held)| renewal_for(&held.id, ceil_millis(held.ttl))).collect();
+        let sent = self.clock.now();
+        let mut call = std::pin::pin!(
+            stream.call(Operation::Renew(v1::RenewRequest { leases, all_or_nothing: false }), ceil_millis(longest))
+        );
+        let answer = match with_timeout(resend_timeout(shortest), &mut call).await {
+            Some(answer) => answer,
+            None => {
+                // The agenda sends the renewals again elsewhere. This answer still counts if it comes.
+                self.endpoints.demote(stream.endpoint);
+                match with_timeout(longest, call).await {
+                    Some(answer) => answer,
+                    None => return,
+                }
+            }
+        };
+        match answer {
+            Ok(Answer::Renew(renewed)) if renewed.leases.len() == batch.len() => {
+                self.handle_renew_response(&batch, sent, &renewed.leases);
+            }
+            // The renewals stay on the agenda, in case the client gets the right again before the leases run out.
+            Ok(Answer::Error(error)) if is_access_denied(&error) => {
+                tracing::warn!(error = error.message, "renewal denied; leases will expire unless access is restored");
+            }
+            Ok(other) => {
+                tracing::debug!(answer = ?other, "renewals were rejected");
+                self.endpoints.demote(stream.endpoint);
+                self.schedule_retry(&batch);
+            }
+            Err(_) => self.schedule_retry(&batch),
+        }
+    }
+
+    fn handle_renew_response(&self, batch: &[(u64, Arc<HeldLease>)], sent: Moment, results: &[v1::RenewedLease]) {
+        let mut table = self.table.lock();
+        for ((key, lease), result) in batch.iter().zip(results) {
+            if let Some(error) = &result.error {
+                // The lease is as it was, and its next renewal is on the agenda.
+                tracing::debug!(lease = %lease.id, error = error.message, "a renewal was rejected");
+            } else if result.alive {
+                lease.record_force_release_count(result.forced);
+                lease.extend(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
+                table.schedule(*key, sent.after(lease.ttl / 3));
+            } else {
+                lease.mark_ended(result.reason());
+                table.remove(*key);
+            }
+        }
+        drop(table);
+        self.changed.notify_one();
+    }
+
+    fn schedule_retry(&self, batch: &[(u64, Arc<HeldLease>)]) {
+        let now = self.clock.now();
+        let mut table = self.table.lock();
+        for (key, lease) in batch {
+            table.schedule(*key, now.after(jitter(RETRY_DELAY.min(resend_timeout(lease.ttl)))));
+        }
+        drop(table);
+        self.changed.notify_one();
+    }
+
+    fn close(&self) {
+        let mut table = self.table.lock();
+        table.closed = true;
+        for entry in table.entries.values() {
+            entry.lease.mark_lost(Loss::Closed);
+        }
+        table.entries.clear();
+        table.wakeups.clear();
+    }
+}
+
+async fn run_renewer(renewer: Arc<Renewer>, spawner: Spawner, stop: CancellationToken) {
+    loop {
+        let wakeup = async {
+            match renewer.time_until_next_wakeup() {
+                Some(duration) => sleep(duration.min(CLOCK_CHECK_INTERVAL)).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = stop.cancelled() => return renewer.close(),
+            () = renewer.changed.notified() => {}
+            () = wakeup => {}
+        }
+        let due = renewer.take_due();
+        for batch in due.chunks(RENEWALS_PER_MESSAGE) {
+            let (renewer, batch) = (renewer.clone(), batch.to_vec());
+            spawner.spawn(async move { renewer.renew(batch).await });
+        }
+    }
+}
+
+fn resend_timeout(ttl: Duration) -> Duration {
+    (ttl / 6).min(RESEND_TIMEOUT_MAX)
+}
+
+/// Returns the renewal of one lease. If `ttl_ms` is 0, the lease keeps the one that it has.
+pub(crate) fn renewal_for(lease: &LeaseId, ttl_ms: u64) -> v1::RenewLease {
+    v1::RenewLease { lease: lease.0.clone(), ttl_ms, exact_for_token: 0 }
+}

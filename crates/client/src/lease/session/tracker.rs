@@ -1,0 +1,310 @@
+//! What a session holds, as its guards and its watch see it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_proto::v1::{EventType, LossReason, WatchEvent};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::ids::Token;
+use crate::lease::held_grants::HeldGrants;
+use crate::lease::held_lease::HeldLease;
+use crate::loss::Loss;
+use crate::mode::GrantInfo;
+
+/// How many losses to remember for tokens that no guard has claimed yet. If a guard claims a token that may have been
+/// dropped from these, the session is read anew.
+const EARLY_LOSSES_MAX: usize = 4_096;
+
+/// Shared by a session and the task that watches it.
+#[derive(Debug)]
+pub(crate) struct GrantTracker {
+    pub(crate) lease: Arc<HeldLease>,
+    pub(crate) namespace: String,
+    state: Mutex<TrackerState>,
+    /// Notified when no request is under way.
+    idle: Notify,
+}
+
+#[derive(Debug, Default)]
+struct TrackerState {
+    live_grants: BTreeMap<Token, Arc<HeldGrants>>,
+    /// Grants that are being converted, which is no loss. The value is true if one is missing, and no conversion of
+    /// this client has explained that yet.
+    pending_conversions: BTreeMap<Token, bool>,
+    /// The number of acquires and conversions whose answer may still come.
+    requests_in_flight: usize,
+    /// Tokens that ended while a request was under way: the news can be faster than the grant.
+    early_losses: BTreeMap<Token, Loss>,
+    /// The greatest token that was dropped from `early_losses`.
+    highest_evicted: Option<Token>,
+}
+
+impl GrantTracker {
+    pub(crate) fn new(lease: Arc<HeldLease>, namespace: String) -> Self {
+        Self { lease, namespace, state: Mutex::default(), idle: Notify::new() }
+    }
+
+    /// Notes that a grant may be on its way, until the returned scope is dropped.
+    pub(crate) fn begin_request(self: &Arc<Self>) -> InFlightRequest {
+        self.state.lock().requests_in_flight += 1;
+        InFlightRequest { tracker: self.clone(), converting_token: None }
+    }
+
+    /// Does the same for a conversion of the grant with this token.
+    pub(crate) fn begin_conversion(self: &Arc<Self>, token: Token) -> InFlightRequest {
+        let mut state = self.state.lock();
+        state.requests_in_flight += 1;
+        state.pending_conversions.insert(token, false);
+        InFlightRequest { tracker: self.clone(), converting_token: Some(token) }
+    }
+
+    /// Watches these grants from now on.
+    pub(crate) fn track(&self, grants: &Arc<HeldGrants>) {
+        let mut state = self.state.lock();
+        for token in grants.tokens() {
+            state.live_grants.insert(token, grants.clone());
+        }
+        let ended: Vec<_> =
+            grants.tokens().filter_map(|token| Some((token, state.early_losses.remove(&token)?))).collect();
+        let needs_recheck = grants.tokens().any(|token| state.highest_evicted >= Some(token));
+        drop(state);
+        for (token, loss) in ended {
+            grants.mark_lost(token, loss);
+        }
+        if needs_recheck {
+            self.lease.recheck_grants.notify_one();
+        }
+    }
+
+    /// Stops watching these grants. Returns whether one of them was watched until now.
+    pub(crate) fn untrack(&self, grants: &HeldGrants) -> bool {
+        let mut state = self.state.lock();
+        for token in grants.tokens() {
+            state.pending_conversions.entry(token).and_modify(|missing| *missing = false);
+        }
+        grants.tokens().filter(|token| state.live_grants.remove(token).is_some()).count() > 0
+    }
+
+    /// Returns all grants that are watched.
+    pub(crate) fn live_grants(&self) -> Vec<(Token, Arc<HeldGrants>)> {
+        self.state.lock().live_grants.iter().map(|(token, grants)| (*token, grants.clone())).collect()
+    }
+
+    /// Stops watching all grants and returns them. The caller must give them back.
+    pub(crate) fn take_live_grants(&self) -> Vec<Vec<GrantInfo>> {
+        let mut held: BTreeMap<Token, Vec<GrantInfo>> = BTreeMap::new();
+        for (token, grants) in std::mem::take(&mut self.state.lock().live_grants) {
+            let grant = grants.grants.iter().find(|grant| grant.token == token).cloned();
+            held.entry(grants.first().token).or_default().extend(grant);
+        }
+        held.into_values().collect()
+    }
+
+    /// Waits until no grant can be on its way.
+    pub(crate) async fn wait_until_idle(&self) {
+        loop {
+            let notified = self.idle.notified();
+            if self.state.lock().requests_in_flight == 0 {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// Notes that a grant is missing. If it is being converted, that may be the reason, and the session is read again
+    /// after the conversion.
+    pub(crate) fn record_missing(&self, token: Token, loss: Loss) {
+        if let Some(missing) = self.state.lock().pending_conversions.get_mut(&token) {
+            *missing = true;
+            return;
+        }
+        self.record_grant_ended(token, loss);
+    }
+
+    /// Takes in one event of the session.
+    pub(crate) fn handle_event(&self, event: &WatchEvent) {
+        let reason = event.reason();
+        let ended = match event.r#type() {
+            EventType::SessionLost => return self.lease.mark_ended(reason),
+            EventType::Converted => (Token(event.replaced), Loss::from_reason(LossReason::Converted, "")),
+            EventType::Released => (Token(event.token), Loss::from_reason(LossReason::Released, "")),
+            EventType::Expired => return self.lease.mark_ended(LossReason::Expired),
+            EventType::ForceReleased => (Token(event.token), Loss::from_reason(LossReason::Forced, &event.note)),
+            EventType::Lost if reason == LossReason::LeaseClosed => return self.lease.mark_ended(reason),
+            EventType::Lost => (Token(event.token), Loss::from_reason(reason, &event.note)),
+            EventType::Unspecified
+            | EventType::Queued
+            | EventType::Granted
+            | EventType::WaitEnded
+            | EventType::ValueSet
+            | EventType::SessionOpened => return,
+        };
+        self.record_grant_ended(ended.0, ended.1);
+    }
+
+    /// Notes that a grant of the session has ended.
+    pub(crate) fn record_grant_ended(&self, token: Token, loss: Loss) {
+        let mut state = self.state.lock();
+        let converted = matches!(loss, Loss::Ended { reason: Some(LossReason::Converted), .. });
+        if converted && let Some(missing) = state.pending_conversions.get_mut(&token) {
+            *missing = true;
+            return;
+        }
+        if let Some(grants) = state.live_grants.remove(&token) {
+            drop(state);
+            grants.mark_lost(token, loss);
+        } else if state.requests_in_flight > 0 {
+            state.early_losses.insert(token, loss);
+            // The oldest tokens go first. A request that has waited for long gets a newer one.
+            if state.early_losses.len() > EARLY_LOSSES_MAX {
+                state.highest_evicted =
+                    state.early_losses.pop_first().map(|(token, _)| token).max(state.highest_evicted);
+            }
+        }
+    }
+}
+
+/// While this lives, the client remembers losses of tokens that it does not know yet.
+#[derive(Debug)]
+pub(crate) struct InFlightRequest {
+    tracker: Arc<GrantTracker>,
+    converting_token: Option<Token>,
+}
+
+impl Drop for InFlightRequest {
+    fn drop(&mut self) {
+        let mut state = self.tracker.state.lock();
+        state.requests_in_flight -= 1;
+        if self.converting_token.and_then(|token| state.pending_conversions.remove(&token)) == Some(true) {
+            self.tracker.lease.recheck_grants.notify_one();
+        }
+        if state.requests_in_flight == 0 {
+            state.early_losses.clear();
+            state.highest_evicted = None;
+            drop(state);
+            self.tracker.idle.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::clock::Clock;
+    use crate::lease::held_lease::LeaseKind;
+    use crate::mode::LockMode;
+
+    fn new_tracker() -> (Arc<GrantTracker>, Clock) {
+        let clock = Clock::system();
+        let minute = Duration::from_secs(60);
+        let lease = HeldLease::new(LeaseKind::Session, "ab".into(), minute, clock.now().after(minute));
+        (Arc::new(GrantTracker::new(Arc::new(lease), "default".into())), clock)
+    }
+
+    fn grant(tracker: &GrantTracker, token: u64) -> Arc<HeldGrants> {
+        let grant = GrantInfo { name: format!("lock-{token}"), mode: LockMode::Exclusive, token: Token(token) };
+        Arc::new(HeldGrants::new(tracker.lease.clone(), vec![grant]))
+    }
+
+    fn event(kind: EventType, token: u64) -> WatchEvent {
+        WatchEvent { r#type: kind.into(), token, note: "note".into(), ..WatchEvent::default() }
+    }
+
+    #[test]
+    fn force_release_affects_only_matching_grant() {
+        let (tracker, clock) = new_tracker();
+        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        tracker.track(&one);
+        tracker.track(&two);
+        tracker.handle_event(&event(EventType::ForceReleased, 1));
+        assert_eq!(one.loss(&clock), Some(Loss::from_reason(LossReason::Forced, "note")));
+        assert!(two.is_held(&clock));
+    }
+
+    #[test]
+    fn loss_received_before_grant_is_applied_when_tracked() {
+        let (tracker, clock) = new_tracker();
+        let in_flight = tracker.begin_request();
+        tracker.handle_event(&event(EventType::ForceReleased, 1));
+        let one = grant(&tracker, 1);
+        tracker.track(&one);
+        drop(in_flight);
+        assert!(!one.is_held(&clock));
+    }
+
+    #[test]
+    fn early_loss_is_discarded_when_no_request_is_in_flight() {
+        let (tracker, clock) = new_tracker();
+        tracker.handle_event(&event(EventType::ForceReleased, 1));
+        let one = grant(&tracker, 1);
+        tracker.track(&one);
+        assert!(one.is_held(&clock));
+    }
+
+    #[test]
+    fn only_conversion_by_another_client_counts_as_loss() {
+        let (tracker, clock) = new_tracker();
+        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        tracker.track(&one);
+        tracker.track(&two);
+        let _converting = tracker.begin_conversion(Token(1));
+        for replaced in [1, 2] {
+            tracker.handle_event(&WatchEvent { replaced, ..event(EventType::Converted, replaced + 10) });
+        }
+        assert!(one.is_held(&clock));
+        assert_eq!(two.loss(&clock), Some(Loss::from_reason(LossReason::Converted, "")));
+    }
+
+    #[test]
+    fn grant_missing_during_conversion_triggers_recheck() {
+        let (tracker, clock) = new_tracker();
+        let one = grant(&tracker, 1);
+        tracker.track(&one);
+        let forced = || Loss::from_reason(LossReason::Forced, "note");
+        let recheck_requested = || tracker.lease.recheck_grants.notified().now_or_never().is_some();
+        let converting = tracker.begin_conversion(Token(1));
+        tracker.record_missing(Token(1), forced());
+        assert!(one.is_held(&clock) && !recheck_requested());
+        drop(converting);
+        assert!(recheck_requested());
+        tracker.record_missing(Token(1), forced());
+        assert_eq!(one.loss(&clock), Some(forced()));
+    }
+
+    /// Another client converted it, or this one did and the answer never came.
+    #[test]
+    fn unclaimed_conversion_triggers_recheck() {
+        let (tracker, _) = new_tracker();
+        let recheck_requested = || tracker.lease.recheck_grants.notified().now_or_never().is_some();
+        for claimed in [true, false] {
+            let one = grant(&tracker, 1);
+            tracker.track(&one);
+            let converting = tracker.begin_conversion(Token(1));
+            tracker.handle_event(&WatchEvent { replaced: 1, ..event(EventType::Converted, 2) });
+            if claimed {
+                tracker.untrack(&one);
+            }
+            drop(converting);
+            assert_eq!(recheck_requested(), !claimed);
+        }
+    }
+
+    #[test]
+    fn session_loss_marks_all_grants_lost() {
+        let (tracker, clock) = new_tracker();
+        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        tracker.track(&one);
+        tracker.track(&two);
+        let end = WatchEvent { reason: LossReason::LeaseClosed.into(), ..event(EventType::SessionLost, 0) };
+        tracker.handle_event(&end);
+        let expected = Some(Loss::SessionEnded { reason: Some(LossReason::LeaseClosed) });
+        assert_eq!((one.loss(&clock), two.loss(&clock)), (expected.clone(), expected));
+        assert!(one.loss_token().is_cancelled());
+    }
+}

@@ -1,0 +1,42 @@
+//! The shutdown of a client: once it begins, the client obtains nothing that it would not give back.
+
+use std::future::Future;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Error;
+use crate::runtime::{CountGuard, wait_for_zero, with_timeout};
+
+/// The time in which the tasks of this process hear of the shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct ShutdownGate {
+    closed: CancellationToken,
+    in_flight: watch::Sender<usize>,
+}
+
+impl ShutdownGate {
+    /// Runs a future that obtains something, and stores it where a shutdown finds it. Once a shutdown begins, it drops
+    /// the future and returns [`Error::Closed`].
+    pub(crate) async fn run_unless_closed<T>(
+        &self,
+        operation: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let _in_flight = CountGuard::increment(&self.in_flight);
+        let result = tokio::select! {
+            biased;
+            () = self.closed.cancelled() => return Err(Error::Closed),
+            result = operation => result,
+        };
+        if self.closed.is_cancelled() { Err(Error::Closed) } else { result }
+    }
+
+    /// Begins the shutdown. When this returns, all that was obtained before is stored, or is being given back.
+    pub(crate) async fn close_and_drain(&self, timeout: Duration) {
+        self.closed.cancel();
+        with_timeout(DRAIN_TIMEOUT.min(timeout), wait_for_zero(&self.in_flight)).await;
+    }
+}

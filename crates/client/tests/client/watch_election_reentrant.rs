@@ -1,0 +1,277 @@
+//! Watches, elections and re-entrant locks, as the nodes see them.
+
+use std::time::Duration;
+
+use leasehold_client::{
+    Client, ClientOptions, Error, EventType, LossReason, Revision, Token, TryAcquire, Watch, WatchEvent, WatchItem,
+    WatchTarget,
+};
+use leasehold_proto::v1::answer::Answer;
+use leasehold_proto::v1::operation::Operation;
+use leasehold_proto::v1::{self, watch_request::Target};
+use tonic::Code;
+
+use crate::support::{FakeCluster, ManualTime, ReceivedCall};
+
+fn revision_at(index: u64) -> Revision {
+    Revision { index, ordinal: 0 }
+}
+
+fn granted_event(token: u64) -> WatchEvent {
+    WatchEvent { r#type: EventType::Granted.into(), token, name: "a".to_owned(), ..WatchEvent::default() }
+}
+
+async fn next_item(watch: &mut Watch) -> WatchItem {
+    watch.next().await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn watch_resumes_on_another_node_without_duplicates() {
+    let (cluster, client) = FakeCluster::start_with_client(2).await;
+    let mut watch = client.watch(WatchTarget::Lock("a".to_owned()));
+    assert_eq!(next_item(&mut watch).await, WatchItem::Started { from: revision_at(10) });
+    let first = cluster.next_watch().await;
+    assert_eq!(first.request.target, Some(Target::Name("a".to_owned())));
+    first.send_event(20, granted_event(1)).await;
+    assert!(matches!(next_item(&mut watch).await, WatchItem::Event(event) if event.token == 1));
+    assert_eq!(watch.revision(), Some(revision_at(20)));
+    first.break_stream().await;
+    let (item, second) = tokio::join!(next_item(&mut watch), async {
+        let second = cluster.next_watch().await;
+        assert_eq!(second.request.after, Some(revision_at(20)));
+        second.send_start(20).await;
+        second.send_event(30, granted_event(2)).await;
+        second
+    });
+    assert!(matches!(item, WatchItem::Event(event) if event.token == 2));
+    assert_ne!(second.node, first.node);
+}
+
+#[tokio::test]
+async fn watch_revision_advances_only_after_last_event_of_revision() {
+    let (cluster, client) = FakeCluster::start_with_client(1).await;
+    let mut watch = client.watch(WatchTarget::Namespace);
+    next_item(&mut watch).await;
+    cluster.next_watch().await.send_events(20, [granted_event(1), granted_event(2)]).await;
+    next_item(&mut watch).await;
+    assert_eq!(watch.revision(), Some(revision_at(10)), "to go on after 20 would skip the second one");
+    next_item(&mut watch).await;
+    assert_eq!(watch.revision(), Some(revision_at(20)));
+}
+
+#[tokio::test]
+async fn watch_reports_gap_when_revision_is_compacted() {
+    let (cluster, client) = FakeCluster::start_with_client(1).await;
+    let mut watch = client.watch_after(WatchTarget::Prefix("a".to_owned()), revision_at(5));
+    let (item, again) = tokio::join!(next_item(&mut watch), async {
+        let first = cluster.next_watch().await;
+        assert_eq!(first.request.after, Some(revision_at(5)));
+        first.fail(Code::OutOfRange, "REVISION_GONE").await;
+        cluster.next_watch().await
+    });
+    assert_eq!(item, WatchItem::Gap { after: revision_at(5), from: revision_at(10) });
+    again.send_event(20, granted_event(1)).await;
+    assert!(matches!(next_item(&mut watch).await, WatchItem::Event(_)));
+}
+
+/// A node that was restarted remembers less than the others.
+#[tokio::test]
+async fn watch_tries_another_node_when_revision_is_compacted() {
+    let (cluster, client) = FakeCluster::start_with_client(2).await;
+    let mut watch = client.watch_after(WatchTarget::Prefix("a".to_owned()), revision_at(5));
+    let (item, second) = tokio::join!(next_item(&mut watch), async {
+        let first = cluster.next_watch().await;
+        first.fail(Code::OutOfRange, "REVISION_GONE").await;
+        let second = cluster.next_watch().await;
+        assert_ne!(second.node, first.node);
+        assert_eq!(second.request.after, Some(revision_at(5)));
+        second.send_start(5).await;
+        second
+    });
+    assert_eq!(item, WatchItem::Started { from: revision_at(5) });
+    second.send_event(20, granted_event(1)).await;
+    assert!(matches!(next_item(&mut watch).await, WatchItem::Event(event) if event.token == 1));
+}
+
+/// The node may be cut off from the others for hours. If the client waited for it, there would be a gap.
+#[tokio::test]
+async fn watch_reports_gap_if_remaining_node_stays_leaderless() {
+    let cluster = FakeCluster::start(2).await;
+    let (clock, time) = ManualTime::with_clock();
+    let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
+    let mut watch = client.watch_after(WatchTarget::Prefix("a".to_owned()), revision_at(5));
+    let (item, ()) = tokio::join!(next_item(&mut watch), async {
+        let first = cluster.next_watch().await;
+        first.fail(Code::OutOfRange, "REVISION_GONE").await;
+        let second = cluster.next_watch().await;
+        assert_ne!(second.node, first.node);
+        second.fail(Code::Unavailable, "NO_LEADER").await;
+        // There may be an election.
+        let third = cluster.next_watch().await;
+        assert_eq!((third.node, third.request.after), (second.node, Some(revision_at(5))));
+        time.advance(Duration::from_secs(15));
+        third.fail(Code::Unavailable, "NO_LEADER").await;
+    });
+    assert_eq!(item, WatchItem::Gap { after: revision_at(5), from: revision_at(10) });
+}
+
+#[tokio::test]
+async fn watch_resumes_after_too_slow_error() {
+    let (cluster, client) = FakeCluster::start_with_client(1).await;
+    let mut watch = client.watch(WatchTarget::Namespace);
+    next_item(&mut watch).await;
+    let first = cluster.next_watch().await;
+    assert_eq!(first.request.target, None);
+    first.send_event(20, granted_event(1)).await;
+    first.fail(Code::ResourceExhausted, "WATCH_TOO_SLOW").await;
+    next_item(&mut watch).await;
+    let (item, ()) = tokio::join!(next_item(&mut watch), async {
+        let second = cluster.next_watch().await;
+        assert_eq!(second.request.after, Some(revision_at(20)));
+        second.send_start(20).await;
+        second.send_event(30, granted_event(2)).await;
+    });
+    assert!(matches!(item, WatchItem::Event(event) if event.token == 2));
+}
+
+#[tokio::test]
+async fn invalid_watch_returns_error_and_ends() {
+    let (cluster, client) = FakeCluster::start_with_client(1).await;
+    let mut watch = client.watch_after(WatchTarget::Lock("a".to_owned()), revision_at(5));
+    let (item, ()) = tokio::join!(watch.next(), async {
+        cluster.next_watch().await.fail(Code::InvalidArgument, "INVALID_FIELD").await;
+    });
+    assert!(matches!(item, Some(Err(Error::InvalidArgument { .. }))));
+    assert!(watch.next().await.is_none());
+}
+
+fn leader_response(token: u64, version: u64, value: &str) -> Answer {
+    let holder = v1::Holder {
+        token,
+        version,
+        owner: format!("owner-{token}"),
+        mode: v1::Mode::Exclusive.into(),
+        value: value.into(),
+        ..Default::default()
+    };
+    Answer::Get(v1::GetResponse { lock: Some(v1::LockInfo { holders: vec![holder], ..Default::default() }) })
+}
+
+async fn next_get(cluster: &mut FakeCluster) -> ReceivedCall {
+    let call = cluster.next_non_renewal().await;
+    assert!(matches!(call.operation, Operation::Get(_)), "{:?}", call.operation);
+    call
+}
+
+#[tokio::test]
+async fn election_observer_skips_duplicate_and_stale_leaders() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let mut leaders = client.election("a").observe();
+    let (leader, ()) =
+        tokio::join!(leaders.next(), async { next_get(&mut cluster).await.reply(leader_response(5, 0, "x")).await });
+    let leader = leader.unwrap().unwrap();
+    assert_eq!((leader.token, leader.owner.as_str(), leader.value.as_slice()), (Token(5), "owner-5", b"x".as_slice()));
+    let watch = cluster.next_watch().await;
+    let (leader, ()) = tokio::join!(leaders.next(), async {
+        watch.send_event(20, granted_event(5)).await;
+        // The first answer has no news, and the second one is older. The client tells neither.
+        next_get(&mut cluster).await.reply(leader_response(5, 0, "x")).await;
+        watch.send_event(21, granted_event(4)).await;
+        next_get(&mut cluster).await.reply(leader_response(4, 9, "old")).await;
+        watch.send_event(22, WatchEvent { r#type: EventType::ValueSet.into(), ..granted_event(5) }).await;
+        next_get(&mut cluster).await.reply(leader_response(5, 1, "y")).await;
+    });
+    let leader = leader.unwrap().unwrap();
+    assert_eq!((leader.token, leader.version, leader.value.as_slice()), (Token(5), 1, b"y".as_slice()));
+}
+
+#[tokio::test]
+async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let campaigning = tokio::spawn(async move { client.election("a").campaign("x").await });
+    let (request, call) = cluster.next_acquire().await;
+    assert_eq!(request.value, b"x");
+    call.reply_granted(5, 30_000, false).await;
+    let mut leadership = campaigning.await.unwrap().unwrap();
+    let set = |operation: &Operation| match operation {
+        Operation::SetValue(set) => Some(set.clone()),
+        _ => None,
+    };
+    let (proclaimed, ()) = tokio::join!(leadership.proclaim("y"), async {
+        let (request, call) = cluster.next_matching(set).await;
+        assert_eq!((request.token, request.version, request.value.as_slice()), (5, 0, b"y".as_slice()));
+        // An earlier request had been applied, and its answer was lost.
+        let conflict = v1::SetValueResponse { version: 1, ..Default::default() };
+        call.reply(Answer::SetValue(conflict)).await;
+        let (request, call) = cluster.next_matching(set).await;
+        assert_eq!(request.version, 1);
+        call.reply(Answer::SetValue(v1::SetValueResponse { set: true, version: 2, ..Default::default() })).await;
+    });
+    proclaimed.unwrap();
+    assert_eq!((leadership.version(), leadership.value()), (2, b"y".as_slice()));
+    let (proclaimed, ()) = tokio::join!(leadership.proclaim("z"), async {
+        let reason = LossReason::Forced.into();
+        let gone = v1::SetValueResponse { not_held: true, reason, ..Default::default() };
+        cluster.next_matching(set).await.1.reply(Answer::SetValue(gone)).await;
+    });
+    assert_eq!(proclaimed, Err(Error::NotHeld { reason: Some(LossReason::Forced) }));
+    assert!(!leadership.is_leader());
+}
+
+#[tokio::test]
+async fn reentrant_lock_admits_holder_again_and_excludes_other_actors() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let lock = client.reentrant("a");
+    let (me, other) = (client.new_actor(), client.new_actor());
+    let acquiring = tokio::spawn({
+        let (lock, me) = (lock.clone(), me.clone());
+        async move { lock.acquire(&me).await }
+    });
+    let (request, call) = cluster.next_acquire().await;
+    assert_eq!(request.actor, me.name());
+    call.reply_granted(1, 30_000, false).await;
+    let outer = acquiring.await.unwrap().unwrap();
+    // This is another handle of the same lock, and asks the cluster nothing.
+    let inner = client.reentrant("a").acquire(&me).await.unwrap();
+    let innermost = client.reentrant("a").try_acquire(&me).await.unwrap().acquired().unwrap();
+    assert_eq!((inner.token(), outer.depth()), (Token(1), 3));
+    // The other actor asks the cluster.
+    let try_acquiring = tokio::spawn({
+        let (lock, other) = (lock.clone(), other.clone());
+        async move { lock.try_acquire(&other).await }
+    });
+    let (request, call) = cluster.next_acquire().await;
+    assert_eq!(request.actor, other.name());
+    let held = v1::Held { by_self: true, ..Default::default() };
+    call.reply_acquire_result(v1::acquire_response::Result::Held(held)).await;
+    assert!(matches!(try_acquiring.await.unwrap(), Ok(TryAcquire::Held(held)) if held.by_self));
+    assert_eq!(innermost.release().await, Ok(None));
+    assert_eq!(outer.release().await, Ok(None));
+    assert!(inner.is_held());
+    let releasing = tokio::spawn(inner.release());
+    cluster.next_release().await.1.reply_released(true, LossReason::Unspecified).await;
+    assert!(releasing.await.unwrap().unwrap().unwrap().released);
+}
+
+#[tokio::test]
+async fn lost_reentrant_lock_is_reacquired_with_new_token() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let (lock, me) = (client.reentrant("a"), client.new_actor());
+    let acquire = || {
+        let (lock, me) = (lock.clone(), me.clone());
+        tokio::spawn(async move { lock.acquire(&me).await })
+    };
+    let acquiring = acquire();
+    cluster.next_acquire().await.1.reply_granted(1, 30_000, false).await;
+    let lost = acquiring.await.unwrap().unwrap();
+    let watch = cluster.next_watch().await;
+    watch.send_event(20, WatchEvent { r#type: EventType::ForceReleased.into(), ..granted_event(1) }).await;
+    lost.lost().await;
+    let acquiring = acquire();
+    cluster.next_acquire().await.1.reply_granted(2, 30_000, false).await;
+    let again = acquiring.await.unwrap().unwrap();
+    assert_eq!((again.token(), again.depth()), (Token(2), 1));
+    assert!(!lost.is_held());
+    let waited = tokio::time::timeout(Duration::from_secs(20), client.reentrant("a").acquire(&me)).await;
+    assert_eq!(waited.unwrap().unwrap().token(), Token(2));
+}

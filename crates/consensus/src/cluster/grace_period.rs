@@ -1,0 +1,118 @@
+//! How a cluster opens that took the place of a lost one.
+//!
+//! The quiet time has to be over, and the nodes that the leader's settings list have to be voters. So two nodes that
+//! were both told to found the cluster anew, and cannot see each other, never grant locks side by side.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_state_machine::{Command, LEVEL_RAISE_COUNTERS, Operation, RaiseCounters, codec, describe_grace_period};
+use tokio::sync::oneshot;
+
+use crate::apply::published::PublishedState;
+use crate::cluster::changes::{MembershipChanger, is_joint};
+use crate::leader::bootstrap_command::counter_after_grace_period;
+use crate::leader::probe;
+use crate::leader::queue::{Proposal, ProposerHandle, Reply};
+use crate::raft::{Raft, membership};
+use crate::transport::Transport;
+use crate::transport::address_book::AddressBook;
+use crate::types::format_numbers;
+
+/// How often it is looked whether the cluster can open, if no entry is applied meanwhile.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Opens the cluster while this node leads.
+pub(crate) struct GracePeriodMonitor {
+    pub(crate) raft: Raft,
+    pub(crate) published: Arc<PublishedState>,
+    pub(crate) changes: Arc<MembershipChanger>,
+    pub(crate) proposer: ProposerHandle,
+    pub(crate) transport: Arc<Transport>,
+}
+
+impl GracePeriodMonitor {
+    /// Returns once the cluster is open.
+    pub(crate) async fn run(self) {
+        let mut applied = self.published.applied.subscribe();
+        loop {
+            let _seen = *applied.borrow_and_update();
+            let (is_bootstrapped, left_ms) = {
+                let state = self.published.state.read();
+                (state.cluster().is_some(), state.grace_period_left_ms())
+            };
+            match left_ms {
+                None if is_bootstrapped => return,
+                Some(0) if self.can_end_grace_period() => self.end_grace_period().await,
+                _ => {}
+            }
+            // The sender lives as long as `shared`.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, applied.changed()).await;
+        }
+    }
+
+    fn can_end_grace_period(&self) -> bool {
+        let is_stable = self.changes.committed_membership().is_some_and(|committed| !is_joint(committed.membership()));
+        is_stable && missing_voters(&self.raft, &self.transport.address_book).is_empty()
+    }
+
+    async fn end_grace_period(&self) {
+        if self.published.current_level() >= LEVEL_RAISE_COUNTERS && !self.raise_counters().await {
+            return;
+        }
+        self.propose(Operation::Open).await;
+        if self.published.state.read().grace_period_left_ms().is_none() {
+            tracing::info!("the grace period has ended: the cluster now grants locks");
+        }
+    }
+
+    /// Raises the counters from their provisional start (RULES.md, M86). Returns whether that was applied.
+    async fn raise_counters(&self) -> bool {
+        probe::read_clocks(&self.raft, &self.published, &self.transport).await;
+        self.transport.clocks.wait_for_readings().await;
+        let to = counter_after_grace_period(&self.published, &self.transport.clocks);
+        self.propose(Operation::RaiseCounters(RaiseCounters { to })).await;
+        self.published.state.read().are_counters_at_least(to)
+    }
+
+    /// Returns once the command was applied or has failed. The state shows which.
+    async fn propose(&self, operation: Operation) {
+        let command = codec::encode_command(&Command { principal: None, not_after: None, operation });
+        let (reply, outcome) = oneshot::channel();
+        self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
+        let _outcome = outcome.await;
+    }
+}
+
+/// The nodes in this node's settings that are no voters yet.
+pub(crate) fn missing_voters(raft: &Raft, book: &AddressBook) -> Vec<u64> {
+    let voters = membership::voter_node_numbers(raft);
+    book.configured().into_iter().filter(|node| !voters.contains(node)).collect()
+}
+
+/// When the cluster opens, for people.
+pub(crate) fn describe_remaining(left_ms: u64, missing: &[u64]) -> String {
+    let nodes = format_numbers(missing);
+    match (left_ms, missing) {
+        (_, []) => describe_grace_period(left_ms.max(1)),
+        (0, _) => format!("starts granting locks once these nodes in --peers have joined: {nodes}"),
+        _ => format!("{}, if these nodes in --peers have joined by then: {nodes}", describe_grace_period(left_ms)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn description_includes_remaining_time_and_missing_nodes() {
+        assert_eq!(describe_remaining(41 * 60_000 - 5, &[]), "starts granting locks in 41 min");
+        assert_eq!(
+            describe_remaining(90_000, &[2, 3]),
+            "starts granting locks in 90 s, if these nodes in --peers have joined by then: 2, 3"
+        );
+        assert_eq!(describe_remaining(0, &[3]), "starts granting locks once these nodes in --peers have joined: 3");
+        assert_eq!(describe_remaining(0, &[]), "starts granting locks in 1 s");
+        assert_eq!(describe_remaining(86_572_800, &[]), "starts granting locks in 25 h");
+    }
+}

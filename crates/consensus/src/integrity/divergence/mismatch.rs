@@ -1,0 +1,167 @@
+//! A difference between nodes that is not settled yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use super::verdict::{Verdict, evaluate};
+use crate::storage::remedy::REPLACE_DATA_DIR;
+use crate::types::node_number;
+
+/// How many rounds a difference may wait for the voters that would decide it.
+const UNDECIDED_ROUNDS_MAX: u32 = 2;
+
+/// State hashes by log index.
+pub(crate) type Hashes = BTreeMap<u64, u128>;
+
+/// Nodes differ after one log entry. Sometimes only a later entry can show which node is right, because a node that has
+/// started since then does not know its hash after the first one.
+#[derive(Debug)]
+pub(crate) struct Mismatch {
+    /// The first entry after which they differ.
+    index: u64,
+    /// The hashes after it by node, the judging one included.
+    first_hashes: BTreeMap<u64, u128>,
+    rounds: u32,
+}
+
+/// What a node does about a suspicion.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum MismatchAction {
+    /// It waits for nodes that have not answered.
+    Wait,
+    /// It goes on, because it has the right hash.
+    Continue,
+    /// It must not serve with its tables any more.
+    Stop(String),
+}
+
+impl Mismatch {
+    pub(crate) fn new(index: u64, first_hashes: BTreeMap<u64, u128>) -> Self {
+        Self { index, first_hashes, rounds: 0 }
+    }
+
+    pub(crate) fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// Decides by what each node, this one included, said about the entries from [`Self::index`] on. What a node once
+    /// said about that entry still counts if the node has stopped since.
+    pub(crate) fn decide(
+        &mut self,
+        own: u64,
+        voters: &BTreeSet<u64>,
+        reported: &BTreeMap<u64, Hashes>,
+    ) -> MismatchAction {
+        self.rounds += 1;
+        self.first_hashes.extend(hashes_at(self.index, reported));
+        let later = reported.get(&own).into_iter().flat_map(|hashes| hashes.range(self.index + 1..));
+        let later = later.map(|(index, _)| (*index, hashes_at(*index, reported)));
+        for (index, hashes) in std::iter::once((self.index, self.first_hashes.clone())).chain(later) {
+            let verdict = evaluate(own, voters, &hashes);
+            match verdict {
+                Verdict::OthersDiffer(_) => return MismatchAction::Continue,
+                Verdict::OwnDiffers { .. } | Verdict::NoMajority => {
+                    return MismatchAction::Stop(stop_message(own, index, &hashes, &verdict));
+                }
+                Verdict::Agreed | Verdict::Undecided => {}
+            }
+        }
+        if self.rounds < UNDECIDED_ROUNDS_MAX {
+            return MismatchAction::Wait;
+        }
+        MismatchAction::Stop(stop_message(own, self.index, &self.first_hashes, &Verdict::Undecided))
+    }
+}
+
+/// The hashes after one entry, by node.
+fn hashes_at(index: u64, reported: &BTreeMap<u64, Hashes>) -> BTreeMap<u64, u128> {
+    reported.iter().filter_map(|(node, hashes)| Some((*node, *hashes.get(&index)?))).collect()
+}
+
+fn stop_message(own: u64, index: u64, hashes: &BTreeMap<u64, u128>, verdict: &Verdict) -> String {
+    let mut text = format!("node states have diverged: after log entry {index} the state hash is");
+    for (position, (node, hash)) in hashes.iter().enumerate() {
+        let comma = if position == 0 { "" } else { "," };
+        let suffix = if *node == own { " (this node)" } else { "" };
+        // Writing to a string does not fail.
+        let _ = write!(text, "{comma} {hash:032x} on node {}{suffix}", node_number(*node));
+    }
+    text.push_str(match verdict {
+        Verdict::OwnDiffers { .. } => ". A majority of the voters disagrees with this node, so this node is stopping",
+        _ => ". No hash is confirmed by a majority of the voters, so every node with a mismatch is stopping",
+    });
+    text.push_str(
+        ". This node will not restart with the diverged state. Report a bug and attach the output of `leasehold debug \
+         log` for this data directory. ",
+    );
+    text.push_str(REPLACE_DATA_DIR);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hashes(pairs: &[(u64, u128)]) -> BTreeMap<u64, u128> {
+        pairs.iter().copied().collect()
+    }
+
+    fn voters() -> BTreeSet<u64> {
+        [1, 2, 3].into()
+    }
+
+    /// What nodes say of one entry.
+    fn reported(index: u64, pairs: &[(u64, u128)]) -> BTreeMap<u64, Hashes> {
+        pairs.iter().map(|(node, hash)| (*node, hashes(&[(index, *hash)]))).collect()
+    }
+
+    #[test]
+    fn minority_node_stops_immediately_with_reason() {
+        let mut mismatch = Mismatch::new(128, hashes(&[(2, 5), (3, 6)]));
+        let MismatchAction::Stop(message) = mismatch.decide(3, &voters(), &reported(128, &[(1, 5)])) else {
+            panic!("{mismatch:?}")
+        };
+        for part in
+            ["entry 128", "6 on node 3 (this node)", "5 on node 1,", "5 on node 2,", "majority", "it will rejoin"]
+        {
+            assert!(message.contains(part), "{part}: {message}");
+        }
+        let mut same = Mismatch::new(128, hashes(&[(2, 5), (3, 6)]));
+        assert_eq!(same.decide(2, &voters(), &reported(128, &[(1, 5)])), MismatchAction::Continue);
+    }
+
+    #[test]
+    fn undecided_mismatch_waits_one_round_then_stops() {
+        let mut resolved = Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
+        assert_eq!(resolved.decide(1, &voters(), &reported(64, &[(2, 6)])), MismatchAction::Wait);
+        assert_eq!(resolved.decide(1, &voters(), &reported(64, &[(3, 5)])), MismatchAction::Continue);
+
+        let mut unresolved = Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
+        assert_eq!(unresolved.decide(1, &voters(), &reported(64, &[])), MismatchAction::Wait);
+        // The other one may have stopped meanwhile: that settles nothing.
+        let MismatchAction::Stop(message) = unresolved.decide(1, &voters(), &reported(64, &[])) else {
+            panic!("{unresolved:?}")
+        };
+        assert!(message.contains("No hash is confirmed"), "{message}");
+    }
+
+    #[test]
+    fn restarted_voter_breaks_tie_at_later_index() {
+        let mut said = reported(64, &[(1, 5), (2, 6)]);
+        for (node, hash) in [(1, 50), (2, 60), (3, 60)] {
+            said.entry(node).or_default().insert(128, hash);
+        }
+        let mismatch = || Mismatch::new(64, hashes(&[(1, 5), (2, 6)]));
+        assert_eq!(mismatch().decide(2, &voters(), &said), MismatchAction::Continue);
+        let MismatchAction::Stop(message) = mismatch().decide(1, &voters(), &said) else { panic!("{said:?}") };
+        assert!(message.contains("entry 128") && message.contains("on node 3"), "{message}");
+    }
+
+    #[test]
+    fn all_nodes_stop_when_all_hashes_differ() {
+        for own in 1..=3 {
+            let mut mismatch = Mismatch::new(64, hashes(&[(1, 5), (2, 6), (3, 7)]));
+            assert!(matches!(mismatch.decide(own, &voters(), &reported(64, &[])), MismatchAction::Stop(_)));
+        }
+    }
+}

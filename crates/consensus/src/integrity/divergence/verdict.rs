@@ -1,0 +1,146 @@
+//! Which node has to stop when nodes differ. These are pure functions of what the nodes said.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The result of comparing this node's positions with those of a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct HashComparison {
+    /// How many positions both know.
+    pub(crate) comparison_count: u64,
+    /// The highest of them before any difference.
+    pub(crate) agreed_index: Option<u64>,
+    /// The lowest position at which they differ. Nothing after it is compared.
+    pub(crate) mismatch_index: Option<u64>,
+}
+
+/// Compares the positions that both know, in log order.
+pub(crate) fn compare(own: &BTreeMap<u64, u128>, peer: &BTreeMap<u64, u128>) -> HashComparison {
+    let mut comparison = HashComparison::default();
+    for (index, hash) in peer {
+        let Some(own) = own.get(index) else { continue };
+        comparison.comparison_count += 1;
+        if own != hash {
+            comparison.mismatch_index = Some(*index);
+            break;
+        }
+        comparison.agreed_index = Some(*index);
+    }
+    comparison
+}
+
+/// What the hashes of several nodes after one entry mean for one of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// All known hashes are equal.
+    Agreed,
+    /// A majority of the voters has this node's hash. These nodes have another one, and have to stop.
+    OthersDiffer(BTreeSet<u64>),
+    /// A majority of the voters has another hash than this node, which has to stop.
+    OwnDiffers {
+        /// The voters that have the other hash.
+        majority: BTreeSet<u64>,
+    },
+    /// No hash can reach a majority of the voters. It is unknown which node is right, so all have to stop.
+    NoMajority,
+    /// Nodes differ, and the voters that have not answered yet would decide.
+    Undecided,
+}
+
+/// Judges the hashes after one entry. `hashes` includes this node's own. The hash of a learner counts only for that
+/// learner.
+pub(crate) fn evaluate(own: u64, voters: &BTreeSet<u64>, hashes: &BTreeMap<u64, u128>) -> Verdict {
+    let Some(own_hash) = hashes.get(&own) else { return Verdict::Undecided };
+    if hashes.values().all(|hash| hash == own_hash) {
+        return Verdict::Agreed;
+    }
+    let mut votes: BTreeMap<u128, usize> = BTreeMap::new();
+    for hash in hashes.iter().filter(|(node, _)| voters.contains(node)).map(|(_, hash)| *hash) {
+        *votes.entry(hash).or_default() += 1;
+    }
+    let majority = voters.len() / 2 + 1;
+    let undisputed = votes.len() == 1 && voters.contains(&own);
+    let best = votes.iter().max_by_key(|(_, count)| **count).map(|(hash, count)| (*hash, *count));
+    let nodes_with = |wanted: u128| hashes.iter().filter(move |(_, hash)| **hash == wanted).map(|(node, _)| *node);
+    match best {
+        // If a voter differs only from learners, the learners have to stop.
+        Some((hash, count)) if (count >= majority || undisputed) && hash == *own_hash => {
+            let correct: BTreeSet<u64> = nodes_with(hash).collect();
+            Verdict::OthersDiffer(hashes.keys().filter(|node| !correct.contains(node)).copied().collect())
+        }
+        Some((hash, count)) if count >= majority => {
+            Verdict::OwnDiffers { majority: nodes_with(hash).filter(|node| voters.contains(node)).collect() }
+        }
+        best => {
+            let missing = voters.iter().filter(|voter| !hashes.contains_key(voter)).count();
+            let votes_max = best.map_or(0, |(_, count)| count) + missing;
+            if votes_max >= majority { Verdict::Undecided } else { Verdict::NoMajority }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash_map(pairs: &[(u64, u128)]) -> BTreeMap<u64, u128> {
+        pairs.iter().copied().collect()
+    }
+
+    #[test]
+    fn only_common_indexes_are_compared() {
+        let own = hash_map(&[(64, 1), (128, 2), (192, 3)]);
+        let none = compare(&own, &hash_map(&[(256, 9)]));
+        assert_eq!(none, HashComparison::default());
+        let some = compare(&own, &hash_map(&[(100, 9), (128, 2), (192, 3), (256, 9)]));
+        assert_eq!(some, HashComparison { comparison_count: 2, agreed_index: Some(192), mismatch_index: None });
+    }
+
+    #[test]
+    fn comparison_stops_at_first_mismatch() {
+        let own = hash_map(&[(64, 1), (128, 2), (192, 3)]);
+        let differs = compare(&own, &hash_map(&[(64, 1), (128, 7), (192, 3)]));
+        assert_eq!(differs, HashComparison { comparison_count: 2, agreed_index: Some(64), mismatch_index: Some(128) });
+    }
+
+    fn verdict_for(own: u64, voters: u64, hashes: &[(u64, u128)]) -> Verdict {
+        evaluate(own, &(1..=voters).collect(), &hash_map(hashes))
+    }
+
+    #[test]
+    fn minority_node_is_identified_as_diverged() {
+        let hashes = [(1, 5), (2, 5), (3, 6)];
+        assert_eq!(verdict_for(3, 3, &hashes), Verdict::OwnDiffers { majority: [1, 2].into() });
+        for own in [1, 2] {
+            assert_eq!(verdict_for(own, 3, &hashes), Verdict::OthersDiffer([3].into()));
+        }
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 5), (3, 5)]), Verdict::Agreed);
+    }
+
+    #[test]
+    fn verdict_is_undecided_while_missing_voters_could_decide() {
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 6)]), Verdict::Undecided);
+        assert_eq!(verdict_for(1, 5, &[(1, 5), (2, 6), (3, 6)]), Verdict::Undecided);
+        assert_eq!(
+            verdict_for(1, 5, &[(1, 5), (2, 6), (3, 6), (4, 6)]),
+            Verdict::OwnDiffers { majority: [2, 3, 4].into() }
+        );
+    }
+
+    #[test]
+    fn split_hashes_yield_no_majority() {
+        for own in [1, 2, 3] {
+            assert_eq!(verdict_for(own, 3, &[(1, 5), (2, 6), (3, 7)]), Verdict::NoMajority);
+        }
+        assert_eq!(verdict_for(2, 2, &[(1, 5), (2, 6)]), Verdict::NoMajority);
+        assert_eq!(verdict_for(5, 5, &[(1, 5), (2, 5), (3, 6), (4, 6), (5, 7)]), Verdict::NoMajority);
+    }
+
+    #[test]
+    fn learner_can_diverge_but_does_not_count_toward_majority() {
+        assert_eq!(verdict_for(4, 3, &[(1, 5), (2, 5), (4, 6)]), Verdict::OwnDiffers { majority: [1, 2].into() });
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (2, 5), (4, 6)]), Verdict::OthersDiffer([4].into()));
+        assert_eq!(verdict_for(1, 3, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].into()));
+        assert_eq!(verdict_for(4, 3, &[(1, 5), (4, 6), (5, 6)]), Verdict::Undecided);
+        assert_eq!(verdict_for(1, 1, &[(1, 5), (4, 6), (5, 6)]), Verdict::OthersDiffer([4, 5].into()));
+    }
+}

@@ -1,0 +1,101 @@
+//! How a node has another one removed from the cluster. The leader's side is `membership::departure`.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use leasehold_proto::peer as pb;
+use tokio::time::Instant;
+
+use super::{Node, RaftInstance};
+use crate::cluster::remove::RemoveOutcome;
+use crate::transport::ConnectionPurpose;
+use crate::types::clock::time_until;
+use crate::types::node_number;
+
+/// The pause before the leader is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why a node was not removed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RemoveError {
+    /// The leader refused. The text says what to do.
+    #[error("{0}")]
+    Rejected(String),
+    /// A leader received the request, and its outcome is unknown.
+    #[error("the outcome is unknown; run `leasehold cluster status` to see whether the node was removed")]
+    OutcomeUnknown,
+    /// There was no leader to send the request to.
+    #[error("timed out waiting for a leader")]
+    NoLeader {
+        /// When to try again.
+        retry_after: Duration,
+    },
+}
+
+impl Node {
+    /// Removes a node from the cluster, for good. It is refused if the nodes that are up would not be a majority
+    /// without that node. If that node leads, another one leads first.
+    pub fn remove(&self, node: u64, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
+        Box::pin(async move {
+            let (mut was_member, mut in_doubt) = (false, false);
+            loop {
+                was_member |= self.instance().has_member(node).await;
+                let has_leader = self.instance().leadership.current_leader().is_some();
+                match self.instance().request_removal(node).await {
+                    RemoveOutcome::Removed => return Ok(()),
+                    // It went with an earlier question, whose answer was lost.
+                    RemoveOutcome::UnknownNode(_) if was_member => return Ok(()),
+                    RemoveOutcome::UnknownNode(reason) | RemoveOutcome::Rejected(reason) => {
+                        return Err(RemoveError::Rejected(reason));
+                    }
+                    // The leader may have failed after it proposed the change.
+                    RemoveOutcome::NotLeader => in_doubt |= has_leader,
+                }
+                if time_until(deadline) <= RETRY_INTERVAL {
+                    if in_doubt {
+                        return Err(RemoveError::OutcomeUnknown);
+                    }
+                    return Err(RemoveError::NoLeader { retry_after: self.instance.options.tuning.election_max });
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        })
+    }
+}
+
+impl RaftInstance {
+    /// Whether the log of this node has a node as a member, on whichever data folder.
+    async fn has_member(&self, node: u64) -> bool {
+        let is_member = self.raft.with_raft_state(move |state| {
+            let membership = state.membership_state.effective().membership();
+            membership.nodes().any(|(id, _)| node_number(*id) == node)
+        });
+        is_member.await.unwrap_or(false)
+    }
+
+    async fn request_removal(&self, node: u64) -> RemoveOutcome {
+        use pb::remove_response::Outcome as Wire;
+        let Some((leader, member)) = self.leadership.current_leader() else { return RemoveOutcome::NotLeader };
+        if leader == *self.raft.node_id() {
+            return self.node_remover().remove(node).await;
+        }
+        let Ok(mut client) = self.transport.member_client(leader, &member, ConnectionPurpose::Control) else {
+            return RemoveOutcome::NotLeader;
+        };
+        match client.remove(self.transport.request(leader, &member, pb::RemoveRequest { node })).await {
+            Ok(response) => {
+                let response = response.into_inner();
+                match response.outcome() {
+                    Wire::Removed => RemoveOutcome::Removed,
+                    Wire::Unknown => RemoveOutcome::UnknownNode(response.why),
+                    Wire::Refused => RemoveOutcome::Rejected(response.why),
+                    Wire::NotLeading | Wire::Unspecified => RemoveOutcome::NotLeader,
+                }
+            }
+            Err(status) if status.code() == tonic::Code::Unimplemented => RemoveOutcome::Rejected(
+                "the leader runs an older build that cannot remove nodes: upgrade it".to_owned(),
+            ),
+            Err(_) => RemoveOutcome::NotLeader,
+        }
+    }
+}

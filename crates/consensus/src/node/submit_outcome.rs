@@ -1,0 +1,107 @@
+//! The outcome of a command that may have been applied more than once.
+//!
+//! A node resends a command whose response was lost, and receives only the outcome of the last attempt. If that attempt
+//! changed nothing, an earlier one may be the reason. This module decides for which outcomes that is possible.
+
+use leasehold_state_machine::{Outcome, Rejection, RenewOutcome, SetValueOutcome};
+
+use crate::types::SubmitError;
+
+/// The outcome of a submitted operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub enum SubmitOutcome {
+    /// The outcome is true of all attempts together.
+    Certain(Outcome),
+    /// The last attempt had no effect, or only a partial one, and an earlier attempt may have been applied. The caller
+    /// must either determine what that attempt did, or return [`SubmitError::FateUnknown`].
+    Ambiguous(Outcome),
+}
+
+impl SubmitOutcome {
+    /// Classifies the outcome of the last attempt. `in_doubt`: an earlier attempt has an unknown outcome.
+    pub(super) fn new(outcome: Outcome, in_doubt: bool) -> Self {
+        if in_doubt && may_hide_earlier_effect(&outcome) { Self::Ambiguous(outcome) } else { Self::Certain(outcome) }
+    }
+
+    /// Returns the outcome, or [`SubmitError::FateUnknown`] if it is ambiguous.
+    pub fn into_certain(self) -> Result<Outcome, SubmitError> {
+        match self {
+            Self::Certain(outcome) => Ok(outcome),
+            Self::Ambiguous(_) => Err(SubmitError::OutcomeUnknown),
+        }
+    }
+}
+
+fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Refused(rejection) => !rules_out_earlier_effect(rejection),
+        Outcome::Released(locks) => locks.iter().any(|lock| !lock.released),
+        Outcome::ForceReleased(lock) => !lock.released,
+        Outcome::Renewed(leases) => leases.iter().any(|lease| !matches!(lease, RenewOutcome::Alive { .. })),
+        Outcome::Closed(lease) => !lease.closed,
+        Outcome::ValueSet(set) => matches!(set, SetValueOutcome::Conflict { .. }),
+        // These report the state of a request id, which all attempts share (M17, M26).
+        Outcome::Granted(_)
+        | Outcome::Queued(_)
+        | Outcome::Held(_)
+        | Outcome::Ended(_)
+        | Outcome::Deadlock(_)
+        | Outcome::Cancelled(_)
+        // These report success.
+        | Outcome::Founded
+        | Outcome::Done
+        | Outcome::Opened(_)
+        | Outcome::LimitsChanged(_)
+        | Outcome::AccessChanged => false,
+    }
+}
+
+/// Whether the rejection proves that no earlier attempt has a lasting effect.
+fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
+    match rejection {
+        // Checked only for a request that has had no effect so far (M22).
+        Rejection::LimitReached { .. }
+        | Rejection::LimitConflict { .. }
+        | Rejection::Quiet { .. }
+        // The same for every earlier attempt.
+        | Rejection::NotFounded
+        | Rejection::WrongToken { .. }
+        | Rejection::BodyMismatch
+        // The target has ended, or a later attempt has taken it over.
+        | Rejection::NoSession { .. }
+        | Rejection::NotHeld { .. }
+        | Rejection::Superseded { .. } => true,
+        // Time, access rights, limits and the format level can change between two attempts.
+        Rejection::TooLate { .. }
+        | Rejection::Denied(_)
+        | Rejection::Invalid { .. }
+        | Rejection::AlreadyAnswered { .. }
+        | Rejection::Level { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::DenialReason;
+
+    use super::*;
+
+    #[test]
+    fn rejection_after_in_doubt_attempt_is_unknown_outcome() {
+        let invalid = Rejection::Invalid { field: "name".into(), problem: "no such principal".into() };
+        for outcome in [
+            Outcome::Refused(Rejection::Denied(DenialReason::Unknown)),
+            Outcome::Refused(invalid),
+            Outcome::Renewed(vec![RenewOutcome::Denied]),
+            Outcome::Renewed(vec![RenewOutcome::Untouched]),
+        ] {
+            assert_eq!(
+                SubmitOutcome::new(outcome.clone(), true).into_certain(),
+                Err(SubmitError::OutcomeUnknown),
+                "{outcome:?}"
+            );
+            assert_eq!(SubmitOutcome::new(outcome.clone(), false).into_certain(), Ok(outcome));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! How quickly each peer responds to this leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::types::histogram::{Histogram, HistogramSnapshot, now};
+use crate::types::{RaftId, node_number};
+
+/// How a peer answers this node.
+#[derive(Debug)]
+pub(crate) struct PeerStats {
+    latency: Histogram,
+    created_at: Instant,
+    /// When the last answer came, in microseconds after `since`. 0: none came.
+    last_response_micros: AtomicU64,
+    /// By its last answer, it has no memory for more locks.
+    out_of_memory: AtomicBool,
+}
+
+impl Default for PeerStats {
+    fn default() -> Self {
+        let (latency, last_response_micros, out_of_memory) = Default::default();
+        Self { latency, created_at: now(), last_response_micros, out_of_memory }
+    }
+}
+
+impl PeerStats {
+    /// Notes the answer to a heartbeat that was sent at `began`.
+    pub(crate) fn record_response(&self, sent_at: Instant) {
+        self.latency.record_since(sent_at);
+        self.last_response_micros.store(self.elapsed_micros().max(1), Ordering::Relaxed);
+    }
+
+    /// Whether the last answer is no older than this.
+    pub(crate) fn has_responded_within(&self, age_max: Duration) -> bool {
+        let last = self.last_response_micros.load(Ordering::Relaxed);
+        last > 0 && Duration::from_micros(self.elapsed_micros().saturating_sub(last)) <= age_max
+    }
+
+    /// Notes what an answer told of the memory of the peer.
+    pub(crate) fn set_out_of_memory(&self, out_of_memory: bool) {
+        self.out_of_memory.store(out_of_memory, Ordering::Relaxed);
+    }
+
+    /// Whether it has no memory for more locks.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.out_of_memory.load(Ordering::Relaxed)
+    }
+
+    fn elapsed_micros(&self) -> u64 {
+        u64::try_from(now().saturating_duration_since(self.created_at).as_micros()).unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn latency_distribution(&self) -> HistogramSnapshot {
+        self.latency.snapshot()
+    }
+}
+
+/// The response times of all peers.
+#[derive(Debug, Default)]
+pub(crate) struct PeerStatsMap {
+    peers: Mutex<BTreeMap<RaftId, Arc<PeerStats>>>,
+}
+
+impl PeerStatsMap {
+    /// Those of one peer. Keep this: the look-up takes a lock.
+    pub(crate) fn for_peer(&self, id: RaftId) -> Arc<PeerStats> {
+        Arc::clone(self.peers.lock().entry(id).or_default())
+    }
+
+    /// Those of all peers that this node has ever had a link to.
+    pub(crate) fn peers(&self) -> BTreeMap<RaftId, Arc<PeerStats>> {
+        self.peers.lock().clone()
+    }
+
+    /// The same by the number of the node. The times of its earlier data folders count, too: counters must not go back.
+    pub(crate) fn latency_by_node(&self) -> BTreeMap<u64, HistogramSnapshot> {
+        let mut nodes: BTreeMap<u64, HistogramSnapshot> = BTreeMap::new();
+        for (id, peer) in self.peers() {
+            nodes.entry(node_number(id)).or_default().merge(&peer.latency_distribution());
+        }
+        nodes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::joined_id;
+
+    #[test]
+    fn latency_is_merged_across_raft_ids_of_same_node() {
+        let times = PeerStatsMap::default();
+        for id in [3, joined_id(3, 1 << 40), 2] {
+            times.for_peer(id).latency.record(Duration::from_millis(1));
+        }
+        let summary: Vec<_> =
+            times.latency_by_node().iter().map(|(node, times)| (*node, times.counts[1], times.sum_seconds)).collect();
+        assert_eq!(summary, [(2, 1, 0.001), (3, 2, 0.002)]);
+    }
+}

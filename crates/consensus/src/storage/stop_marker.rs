@@ -1,0 +1,68 @@
+//! The marks that a node leaves in its data folder when it must never serve from it again.
+
+use std::path::{Path, PathBuf};
+
+use leasehold_state_machine::storage::files::{self, RecordError};
+
+use crate::storage::remedy;
+use crate::types::StartError;
+
+const VERSION: u8 = 1;
+
+/// Why a data folder is of no use any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopMarker {
+    /// Its tables differ from the cluster's.
+    Diverged,
+    /// Another cluster took the place of its own.
+    Retired,
+    /// The cluster has gone on without its last entries. The next start sets the data aside.
+    LogConflict,
+}
+
+impl StopMarker {
+    fn name_and_magic(self) -> (&'static str, [u8; 8]) {
+        match self {
+            Self::Diverged => ("diverged", *b"LHDIVERG"),
+            Self::Retired => ("retired", *b"LHRETIRE"),
+            Self::LogConflict => ("outrun", *b"LHOUTRUN"),
+        }
+    }
+}
+
+/// Leaves a mark, durably.
+pub(crate) fn write(data_dir: &Path, marker: StopMarker, reason: &str) -> Result<(), RecordError> {
+    let (name, magic) = marker.name_and_magic();
+    files::write_record(&data_dir.join(name), magic, VERSION, reason.as_bytes())
+}
+
+/// Where a mark is.
+pub(crate) fn path(data_dir: &Path, marker: StopMarker) -> PathBuf {
+    data_dir.join(marker.name_and_magic().0)
+}
+
+/// Why a folder has a mark. None: it has none. A damaged mark is one, too.
+pub(crate) fn read(data_dir: &Path, marker: StopMarker) -> Result<Option<String>, StartError> {
+    match files::read_record(&path(data_dir, marker), marker.name_and_magic().1, VERSION) {
+        Ok(reason) => Ok(reason.map(|reason| String::from_utf8_lossy(&reason).into_owned())),
+        Err(error @ RecordError::Io { .. }) => Err(StartError::Data(remedy::describe_record_error(&error))),
+        Err(error) => Ok(Some(error.to_string())),
+    }
+}
+
+/// Refuses a folder that is of no use any more.
+pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
+    for (marker, to_error) in [
+        (StopMarker::Diverged, StartError::Diverged as fn(String) -> StartError),
+        (StopMarker::Retired, StartError::Identity),
+    ] {
+        if let Some(reason) = read(data_dir, marker)? {
+            let path = path(data_dir, marker);
+            return Err(to_error(format!(
+                "this node cannot restart (reason recorded in {}): {reason}",
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}

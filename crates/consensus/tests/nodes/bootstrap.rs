@@ -1,0 +1,61 @@
+//! Clusters that are founded one after the other, with nothing left of the one before.
+
+use leasehold_consensus::{Readiness, Tuning};
+use leasehold_state_machine::FencingToken;
+
+use crate::cluster::{Cluster, SKEW_S, TIMEOUT};
+
+/// Stops the only node and starts it without its data, as a container without a volume does.
+async fn wipe_and_restart(cluster: &mut Cluster) {
+    cluster.stop(1).await;
+    std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.restart(1).await;
+}
+
+/// Several times in a second, on most machines.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn immediate_rebootstrap_does_not_reuse_tokens() {
+    let mut cluster = Cluster::start(1, Tuning::default()).await;
+    let mut last = FencingToken(0);
+    for _ in 0..6 {
+        for name in ["a", "b", "c"] {
+            let token = cluster.grant(1, name).await;
+            assert!(token > last, "{token} after {last}");
+            last = token;
+        }
+        wipe_and_restart(&mut cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_waits_while_clock_is_before_build_time() {
+    let mut cluster = Cluster::start(1, Tuning::default()).await;
+    let before = cluster.grant(1, "a").await;
+    cluster.skew_clock(1, i64::MIN);
+    wipe_and_restart(&mut cluster).await;
+    match cluster.running[&1].readiness() {
+        Readiness::NotReady(reason) => assert!(reason.contains("clock") && reason.contains("days behind"), "{reason}"),
+        other => panic!("founded in 1970: {other:?}"),
+    }
+    assert!(cluster.running[&1].state().cluster().is_none());
+    cluster.skew_clock(1, 0);
+    let after = tokio::time::timeout(TIMEOUT, async {
+        cluster.leader().await;
+        cluster.grant(1, "a").await
+    });
+    assert!(after.await.expect("it is founded then") > before);
+}
+
+/// Node 1 forms the cluster, and usually leads first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_ignores_one_wrong_clock_of_three() {
+    for (wrong, skew_s) in [(1, -SKEW_S), (1, SKEW_S), (1, i64::MIN), (3, -SKEW_S)] {
+        let mut cluster = Cluster::unstarted(3).await;
+        cluster.skew_clock(wrong, skew_s);
+        for id in 1..=3 {
+            cluster.restart(id).await;
+        }
+        cluster.wait_until_ready(2).await;
+        cluster.grant_at_real_time(2, &format!("node {wrong} is off by {skew_s} s")).await;
+    }
+}

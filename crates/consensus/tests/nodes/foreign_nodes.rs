@@ -1,0 +1,81 @@
+//! Nodes that find another cluster where they expect their own.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_consensus::Readiness;
+
+use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
+
+/// Starts a node with only itself in its settings, and stops it once it is a cluster of its own.
+async fn bootstrap_single_node(cluster: &mut Cluster, id: u64) {
+    let all = cluster.peers.clone();
+    cluster.peers = BTreeMap::from([(id, all[&id].clone())]);
+    cluster.restart(id).await;
+    cluster.wait_until_ready(id).await;
+    cluster.stop(id).await;
+    cluster.peers = all;
+}
+
+/// Flags are forgotten, and the nodes look like one cluster afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
+    let mut cluster = Cluster::unstarted(3).await;
+    for id in 1..=3 {
+        bootstrap_single_node(&mut cluster, id).await;
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    for id in 1..=3 {
+        cluster.wait_for_unready_reason(id, "belong to other clusters, so this node grants no new locks").await;
+        let problem = cluster.running[&id].status().await.problem.unwrap_or_default();
+        assert!(
+            problem.contains("keep that node's data directory") && problem.contains("empty directories"),
+            "{problem}"
+        );
+    }
+    // The first one is to stay. It goes on while the nodes that it lists are silent.
+    for id in [2, 3] {
+        cluster.stop(id).await;
+        drop(cluster.replace_data_dir(id));
+    }
+    cluster.wait_until_ready(1).await;
+    let token = cluster.grant(1, "held").await;
+    // Two nodes join one. Both know that the other one is new.
+    cluster.allow_join = true;
+    for id in [2, 3] {
+        cluster.restart(id).await;
+    }
+    for id in [2, 3] {
+        cluster.wait_until_ready(id).await;
+        assert!(is_held_with_token(&cluster.running[&id], "held", token));
+    }
+    assert_eq!(cluster.running[&1].status().await.failures_tolerated, Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn foreign_node_does_not_stop_healthy_cluster() {
+    let mut cluster = Cluster::unstarted(3).await;
+    bootstrap_single_node(&mut cluster, 3).await;
+    let foreign_dir = cluster.replace_data_dir(3);
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.grant(1, "founded").await;
+    cluster.wait_for_catch_up().await;
+    cluster.stop(3).await;
+    drop(cluster.temp_dirs.insert(3, foreign_dir));
+    cluster.restart(3).await;
+    cluster.wait_for_unready_reason(3, "belong to other clusters").await;
+    for id in [1, 2] {
+        let advised = async {
+            while !cluster.running[&id].status().await.advice.is_some_and(|advice| advice.contains("node 3 at")) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, advised).await.expect("it names the stray node");
+        assert_eq!(cluster.running[&id].readiness(), Readiness::Ready, "node {id}");
+    }
+    cluster.grant(2, "they go on").await;
+}

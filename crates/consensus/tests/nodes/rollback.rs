@@ -1,0 +1,176 @@
+//! Nodes on older copies of their data folders: nobody knows which tokens were given out since.
+
+use std::time::Duration;
+
+use leasehold_consensus::{StopReason, Tuning};
+use leasehold_state_machine::{FencingToken, LEVEL_MAX, LEVEL_RAISE_COUNTERS};
+
+use crate::cluster::{Cluster, SKEW_S};
+use crate::recovery::copy_dir;
+
+/// Keeps a copy of the folder of a node that does not run.
+fn save_data_dir(cluster: &Cluster, id: u64) {
+    copy_dir(&cluster.data_dir(id), &cluster.temp_dirs[&id].path().join("older"));
+}
+
+fn roll_back_data_dir(cluster: &Cluster, id: u64) {
+    std::fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+    std::fs::rename(cluster.temp_dirs[&id].path().join("older"), cluster.data_dir(id)).unwrap();
+}
+
+/// The last token before the folder is put back, and the first one after that.
+async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
+    let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
+    // No lock is held. So the leader writes no entry for the sake of time, and the grant is in its first one.
+    cluster.wait_until_ready(1).await;
+    cluster.stop(1).await;
+    save_data_dir(&cluster, 1);
+    cluster.restart(1).await;
+    let last = cluster.grant(1, "a").await;
+    cluster.stop(1).await;
+    roll_back_data_dir(&cluster, 1);
+    cluster.restart(1).await;
+    (last, cluster.grant(1, "a").await)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn token_is_not_reused_after_rollback() {
+    let (last, next) = tokens_around_rollback(LEVEL_MAX).await;
+    assert!(next > last, "{next} after {last}");
+}
+
+/// Nodes of an older build could not follow.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_does_not_advance_counters_below_required_level() {
+    let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;
+    assert_eq!(next, last);
+}
+
+/// The node that knew of the first grant was off meanwhile. Nobody can prevent the second one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.grant(3, "before").await;
+    cluster.stop(3).await;
+    save_data_dir(&cluster, 3);
+    cluster.restart(3).await;
+    cluster.wait_until_ready(3).await;
+    cluster.stop(1).await;
+    let lost = cluster.grant(2, "payroll").await;
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    roll_back_data_dir(&cluster, 3);
+    // A reverted virtual machine may have the time of its snapshot. Of two clocks, the later one must count.
+    cluster.skew_clock(3, -SKEW_S);
+    for id in [3, 1] {
+        cluster.restart(id).await;
+    }
+    let second = cluster.grant(1, "payroll").await;
+    assert!(second > lost, "{second} after {lost}");
+    cluster.restart(2).await;
+    assert!(matches!(cluster.wait_for_stop(2).await, StopReason::LogConflict(why) if why.contains("rejoin")));
+    cluster.restart(2).await;
+    cluster.wait_until_ready(2).await;
+    assert!(cluster.grant(2, "next").await > second);
+    assert!(cluster.data_dir(2).join("set-aside-1").join("log").is_dir());
+    cluster.wait_for_catch_up().await;
+}
+
+/// Where terms do not follow the time, the lost entries can have the greatest term, and their node can be elected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_whose_log_conflicts_with_all_peers_stops() {
+    let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
+    cluster.grant(3, "before").await;
+    cluster.wait_for_catch_up().await;
+    cluster.stop(1).await;
+    cluster.stop(3).await;
+    save_data_dir(&cluster, 3);
+    for round in 0..5 {
+        cluster.stop(2).await;
+        cluster.restart(2).await;
+        cluster.restart(3).await;
+        cluster.wait_until_ready(2).await;
+        cluster.grant(2, &format!("lost {round}")).await;
+        cluster.stop(3).await;
+    }
+    cluster.stop(2).await;
+    roll_back_data_dir(&cluster, 3);
+    for id in [3, 1] {
+        cluster.restart(id).await;
+    }
+    cluster.wait_until_ready(1).await;
+    cluster.grant(1, "kept").await;
+    cluster.wait_for_catch_up().await;
+    cluster.restart(2).await;
+    let reason = cluster.wait_for_stop(2).await;
+    assert!(matches!(reason, StopReason::LogConflict(_) | StopReason::Diverged(_)), "{reason:?}");
+    cluster.grant(1, "next").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolled_back_follower_catches_up_from_leader() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    let follower = cluster.leader().await % 3 + 1;
+    cluster.grant(follower, "before").await;
+    cluster.stop(follower).await;
+    save_data_dir(&cluster, follower);
+    cluster.restart(follower).await;
+    let last = cluster.grant(follower, "a").await;
+    cluster.stop(follower).await;
+    roll_back_data_dir(&cluster, follower);
+    cluster.restart(follower).await;
+    cluster.wait_until_ready(follower).await;
+    cluster.wait_for_catch_up().await;
+    assert!(crate::cluster::is_held_with_token(&cluster.running[&follower], "a", last));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn single_clock_jump_does_not_affect_tokens_or_terms() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.grant(1, "first").await;
+    cluster.wait_for_clock_samples().await;
+    for (role, leader) in [("follower", 2), ("candidate", 1), ("leader", 1), ("former leader", 3)] {
+        cluster.skew_clock(1, SKEW_S);
+        cluster.transfer_leader(leader).await;
+        cluster.grant_at_real_time(leader, role).await;
+        cluster.skew_clock(1, 0);
+        cluster.grant_at_real_time(leader, &format!("corrected {role}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
+    let second = Duration::from_secs(1);
+    let tuning = Tuning { heartbeat: second / 2, election_min: second, election_max: second * 2, ..Tuning::default() };
+    let mut cluster = Cluster::start_with_latency(3, tuning, Duration::from_millis(150)).await;
+    let leader = cluster.leader().await;
+    cluster.grant(leader, "before").await;
+    cluster.wait_for_clock_samples().await;
+    cluster.skew_clock(leader, SKEW_S);
+    cluster.grant_at_real_time(leader, "after").await;
+}
+
+/// In the failover, the last reading of the stopped leader is the third one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
+    let mut cluster = Cluster::unstarted(3).await;
+    cluster.skew_clock(3, SKEW_S);
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.wait_until_ready(1).await;
+    cluster.transfer_leader(1).await;
+    cluster.grant_at_real_time(1, "first").await;
+    cluster.wait_for_catch_up().await;
+    cluster.wait_for_clock_samples().await;
+    cluster.stop(1).await;
+    cluster.grant_at_real_time(2, "failover").await;
+    for id in [2, 3] {
+        cluster.stop(id).await;
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.grant_at_real_time(3, "restart").await;
+}

@@ -1,0 +1,149 @@
+//! What a call puts into the log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_consensus::clock::deadline_after;
+use leasehold_consensus::{Submissions, SubmitError, SubmitOutcome, Tuning, debug};
+use leasehold_state_machine::{
+    CALL_MS_MAX, CancelAcquire, CancelOutcome, LOG_TIME_STEP_MS_MAX, Operation, Outcome, RequestId,
+};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, TIMEOUT};
+
+/// The commands of a stopped node's log whose operation is named so.
+fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
+    let mut dump = Vec::new();
+    debug::dump_log(&cluster.data_dir(1), &mut dump).unwrap();
+    let lines = dump.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    let entries = lines.map(|line| serde_json::from_slice::<Value>(line).unwrap());
+    let commands = entries.flat_map(|entry| entry["commands"].as_array().cloned().unwrap_or_default());
+    commands.filter(|command| command["operation"].get(operation).is_some()).collect()
+}
+
+/// A cancel is repeated until the present leader answers it. A late one is needed most.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cancel_is_logged_without_deadline() {
+    let mut cluster = Cluster::start(1, Tuning::default()).await;
+    cluster.leader().await;
+    let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
+    let outcome = cluster.submit(1, Operation::CancelAcquire(cancel)).await.unwrap();
+    assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::NotFound));
+    cluster.stop(1).await;
+    let cancels = logged_commands(&cluster, "CancelAcquire");
+    assert!(cancels.len() == 1 && cancels[0]["not_after"].is_null(), "{cancels:?}");
+}
+
+/// Nothing may take effect later than what is remembered of it lasts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn acquire_is_logged_with_client_deadline() {
+    let mut cluster = Cluster::start(1, Tuning::default()).await;
+    cluster.leader().await;
+    cluster.grant(1, "a").await;
+    let now = cluster.running[&1].state().now().0;
+    cluster.stop(1).await;
+    let acquires = logged_commands(&cluster, "Acquire");
+    assert_eq!(acquires.len(), 1);
+    let not_after = acquires[0]["not_after"].as_u64().expect("an acquire has a deadline");
+    let timeout_ms = u64::try_from(TIMEOUT.as_millis()).unwrap().min(CALL_MS_MAX);
+    assert!(
+        not_after > timeout_ms / 2 && not_after <= now + LOG_TIME_STEP_MS_MAX + timeout_ms,
+        "{not_after}, at {now}"
+    );
+}
+
+/// Waits for all that are under way, and gives their answers by name.
+async fn collect_results(
+    submissions: &mut Submissions<String>,
+) -> BTreeMap<String, Result<SubmitOutcome, SubmitError>> {
+    let mut results = BTreeMap::new();
+    let mut completed = Vec::new();
+    while !submissions.is_empty() {
+        tokio::time::timeout(TIMEOUT, submissions.wait_for_completions(&mut completed))
+            .await
+            .expect("an answer in time");
+        for (name, result) in completed.drain(..) {
+            assert!(results.insert(name.clone(), result).is_none(), "{name} is answered once");
+        }
+    }
+    results
+}
+
+/// All of them go through a follower, and half of them lose their leader before they are answered.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batched_submissions_complete_across_leader_change() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    let leader = cluster.leader().await;
+    cluster.grant(leader, "first").await;
+    let follower = (1..=3).find(|id| *id != leader).unwrap();
+    let node = cluster.running[&follower].clone();
+    let mut submissions = node.submissions();
+    let mut results = BTreeMap::new();
+    for round in 0..2 {
+        for lock in 0..100 {
+            let name = format!("{round}-{lock}");
+            let mut operation = cluster.acquire_operation(&name);
+            if let Operation::Acquire(acquire) = &mut operation {
+                // Those before it are under way too.
+                acquire.lowest_unanswered = 1;
+            }
+            submissions.submit(name, None, operation, deadline_after(TIMEOUT));
+        }
+        if round == 1 {
+            cluster.stop(leader).await;
+        }
+        results.append(&mut collect_results(&mut submissions).await);
+    }
+    assert_eq!(results.len(), 200);
+    for (name, result) in results {
+        let Ok(SubmitOutcome::Certain(Outcome::Granted(granted))) = result else { panic!("{name}: {result:?}") };
+        assert_eq!(granted.grants[0].name, name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batched_submission_times_out_without_quorum() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    let leader = cluster.leader().await;
+    cluster.grant(leader, "first").await;
+    for follower in (1..=3).filter(|id| *id != leader) {
+        cluster.stop(follower).await;
+    }
+    let node = cluster.running[&leader].clone();
+    let mut submissions = node.submissions();
+    let operation = cluster.acquire_operation("second");
+    submissions.submit("second".to_owned(), None, operation, deadline_after(Duration::from_millis(300)));
+    let results = collect_results(&mut submissions).await;
+    let result = &results["second"];
+    assert!(matches!(result, Err(SubmitError::OutcomeUnknown | SubmitError::NoLeader { .. })), "{result:?}");
+}
+
+/// It goes on hearing from that leader.
+/// Takes longer than 5 s: a leader has to find that it is alone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_reports_no_leader_when_leader_loses_quorum() {
+    let mut cluster = Cluster::start(5, Tuning::default()).await;
+    let leader = cluster.leader().await;
+    let follower = if leader == 1 { 2 } else { 1 };
+    cluster.grant(follower, "first").await;
+    let others: Vec<u64> = (1..=5).filter(|id| ![leader, follower].contains(id)).collect();
+    for id in &others {
+        cluster.stop(*id).await;
+    }
+    let mut leader_watch = cluster.running[&follower].leader();
+    tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_none)).await.expect("it is told").unwrap();
+    // A heartbeat that was late on a busy machine also looks so, and then the leader is known once more.
+    let no_leader_reported = async {
+        loop {
+            let operation = cluster.acquire_operation("second");
+            match cluster.submit(follower, operation).await {
+                Err(SubmitError::NoLeader { .. }) => break,
+                result => assert!(matches!(result, Err(SubmitError::OutcomeUnknown)), "{result:?}"),
+            }
+        }
+    };
+    tokio::time::timeout(2 * TIMEOUT, no_leader_reported).await.expect("callers are told that there is no leader");
+    cluster.restart(others[0]).await;
+    cluster.grant(follower, "third").await;
+}

@@ -1,0 +1,70 @@
+//! Limits what is read from an unauthenticated HTTP or gRPC connection.
+//!
+//! This bounds what never reaches a handler: incomplete messages, frames of HTTP/2, and bodies that are discarded.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::time::Sleep;
+
+use super::slots::ConnectionSlot;
+use crate::auth::QuotaClass;
+use crate::calls::CallHandler;
+
+/// So many bytes are read without delay.
+pub(crate) const UNTHROTTLED_BYTES: usize = 16 * 1024;
+/// Beyond them, so many bytes count as one unauthenticated request.
+pub(crate) const BYTES_PER_REQUEST: usize = 8 * 1024;
+/// A connection is closed so long after its free bytes, unless it authenticates. Together with the rate of
+/// unauthenticated requests, this bounds what all such connections have buffered beyond their free bytes: 50 MiB.
+const THROTTLED_TIME_MAX: Duration = Duration::from_secs(30);
+
+pub(super) struct ReadThrottle {
+    calls: Arc<CallHandler>,
+    credit: usize,
+    refill: Option<BoxFuture<'static, ()>>,
+    deadline: Option<Pin<Box<Sleep>>>,
+}
+
+impl ReadThrottle {
+    pub(super) fn new(calls: Arc<CallHandler>) -> Self {
+        Self { calls, credit: UNTHROTTLED_BYTES, refill: None, deadline: None }
+    }
+
+    /// How many bytes may be read now. None: there is no limit.
+    pub(super) fn poll_credit(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: &ConnectionSlot,
+    ) -> Poll<io::Result<Option<usize>>> {
+        if self.credit == 0 {
+            slot.wake_on_change(cx.waker());
+        }
+        if slot.quota_class() != QuotaClass::Unauthenticated {
+            (self.credit, self.refill, self.deadline) = (UNTHROTTLED_BYTES, None, None);
+            return Poll::Ready(Ok(None));
+        }
+        if self.credit == 0 && self.deadline.is_none() {
+            self.deadline = Some(Box::pin(tokio::time::sleep(THROTTLED_TIME_MAX)));
+        }
+        if self.deadline.as_mut().is_some_and(|deadline| deadline.poll_unpin(cx).is_ready()) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        if self.credit == 0 {
+            ready!(
+                self.refill.get_or_insert_with(|| self.calls.reserve_unauthenticated(1).wait().boxed()).poll_unpin(cx)
+            );
+            (self.credit, self.refill) = (BYTES_PER_REQUEST, None);
+        }
+        Poll::Ready(Ok(Some(self.credit)))
+    }
+
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.credit -= bytes;
+    }
+}

@@ -1,0 +1,135 @@
+//! Who calls: by which door, from where, and what it has proved to be.
+
+use std::net::SocketAddr;
+
+use leasehold_state_machine::{DenialReason, LEVEL_ACCESS, Principal, Role, StateMachine, TokenHash};
+
+use super::audit;
+use crate::error::CallError;
+use crate::metrics::{self, Api};
+
+/// The tokens that `leasehold access grant` makes begin so.
+const TOKEN_PREFIX: &[u8] = b"lht_";
+const BEARER_PREFIX: &[u8] = b"bearer ";
+
+/// The caller of one call, or of all operations of a stream.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ClientContext {
+    pub(crate) api: Api,
+    pub(crate) address: Option<SocketAddr>,
+    /// None: it has proved nothing. Such calls are *unnamed*.
+    pub(crate) principal: Option<Principal>,
+}
+
+/// Which quotas apply to a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum QuotaClass {
+    /// It has no token although the cluster requires one, or its token is unknown or revoked.
+    Unauthenticated,
+    /// It has the secret, or the cluster requires no tokens.
+    Unrestricted,
+    /// It has a valid token.
+    Token(TokenHash),
+}
+
+impl QuotaClass {
+    pub(crate) fn from_principal(principal: Option<Principal>, state: &StateMachine) -> Self {
+        match principal {
+            None if state.is_token_required() => Self::Unauthenticated,
+            Some(token @ Principal::Token(hash)) if state.level() >= LEVEL_ACCESS => {
+                if is_known_principal(&token, state) { Self::Token(hash) } else { Self::Unauthenticated }
+            }
+            _ => Self::Unrestricted,
+        }
+    }
+}
+
+impl ClientContext {
+    /// Refuses a caller that does not have a role in a namespace now.
+    pub(crate) fn check_role(
+        &self,
+        state: &StateMachine,
+        required_role: Role,
+        namespace: &str,
+    ) -> Result<(), CallError> {
+        let checked = state.check_access(self.principal.as_ref(), required_role, namespace);
+        checked.map_err(|reason| state.denial(self.principal.as_ref(), reason, (Some(namespace), None)).into())
+    }
+
+    /// Refuses a caller that may do nothing at all.
+    pub(crate) fn check_authenticated(&self, state: &StateMachine) -> Result<(), CallError> {
+        match state.check_access(self.principal.as_ref(), Role::Read, "") {
+            Err(reason @ (DenialReason::Unnamed | DenialReason::Unknown)) => Err(self.denial_error(state, reason)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The error for a denied call that is aimed at no namespace.
+    pub(crate) fn denial_error(&self, state: &StateMachine, reason: DenialReason) -> CallError {
+        state.denial(self.principal.as_ref(), reason, (None, None)).into()
+    }
+
+    /// Notes that a call was refused, if that was for want of a right.
+    pub(crate) fn audit_if_denied(&self, error: &CallError, call: &'static str) {
+        if error.denial_reason().is_some() {
+            audit::log_denial(self, call, error);
+        }
+    }
+
+    /// Counts a call that takes a right, so that an operator learns who still comes without a name.
+    pub(crate) fn count_if_anonymous(&self) {
+        if self.principal.is_none() {
+            metrics::ANONYMOUS_CALLS.increment(self.api);
+        }
+    }
+}
+
+/// The token in a header `Authorization: Bearer TOKEN`.
+pub(crate) fn bearer_token(authorization: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = authorization.split_at_checked(BEARER_PREFIX.len())?;
+    scheme.eq_ignore_ascii_case(BEARER_PREFIX).then(|| token.trim_ascii())
+}
+
+/// Whom a token names.
+///
+/// Programs also send tokens that are meant for a proxy on the way. As long as a cluster requires none, those name
+/// nobody, and do no harm.
+pub(crate) fn principal_for_token(token: &[u8], state: &StateMachine) -> Option<Principal> {
+    let principal = Principal::Token(TokenHash::from_token(token));
+    let is_leasehold_token =
+        has_token_prefix(token) || state.is_token_required() || is_known_principal(&principal, state);
+    is_leasehold_token.then_some(principal)
+}
+
+/// Whether somebody has this token.
+pub(crate) fn is_known_principal(principal: &Principal, state: &StateMachine) -> bool {
+    // Below that level, nobody asks.
+    state.level() >= LEVEL_ACCESS && state.check_access(Some(principal), Role::Read, "") != Err(DenialReason::Unknown)
+}
+
+/// Whether a text can only be a token of Leasehold.
+pub(crate) fn has_token_prefix(token: &[u8]) -> bool {
+    token.starts_with(TOKEN_PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bearer_scheme_is_case_insensitive() {
+        for header in ["Bearer lht_x", "bearer lht_x", "BEARER   lht_x "] {
+            assert_eq!(bearer_token(header.as_bytes()), Some(&b"lht_x"[..]), "{header:?}");
+        }
+        for other in ["", "Basic lht_x", "lht_x", "Bearer"] {
+            assert_eq!(bearer_token(other.as_bytes()), None, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn third_party_token_has_no_principal() {
+        let state = StateMachine::new();
+        assert_eq!(principal_for_token(b"eyJhbGciOiJIUzI1NiJ9.e30.x", &state), None);
+        assert_eq!(principal_for_token(b"lht_x", &state), Some(Principal::Token(TokenHash::from_token(b"lht_x"))));
+    }
+}

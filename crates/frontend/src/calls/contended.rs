@@ -1,0 +1,180 @@
+//! Locks that somebody waits for, the longest wait first.
+
+use std::cmp::Reverse;
+
+use leasehold_proto::v1;
+use leasehold_state_machine::{ContendedLock, LISTED_MAX, Role, StateMachine};
+
+use super::pages::{self, Page};
+use super::read::{LOCKS_PER_CHUNK, applied_index, elapsed_ms};
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
+use crate::error::CallError;
+use crate::{convert, validate};
+
+impl CallHandler {
+    /// A page of the contended locks of one namespace, or of all that the client may read.
+    pub(super) async fn list_contended(
+        &self,
+        message: v1::ListRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> Result<v1::ListResponse, CallError> {
+        let namespace = validate::namespace(message.namespace)?;
+        validate::prefix(&message.prefix)?;
+        let size = validate::page_size(message.page_size)?;
+        let after = decode_page_token(&message.page_token)?;
+        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let scope = ListScope { client, only_namespace: (!message.all_namespaces).then_some(&namespace) };
+        let found = self.longest_contended(scope, &message.prefix, after.as_ref(), size + 1).await?;
+        let mut page = Page::new(size);
+        let mut remaining = found.as_slice();
+        while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
+            let (chunk, rest) = remaining.split_at(chunk_size.min(remaining.len()));
+            let (views, passed, revision) = {
+                let state = self.node.state();
+                scope.authorize(&state)?;
+                let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
+                let views = readable.filter_map(|lock| state.lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
+                (views.collect::<Vec<_>>(), elapsed_ms(&state, clock), applied_index(&state))
+            };
+            // The last waiter may have gone since.
+            let contended = views.into_iter().filter(|view| view.waiter_count > 0);
+            page.fill(contended.map(|view| convert::lock(view.advanced_by(passed), revision)), !rest.is_empty());
+            remaining = rest;
+            tokio::task::consume_budget().await;
+        }
+        let (mut locks, more) = page.into_parts();
+        self.redact_locks(&client, &mut locks);
+        let is_same =
+            |lock: &ContendedLock, info: &v1::LockInfo| lock.name == info.name && *lock.namespace == info.namespace;
+        let last = locks.last().map_or(found.last(), |last| found.iter().find(|lock| is_same(lock, last)));
+        let next = last.filter(|_| more || found.len() > size).map(encode_page_token);
+        Ok(v1::ListResponse {
+            locks,
+            next_page_token: next.unwrap_or_default(),
+            longest_wait_first: true,
+            all_namespaces: message.all_namespaces,
+        })
+    }
+
+    /// The first `most` of the locks after `after`.
+    async fn longest_contended(
+        &self,
+        scope: ListScope<'_>,
+        prefix: &str,
+        after: Option<&ContendedLock>,
+        limit: usize,
+    ) -> Result<Vec<ContendedLock>, CallError> {
+        let mut longest = Vec::new();
+        // Once the page is full, a later waiter cannot get into it.
+        let mut waiter_max = u64::MAX;
+        for chunk_index in 0.. {
+            let found = {
+                let state = self.node.state();
+                scope.authorize(&state)?;
+                state.contended_locks_in_chunk(
+                    |namespace| scope.includes(&state, namespace),
+                    prefix,
+                    after,
+                    waiter_max,
+                    chunk_index,
+                )
+            };
+            let Some(found) = found else { break };
+            longest.extend(found);
+            if longest.len() >= 2 * limit {
+                dedup_and_truncate(&mut longest, limit);
+                waiter_max = longest.get(limit - 1).map_or(waiter_max, |last| last.oldest_waiter);
+            }
+            tokio::task::consume_budget().await;
+        }
+        dedup_and_truncate(&mut longest, limit);
+        Ok(longest)
+    }
+}
+
+/// The namespaces that a listing covers.
+#[derive(Clone, Copy)]
+struct ListScope<'a> {
+    client: ClientContext,
+    /// None: all that the client may read.
+    only_namespace: Option<&'a str>,
+}
+
+impl ListScope<'_> {
+    fn authorize(&self, state: &StateMachine) -> Result<(), CallError> {
+        match self.only_namespace {
+            Some(namespace) => self.client.check_role(state, Role::Read, namespace),
+            None => self.client.check_authenticated(state),
+        }
+    }
+
+    fn includes(&self, state: &StateMachine, namespace: &str) -> bool {
+        self.only_namespace
+            .map_or_else(|| self.client.check_role(state, Role::Read, namespace).is_ok(), |only| only == namespace)
+    }
+}
+
+/// Leaves each lock once, and no more than `most`.
+fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
+    // While the tables are read in parts, a waiter can go. Then the next one counts, which has a greater number.
+    found.sort_unstable_by(|one, other| {
+        (&one.namespace, &one.name, Reverse(one.oldest_waiter)).cmp(&(
+            &other.namespace,
+            &other.name,
+            Reverse(other.oldest_waiter),
+        ))
+    });
+    found.dedup_by(|next, kept| next.name == kept.name && next.namespace == kept.namespace);
+    found.sort_unstable();
+    found.truncate(limit);
+}
+
+/// Says that a token is of this list, and not of that by name.
+const PAGE_TOKEN_PREFIX: &str = "w";
+
+/// The token of the page after this lock.
+fn encode_page_token(last: &ContendedLock) -> String {
+    format!("{PAGE_TOKEN_PREFIX}{}", pages::encode_token(&format!("{} {}", last.oldest_waiter, last.name)))
+}
+
+/// The last lock of the page before. None: the first page is asked for.
+fn decode_page_token(token: &str) -> Result<Option<ContendedLock>, CallError> {
+    if token.is_empty() {
+        return Ok(None);
+    }
+    let last = pages::decode_token(token.strip_prefix(PAGE_TOKEN_PREFIX).ok_or_else(pages::invalid_token_error)?)?;
+    let last = last.as_deref().and_then(|last| last.split_once(' ')).ok_or_else(pages::invalid_token_error)?;
+    let oldest_waiter = last.0.parse().map_err(|_| pages::invalid_token_error())?;
+    Ok(Some(ContendedLock { oldest_waiter, name: last.1.to_owned(), namespace: "".into() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lock(oldest_waiter: u64, name: &str) -> ContendedLock {
+        ContendedLock { oldest_waiter, name: name.into(), namespace: "".into() }
+    }
+
+    #[test]
+    fn page_token_round_trips_and_invalid_ones_are_rejected() {
+        for last in [lock(7, "a b"), lock(u64::MAX, "ä"), lock(0, "")] {
+            assert_eq!(decode_page_token(&encode_page_token(&last)).unwrap(), Some(last));
+        }
+        assert_eq!(decode_page_token("").unwrap(), None);
+        for invalid in ["w", "x", "w1", &pages::encode_token("a"), &format!("w{}", pages::encode_token("a b"))] {
+            let is_rejected =
+                matches!(decode_page_token(invalid), Err(CallError::Invalid { field, .. }) if field == "page_token");
+            assert!(is_rejected, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn duplicate_locks_keep_their_latest_waiter() {
+        let mut found = vec![lock(5, "b"), lock(1, "a"), lock(3, "c"), lock(5, "a"), lock(9, "d"), lock(3, "c")];
+        dedup_and_truncate(&mut found, 3);
+        assert_eq!(found, [lock(3, "c"), lock(5, "a"), lock(5, "b")]);
+    }
+}

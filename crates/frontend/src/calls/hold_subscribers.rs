@@ -1,0 +1,105 @@
+//! The answers that wait for news of a hold: its grant, its loss, or the end of its wait.
+//!
+//! Several calls may follow one hold, through this node or others, and each of them is answered.
+
+use std::sync::Arc;
+
+use leasehold_state_machine::{Event, EventKind, GrantOutcome, LeaseId, LogTime, LossReason, RequestId};
+
+use super::registry::{CallRegistry, RegisteredCall};
+use crate::error::CallError;
+
+/// What a call follows: a request that waits, or the lease of one that was granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SubscriptionKey {
+    Request(RequestId),
+    Lease(LeaseId),
+}
+
+/// What happened to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum HoldUpdate {
+    /// With the log time of the grant.
+    Granted(GrantOutcome, LogTime),
+    Lost {
+        reason: LossReason,
+        /// What a forced release said.
+        note: String,
+    },
+    WaitEnded(LossReason),
+    /// This node can tell no more. The client has to ask again.
+    Unknown,
+}
+
+/// The calls of a node that follow holds.
+pub(crate) type HoldSubscribers = CallRegistry<SubscriptionKey, HoldUpdate>;
+pub(super) type HoldSubscription = RegisteredCall<SubscriptionKey, HoldUpdate>;
+
+impl HoldSubscribers {
+    /// Begins to follow. News from before this are missed.
+    pub(super) fn subscribe(self: &Arc<Self>, key: SubscriptionKey) -> Result<HoldSubscription, CallError> {
+        self.insert(key, |_| Ok(()))
+    }
+
+    /// Takes in the events of one entry.
+    pub(crate) fn on_applied(&self, events: &[Event]) {
+        self.for_each_event(events, |table, event| match &event.kind {
+            EventKind::Granted { request, granted, .. } => {
+                table.notify(SubscriptionKey::Request(*request), || HoldUpdate::Granted(granted.clone(), event.at));
+            }
+            EventKind::WaitEnded { request, reason, .. } => {
+                table.notify(SubscriptionKey::Request(*request), || HoldUpdate::WaitEnded(*reason));
+            }
+            EventKind::Lost { lease, reason, note, .. } => {
+                table.notify(SubscriptionKey::Lease(*lease), || HoldUpdate::Lost {
+                    reason: *reason,
+                    note: note.clone(),
+                });
+            }
+            EventKind::Queued { .. }
+            | EventKind::Converted { .. }
+            | EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. } => {}
+        });
+    }
+}
+
+impl HoldSubscription {
+    /// The first news.
+    pub(super) async fn wait_for_update(&mut self) -> HoldUpdate {
+        (&mut self.receiver).await.unwrap_or(HoldUpdate::Unknown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::Revision;
+
+    use super::*;
+
+    fn wait_ended(counter: u64) -> Event {
+        let request = RequestId { client: 1, counter };
+        let (names, owner, lease) = (Vec::new(), "o".into(), None);
+        let reason = LossReason::Released;
+        let kind = EventKind::WaitEnded { request, attempt: 1, reason, timed_out: false, names, owner, lease };
+        Event { revision: Revision { index: 1, ordinal: 0 }, at: LogTime(0), namespace: "n".into(), kind }
+    }
+
+    #[tokio::test]
+    async fn update_reaches_only_subscribers_of_that_hold() {
+        let subscribers = HoldSubscribers::new(3);
+        let request = |counter| SubscriptionKey::Request(RequestId { client: 1, counter });
+        let mut calls = [request(1), request(1), request(2)].map(|key| subscribers.subscribe(key).unwrap());
+        assert!(subscribers.subscribe(request(3)).is_err(), "there is a bound");
+        subscribers.on_applied(&[wait_ended(1)]);
+        assert_eq!(calls[0].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));
+        assert_eq!(calls[1].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));
+        assert_eq!(subscribers.table.lock().calls.len(), 1);
+        subscribers.close(&HoldUpdate::Unknown);
+        assert_eq!(calls[2].wait_for_update().await, HoldUpdate::Unknown);
+        drop(calls);
+        assert!(subscribers.table.lock().calls.is_empty());
+        assert!(matches!(subscribers.subscribe(request(1)), Err(CallError::Stopping)));
+    }
+}

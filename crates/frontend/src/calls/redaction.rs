@@ -1,0 +1,134 @@
+//! Removes from responses what belongs to other clients, once tokens are required.
+//!
+//! - The id of a lease or session: while tokens are optional, it is enough to wait, renew and close under it.
+//! - The `client` value of a hold: it is enough to pose as an actor of that process and cause false deadlocks.
+//! - The steps of a deadlock cycle that lie in namespaces which the client cannot read.
+//! - For anonymous clients, whether a lease is alive.
+
+use leasehold_proto::v1;
+use leasehold_proto::v1::acquire_response::Result as AcquireResult;
+use leasehold_state_machine::{DenialReason, HOLD_ACTOR_SCOPE, LeaseId, RenewOutcome, Role, StateMachine, TokenHash};
+
+use super::CallHandler;
+use super::authorization::WHOLE_CLUSTER;
+use crate::auth::ClientContext;
+use crate::error::CallError;
+
+/// Replaces the owner and the lock of a step that the client cannot read. Clients print both as they are.
+const REDACTED: &str = "(hidden)";
+/// The length of the pseudonym for a `client` value, in hexadecimal digits.
+const PSEUDONYM_DIGITS: usize = 16;
+
+impl CallHandler {
+    /// Masks the response to an acquire: its holders, or its deadlock cycle.
+    pub(super) fn redact_acquire_response(
+        &self,
+        client: &ClientContext,
+        mut response: v1::AcquireResponse,
+    ) -> v1::AcquireResponse {
+        let state = self.node.state();
+        match &mut response.result {
+            _ if !state.is_token_required() => {}
+            Some(AcquireResult::Held(held)) => {
+                held.holders
+                    .iter_mut()
+                    .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));
+            }
+            Some(AcquireResult::Deadlock(deadlock)) => redact_cycle(&state, client, &mut deadlock.cycle),
+            _ => {}
+        }
+        response
+    }
+
+    /// Masks the holders and waiters of locks.
+    pub(super) fn redact_locks(&self, client: &ClientContext, locks: &mut [v1::LockInfo]) {
+        let state = self.node.state();
+        if !state.is_token_required() {
+            return;
+        }
+        for lock in locks {
+            lock.holders
+                .iter_mut()
+                .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));
+            lock.waiters
+                .iter_mut()
+                .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));
+        }
+    }
+
+    /// Hides ids as [`redact_lease_ids`] does, by the tables of this node.
+    pub(super) fn redact_lease_ids<'a>(&self, client: &ClientContext, ids: impl Iterator<Item = &'a mut String>) {
+        redact_lease_ids(&self.node.state(), client, ids);
+    }
+
+    /// Reports every lease that an anonymous client cannot renew as gone, without a reason. Lease ids are consecutive,
+    /// so any difference would let it count the live ones. An error would not do: a holder from before tokens were
+    /// required must learn that its lease has ended.
+    pub(super) fn redact_renewal_results(
+        &self,
+        client: &ClientContext,
+        renewed: Result<Vec<RenewOutcome>, CallError>,
+        count: usize,
+    ) -> Result<Vec<RenewOutcome>, CallError> {
+        const GONE: RenewOutcome = RenewOutcome::Gone { reason: None };
+        match renewed {
+            Err(error) if error.denial_reason() == Some(&DenialReason::Unnamed) => {
+                client.audit_if_denied(&error, "renew");
+                Ok(vec![GONE; count])
+            }
+            Ok(renewed) if client.principal.is_none() && self.node.state().is_token_required() => {
+                let redact = |entry| {
+                    if matches!(entry, RenewOutcome::Gone { .. } | RenewOutcome::Denied) { GONE } else { entry }
+                };
+                Ok(renewed.into_iter().map(redact).collect())
+            }
+            other => other,
+        }
+    }
+}
+
+/// Empties the ids that a caller may not use.
+pub(super) fn redact_lease_ids<'a>(
+    state: &StateMachine,
+    client: &ClientContext,
+    ids: impl Iterator<Item = &'a mut String>,
+) {
+    if !state.is_token_required() {
+        return;
+    }
+    for id in ids {
+        let may_see = |lease| state.may_see_lease(client.principal.as_ref(), lease);
+        if !id.parse().is_ok_and(may_see) {
+            id.clear();
+        }
+    }
+}
+
+/// Masks one holder or waiter. The actor of a hold is `CLIENT/ACTOR`. The pseudonym of `CLIENT` is the same in all
+/// responses, so a reader can still match the waits of a process with its locks.
+fn redact_holder_or_waiter(state: &StateMachine, caller: &ClientContext, lease: &mut String, actor: &mut String) {
+    if let Some((client_id, task)) = actor.rsplit_once('/')
+        && !lease.parse().is_ok_and(LeaseId::is_session)
+    {
+        *actor = format!("{:.PSEUDONYM_DIGITS$}/{task}", TokenHash::from_token(client_id.as_bytes()).to_string());
+    }
+    redact_lease_ids(state, caller, std::iter::once(lease));
+}
+
+/// The first step is the client's own request. A session stays in one namespace, so its step is in the namespace of
+/// the step before. Only the actor of a hold can lead into another one.
+fn redact_cycle(state: &StateMachine, client: &ClientContext, cycle: &mut [v1::DeadlockStep]) {
+    let principal = client.principal.as_ref();
+    let can_read_all = state.check_access(principal, Role::Read, WHOLE_CLUSTER).is_ok();
+    let mut is_readable = true;
+    for (index, step) in cycle.iter_mut().enumerate() {
+        if index > 0 && !can_read_all && step.session.parse().is_ok_and(|lease: LeaseId| lease == HOLD_ACTOR_SCOPE) {
+            is_readable = state.may_see_wait(principal, &step.actor, &step.name);
+        }
+        if is_readable {
+            redact_holder_or_waiter(state, client, &mut step.session, &mut step.actor);
+        } else {
+            *step = v1::DeadlockStep { owner: REDACTED.to_owned(), name: REDACTED.to_owned(), ..Default::default() };
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Counts and logs every call once, even if its caller does not wait for the answer.
+
+use leasehold_state_machine::{DenialReason, Rejection};
+use tracing::debug;
+
+use super::client::DaprClient;
+use super::error::DaprError;
+use crate::calls::CallTimer;
+
+/// A call that did not end yet.
+pub(super) struct TrackedCall {
+    call: Option<CallTimer>,
+    client: DaprClient,
+    name: &'static str,
+}
+
+impl TrackedCall {
+    pub(super) fn begin(client: DaprClient, name: &'static str) -> Self {
+        Self { call: Some(CallTimer::start(client.identity.api, name)), client, name }
+    }
+
+    pub(super) fn client(&self) -> &DaprClient {
+        &self.client
+    }
+
+    pub(super) fn end(mut self, result: &'static str) {
+        self.log(result, None);
+        if let Some(call) = self.call.take() {
+            call.finish_with_label(result);
+        }
+    }
+
+    /// Ends a call whose token is missing or unknown.
+    pub(super) fn deny(self, has_token: bool) {
+        let reason = if has_token { DenialReason::Unknown } else { DenialReason::Unnamed };
+        self.client.identity.audit_if_denied(&Rejection::Denied(reason).into(), self.name);
+        self.end("unauthenticated");
+    }
+
+    pub(super) fn fail(mut self, error: &DaprError) {
+        let result = error.reason();
+        self.log(result, Some(error));
+        if let Some(error) = error.call_error() {
+            self.client.identity.audit_if_denied(error, self.name);
+        }
+        if let Some(call) = self.call.take() {
+            call.finish_with_label(result);
+        }
+    }
+
+    fn log(&self, result: &'static str, error: Option<&DaprError>) {
+        let (door, peer) = (self.client.identity.api.name(), self.client.identity.address.map(tracing::field::display));
+        debug!(door, call = self.name, peer, result, error = error.map(tracing::field::display), "call ended");
+    }
+}
+
+impl Drop for TrackedCall {
+    /// The caller has gone, or the call took too long. [`Call`] counts itself as given up.
+    fn drop(&mut self) {
+        if self.call.is_some() {
+            self.log("given_up", None);
+        }
+    }
+}

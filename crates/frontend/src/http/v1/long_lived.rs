@@ -1,0 +1,38 @@
+//! Bounds the requests that last.
+//!
+//! Each takes a connection for itself, because HTTP/1.1 answers one request after another. So they may have only a part
+//! of the connections that the port takes. Renewals and releases find room in the rest.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::auth::QuotaClass;
+use crate::error::CallError;
+use crate::quota::{FairShares, SharePermit};
+
+pub(super) struct LongLivedLimiter {
+    permits: Arc<Semaphore>,
+    max: usize,
+    shares: FairShares,
+}
+
+impl LongLivedLimiter {
+    /// Allows them three quarters of the connections.
+    pub(super) fn new(connections_max: usize) -> Self {
+        let max = (connections_max - connections_max / 4).min(Semaphore::MAX_PERMITS);
+        Self { permits: Arc::new(Semaphore::new(max)), max, shares: FairShares::new("principal_http_waits_max", max) }
+    }
+
+    /// Lets a request last until this is dropped.
+    pub(super) fn try_acquire(
+        &self,
+        quota_class: QuotaClass,
+    ) -> Result<(OwnedSemaphorePermit, SharePermit), CallError> {
+        let limit_error = CallError::LimitReached { limit: "http_waits_max", max: self.max };
+        Ok((
+            Arc::clone(&self.permits).try_acquire_owned().map_err(|_| limit_error)?,
+            self.shares.try_acquire(quota_class)?,
+        ))
+    }
+}

@@ -1,0 +1,79 @@
+//! Reads of locks, sessions and the cluster. The answers are what the command line prints with `-o json`.
+
+use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, non_empty};
+use leasehold_proto::v1;
+use serde::Serialize;
+
+use super::error::HttpError;
+use super::fields::JsonFields;
+use super::{LabeledResponse, RequestHandler};
+
+#[derive(Debug, Serialize)]
+struct LocksJson<'a> {
+    locks: Vec<LockJson<'a>>,
+    next_page_token: Option<&'a str>,
+}
+
+#[derive(Debug, Serialize)]
+struct SessionsJson<'a> {
+    sessions: Vec<SessionJson<'a>>,
+    next_page_token: Option<&'a str>,
+}
+
+impl RequestHandler<'_> {
+    pub(super) async fn list_locks(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let message = v1::ListRequest {
+            namespace: fields.take_string("namespace")?,
+            prefix: fields.take_string("prefix")?,
+            longest_wait_first: fields.take_bool("longest_wait_first")?,
+            all_namespaces: fields.take_bool("all_namespaces")?,
+            page_size: fields.take_u32("page_size")?,
+            page_token: fields.take_string("page_token")?,
+            stale: false,
+        };
+        fields.finish()?;
+        let page = self.calls.list(message, self.time, self.client.identity).await?;
+        let locks = page.locks.iter().map(Into::into).collect();
+        Ok(LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) }))
+    }
+
+    pub(super) async fn get_lock(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let (namespace, name) = (fields.take_string("namespace")?, fields.take_string("name")?);
+        fields.finish()?;
+        let found =
+            self.calls.get(v1::GetRequest { namespace, name, stale: false }, self.time, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&LockJson::from(&found.lock.unwrap_or_default())))
+    }
+
+    pub(super) async fn history(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let (namespace, name, limit) =
+            (fields.take_string("namespace")?, fields.take_string("name")?, fields.take_u32("limit")?);
+        fields.finish()?;
+        let history =
+            self.calls.history(v1::HistoryRequest { namespace, name, limit }, self.time, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&HistoryJson::from(&history)))
+    }
+
+    pub(super) async fn list_sessions(&self, mut fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        let message = v1::ListSessionsRequest {
+            namespace: fields.take_string("namespace")?,
+            page_size: fields.take_u32("page_size")?,
+            page_token: fields.take_string("page_token")?,
+            stale: false,
+        };
+        fields.finish()?;
+        let page = self.calls.list_sessions(message, self.time, self.client.identity).await?;
+        let sessions = page.sessions.iter().map(Into::into).collect();
+        Ok(LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) }))
+    }
+
+    pub(super) async fn cluster_status(&self, fields: JsonFields) -> Result<LabeledResponse, HttpError> {
+        fields.finish()?;
+        if self.client.identity.principal.is_some() && self.calls.authorize_status(&self.client.identity).is_err() {
+            // This node may not have applied the grant of the token yet.
+            self.calls.read_barrier(self.time).await?;
+        }
+        self.calls.authorize_status(&self.client.identity)?;
+        Ok(LabeledResponse::ok(&StatusJson::from(&self.calls.cluster_status().await)))
+    }
+}

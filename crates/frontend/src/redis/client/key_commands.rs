@@ -1,0 +1,95 @@
+//! Commands that are only about keys. They change nothing of the connection, so several can be under way together.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use leasehold_redis::{Command, Request, parse};
+use tokio::sync::SemaphorePermit;
+
+use super::super::accounts::Account;
+use super::super::errors::{self, CommandError};
+use super::super::execute::Program;
+use super::super::pipeline::Turn;
+use super::super::server::RedisServer;
+use super::{CommandResponse, RedisClient};
+use crate::calls::CallTimer;
+use crate::metrics;
+
+/// A command that may be under way together with others, and the account of its client.
+pub(in crate::redis) struct PipelinedCommand {
+    command: Command,
+    words: Vec<Bytes>,
+    account: Arc<Account>,
+}
+
+impl PipelinedCommand {
+    pub(in crate::redis) fn keys(&self) -> &[Bytes] {
+        self.command.keys()
+    }
+
+    pub(in crate::redis) fn words(&self) -> &[Bytes] {
+        &self.words
+    }
+}
+
+impl RedisClient {
+    /// The command of a request, if it is only about keys. None: the request is answered alone.
+    pub(in crate::redis) fn to_pipelined_command(
+        &self,
+        server: &RedisServer,
+        request: &Request,
+    ) -> Option<PipelinedCommand> {
+        let (command, account) = (parse(request).ok()?, Arc::clone(self.account.as_ref()?));
+        let is_key_command = match &command {
+            // An open `WATCH` notes what the client has read.
+            Command::Keys(command) => !command.returns_values(),
+            Command::Eval { .. } | Command::EvalSha { .. } => true,
+            _ => false,
+        };
+        let runs_immediately = !self.transactions.should_queue(&command)
+            && self.reject_in_subscriber_mode(&command).is_none()
+            && self.check_database(&command).is_ok();
+        let can_pipeline = is_key_command && runs_immediately && self.update_quota_class(server);
+        can_pipeline.then(|| PipelinedCommand { command, words: request.words.clone(), account })
+    }
+
+    /// Answers a command beside others. The permit bounds how many there are.
+    pub(in crate::redis) async fn handle_pipelined_command(
+        &self,
+        server: &RedisServer,
+        PipelinedCommand { command, words, account }: PipelinedCommand,
+        turn: Turn,
+        _permit: Option<SemaphorePermit<'_>>,
+    ) -> CommandResponse {
+        server.count_command();
+        let call = CallTimer::start(metrics::Api::Redis, command.name());
+        let result = self.execute_key_command(server, &account, &command, &words, &turn).await;
+        self.finish_call(call, result, false)
+    }
+
+    pub(super) async fn execute_key_command(
+        &self,
+        server: &RedisServer,
+        account: &Account,
+        command: &Command,
+        words: &[Bytes],
+        turn: &Turn,
+    ) -> Result<CommandResponse, CommandError> {
+        let (script, keys, args) = match command {
+            Command::Keys(command) => {
+                return self.run_program(server, account, &Program::Command(command), words, turn).await;
+            }
+            Command::Eval { body, keys, args } => (server.scripts().load(body)?.1, keys, args),
+            Command::EvalSha { sha1, keys, args } => match server.scripts().get(*sha1) {
+                Some(script) => (script, keys, args),
+                None => return Ok(errors::no_script_reply().into()),
+            },
+            // A defect. Nothing was done, and the client is told.
+            other => {
+                let problem = format!("internal error: {} is not a key command", other.name());
+                return Err(CommandError::rejected("internal", problem));
+            }
+        };
+        self.run_program(server, account, &Program::Script { script: &script, keys, args }, words, turn).await
+    }
+}

@@ -1,0 +1,95 @@
+//! The scripts that clients call by their SHA-1. Any of them may be dropped, because a client answers `NOSCRIPT` with
+//! the body.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use leasehold_redis::{CommandRejection, Script, Sha1, sha1};
+use parking_lot::Mutex;
+
+/// The scripts of one node, within bounds. Those that were not used for the longest time are dropped first.
+pub(super) struct ScriptCache {
+    entries_max: usize,
+    bytes_max: usize,
+    /// Never dropped.
+    preloaded: HashMap<Sha1, Arc<Script>>,
+    lru: Mutex<ScriptLru>,
+}
+
+#[derive(Default)]
+struct ScriptLru {
+    scripts: HashMap<Sha1, CachedScript>,
+    /// By their last use. The key is a count of all uses.
+    by_last_use: BTreeMap<u64, Sha1>,
+    use_counter: u64,
+    bytes: usize,
+}
+
+struct CachedScript {
+    script: Arc<Script>,
+    bytes: usize,
+    last_use: u64,
+}
+
+impl ScriptCache {
+    pub(super) fn new(entries_max: usize, bytes_max: usize) -> Self {
+        let preloaded = Script::preloaded().into_iter().map(|script| (script.sha1(), Arc::new(script))).collect();
+        Self { entries_max, bytes_max, preloaded, lru: Mutex::default() }
+    }
+
+    /// A script that is preloaded, or was sent and not dropped.
+    pub(super) fn get(&self, digest: Sha1) -> Option<Arc<Script>> {
+        self.preloaded.get(&digest).cloned().or_else(|| self.lru.lock().get(digest))
+    }
+
+    /// Whether there is a script. This does not count as a use.
+    pub(super) fn contains(&self, digest: Sha1) -> bool {
+        self.preloaded.contains_key(&digest) || self.lru.lock().scripts.contains_key(&digest)
+    }
+
+    /// Parses a body, and keeps the script.
+    pub(super) fn load(&self, body: &[u8]) -> Result<(Sha1, Arc<Script>), CommandRejection> {
+        let digest = sha1(body);
+        if let Some(script) = self.get(digest) {
+            return Ok((digest, script));
+        }
+        let script = Arc::new(Script::parse(body)?);
+        self.lru.lock().insert(digest, Arc::clone(&script), body.len(), self.entries_max, self.bytes_max);
+        Ok((digest, script))
+    }
+
+    /// Drops all scripts but the preloaded ones.
+    pub(super) fn flush(&self) {
+        *self.lru.lock() = ScriptLru::default();
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lru.lock().scripts.len()
+    }
+}
+
+impl ScriptLru {
+    fn get(&mut self, digest: Sha1) -> Option<Arc<Script>> {
+        let cached = self.scripts.get_mut(&digest)?;
+        self.use_counter += 1;
+        self.by_last_use.remove(&cached.last_use);
+        self.by_last_use.insert(self.use_counter, digest);
+        cached.last_use = self.use_counter;
+        Some(Arc::clone(&cached.script))
+    }
+
+    fn insert(&mut self, digest: Sha1, script: Arc<Script>, bytes: usize, entries_max: usize, bytes_max: usize) {
+        if self.get(digest).is_some() || bytes > bytes_max {
+            return;
+        }
+        while (self.scripts.len() >= entries_max || self.bytes + bytes > bytes_max)
+            && let Some((_, oldest)) = self.by_last_use.pop_first()
+        {
+            self.bytes -= self.scripts.remove(&oldest).map_or(0, |cached| cached.bytes);
+        }
+        self.use_counter += 1;
+        self.by_last_use.insert(self.use_counter, digest);
+        self.scripts.insert(digest, CachedScript { script, bytes, last_use: self.use_counter });
+        self.bytes += bytes;
+    }
+}

@@ -1,0 +1,103 @@
+//! Which node a client belongs to.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+/// The addresses of nodes, by their numbers.
+pub(super) type NodeAddresses = BTreeMap<u64, String>;
+
+/// A client that asks for its master.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::redis) struct SentinelClient {
+    pub(in crate::redis) peer_ip: IpAddr,
+    /// By this address of this machine it has reached this node.
+    pub(in crate::redis) local_ip: IpAddr,
+}
+
+impl SentinelClient {
+    /// The address of the client's node among those that are open. Every node finds the same one, whatever its build.
+    /// When a node fails, only its own clients get another one.
+    pub(super) fn choose_master(&self, available: &NodeAddresses) -> Option<String> {
+        let client = match self.peer_ip.to_canonical() {
+            IpAddr::V4(address) => u128::from(address.to_bits()),
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        let client = mix((client >> 64) as u64).wrapping_add(client as u64);
+        let weight = |node: u64| mix(mix(client) ^ node);
+        available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, address)| self.reachable_address(address))
+    }
+
+    /// The address by which the client reaches a node. One that is on this machine may tell only that.
+    pub(super) fn reachable_address(&self, address: &str) -> String {
+        match address.parse::<SocketAddr>() {
+            Ok(parsed)
+                if parsed.ip().is_unspecified()
+                    || (parsed.ip().is_loopback() && !self.peer_ip.to_canonical().is_loopback()) =>
+            {
+                SocketAddr::new(self.local_ip.to_canonical(), parsed.port()).to_string()
+            }
+            _ => address.to_owned(),
+        }
+    }
+}
+
+/// Spreads what differs in a few bits over all of them (the last steps of `SplitMix64`).
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(numbers: &[u64]) -> NodeAddresses {
+        numbers.iter().map(|number| (*number, format!("node-{number}:7403"))).collect()
+    }
+
+    fn client(number: u8) -> SentinelClient {
+        SentinelClient { peer_ip: IpAddr::from([10, 0, 0, number]), local_ip: IpAddr::from([10, 0, 1, 1]) }
+    }
+
+    #[test]
+    fn clients_are_balanced_and_move_only_when_their_node_fails() {
+        let (all, fewer) = (nodes(&[1, 2, 3]), nodes(&[1, 3]));
+        let mut counts = BTreeMap::<String, usize>::new();
+        for client in (0..=255).map(client) {
+            let node = client.choose_master(&all).unwrap();
+            let next = client.choose_master(&fewer).unwrap();
+            assert!(next == node || node == "node-2:7403", "{client:?}: from {node} to {next}");
+            *counts.entry(node).or_default() += 1;
+        }
+        assert!(counts.len() == 3 && counts.values().all(|count| (60..=110).contains(count)), "{counts:?}");
+        assert_eq!(client(1).choose_master(&nodes(&[])), None);
+    }
+
+    /// Nodes of other builds have to find the same.
+    #[test]
+    fn master_assignment_is_stable_across_builds() {
+        let all = nodes(&[1, 2, 3, 4, 5]);
+        let masters: Vec<String> = (1..=6).map(|number| client(number).choose_master(&all).unwrap()).collect();
+        assert_eq!(masters, [1, 2, 2, 1, 3, 4].map(|node| format!("node-{node}:7403")));
+        let mapped = SentinelClient { peer_ip: "::ffff:10.0.0.1".parse().unwrap(), ..client(1) };
+        assert_eq!(mapped.choose_master(&all), client(1).choose_master(&all));
+    }
+
+    #[test]
+    fn loopback_and_wildcard_addresses_are_replaced_with_local_ip() {
+        let local = SentinelClient { peer_ip: IpAddr::from([127, 0, 0, 1]), local_ip: IpAddr::from([127, 0, 0, 1]) };
+        let remote = client(1);
+        for (address, for_local, for_remote) in [
+            ("127.0.0.1:7403", "127.0.0.1:7403", "10.0.1.1:7403"),
+            ("0.0.0.0:7403", "127.0.0.1:7403", "10.0.1.1:7403"),
+            ("10.0.0.9:7403", "10.0.0.9:7403", "10.0.0.9:7403"),
+            ("locks-1:7403", "locks-1:7403", "locks-1:7403"),
+        ] {
+            assert_eq!(
+                (&*local.reachable_address(address), &*remote.reachable_address(address)),
+                (for_local, for_remote)
+            );
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Which nodes take Redis clients, as this node sees them. It looks only while somebody wants to know.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use leasehold_consensus::clock::{deadline_after, time_until};
+use leasehold_consensus::{Node, RedisNodeState};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::assignment::{NodeAddresses, SentinelClient};
+
+/// The time between two looks, while there are subscribers.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A client that asks waits so long for a new look. Some clients give up after 100 ms.
+const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
+/// A node that names itself lets the others answer first, if they are asked at the same time. go-redis stays with the
+/// first that answers, and if that froze together with its master, nobody would tell it.
+const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
+/// If nothing is known yet, it waits for the whole look, so that all nodes give the same answer.
+const FIRST_POLL_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A look that is not older is as good as a new one. Clients that lost their node all ask at once.
+const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
+/// What is known of the nodes is of no use after this time.
+const USABLE_POLL_AGE_MAX: Duration = Duration::from_secs(2);
+/// A node that is not known to serve in so many looks, one after the other, gets no clients. Once may happen to a busy
+/// one, and its clients should not move for that.
+const FAILED_POLLS_MAX: u32 = 2;
+
+/// All nodes that take Redis clients.
+pub(in crate::redis) struct SentinelMonitor {
+    node: Node,
+    /// Where clients reach this node.
+    own_address: String,
+    tracked: Mutex<BTreeMap<u64, TrackedNode>>,
+    /// How many nodes the cluster has.
+    node_count: AtomicUsize,
+    /// When the last look ended.
+    last_poll_at: watch::Sender<Option<Instant>>,
+    topology: watch::Sender<Topology>,
+    poll_requested: Notify,
+}
+
+#[derive(Debug)]
+struct TrackedNode {
+    address: String,
+    /// The looks since it was last known to serve.
+    failed_polls: u32,
+}
+
+/// What subscribers are told of.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Topology {
+    pub(super) available: NodeAddresses,
+    /// Without a leader, this node may be the one that is cut off.
+    pub(super) has_leader: bool,
+}
+
+impl SentinelMonitor {
+    pub(in crate::redis) fn new(node: Node, own_address: String) -> Self {
+        let (last_poll_at, topology) = (watch::Sender::new(None), watch::Sender::default());
+        let (tracked, node_count, poll_requested) = Default::default();
+        Self { node, own_address, tracked, node_count, last_poll_at, topology, poll_requested }
+    }
+
+    /// Sends clients to this node, and looks at the others whenever somebody wants to know. Until the future is dropped.
+    pub(in crate::redis) async fn run(&self) {
+        self.node.set_redis_address(Some(self.own_address.clone()));
+        loop {
+            if self.topology.receiver_count() == 0 {
+                self.poll_requested.notified().await;
+            } else {
+                // Either is a reason to look.
+                let _elapsed = timeout(POLL_INTERVAL, self.poll_requested.notified()).await;
+            }
+            let nodes = self.node.redis_nodes().await;
+            self.node_count.store(nodes.len(), Ordering::Relaxed);
+            let has_leader = self.node.leader().borrow().is_some();
+            let available = {
+                let mut tracked = self.tracked.lock();
+                if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
+                    tracked.clear();
+                }
+                record_poll(&mut tracked, nodes);
+                available_addresses(&tracked)
+            };
+            let topology = Topology { available, has_leader };
+            self.topology.send_if_modified(|before| {
+                let is_new = *before != topology;
+                *before = topology;
+                is_new
+            });
+            self.last_poll_at.send_replace(Some(deadline_after(Duration::ZERO)));
+        }
+    }
+
+    fn has_polled_within(&self, max_age: Duration) -> bool {
+        self.last_poll_at.borrow().is_some_and(|at| !time_until(at + max_age).is_zero())
+    }
+
+    /// The nodes that take clients now. There is at least one.
+    pub(super) async fn available_nodes(&self) -> NodeAddresses {
+        if !self.has_polled_within(FRESH_POLL_AGE_MAX) {
+            let mut last_poll_at = self.last_poll_at.subscribe();
+            self.poll_requested.notify_one();
+            // If a node is silent, the look takes longer. Then the one before counts.
+            let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_WAIT_MAX } else { FIRST_POLL_WAIT_MAX };
+            let _elapsed = timeout(max, last_poll_at.changed()).await;
+        }
+        let tracked = if self.has_polled_within(USABLE_POLL_AGE_MAX) {
+            available_addresses(&self.tracked.lock())
+        } else {
+            NodeAddresses::new()
+        };
+        // This node answers, so it lives.
+        if tracked.is_empty() { BTreeMap::from([(self.node.id(), self.own_address.clone())]) } else { tracked }
+    }
+
+    /// The address of the node for this client.
+    pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
+        let available = self.available_nodes().await;
+        let own_address = client.reachable_address(&self.own_address);
+        let master = client.choose_master(&available).unwrap_or_else(|| own_address.clone());
+        if available.len() > 1 && master == own_address {
+            tokio::time::sleep(SELF_AS_MASTER_DELAY).await;
+        }
+        master
+    }
+
+    pub(super) fn node_id(&self) -> u64 {
+        self.node.id()
+    }
+
+    /// How many nodes have to run.
+    pub(super) fn quorum(&self) -> usize {
+        self.node_count.load(Ordering::Relaxed) / 2 + 1
+    }
+
+    /// What the nodes are, from now on.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Topology> {
+        let topology = self.topology.subscribe();
+        self.poll_requested.notify_one();
+        topology
+    }
+}
+
+/// Notes what a look has shown.
+fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, RedisNodeState>) {
+    tracked.retain(|node, _| nodes.contains_key(node));
+    for (node, state) in nodes {
+        match state {
+            RedisNodeState::Closed => {
+                tracked.remove(&node);
+            }
+            RedisNodeState::Unresponsive => {
+                if let Some(tracked) = tracked.get_mut(&node) {
+                    tracked.failed_polls += 1;
+                }
+            }
+            RedisNodeState::Leaderless(address) => {
+                let failed_polls = tracked.get(&node).map_or(0, |tracked| tracked.failed_polls) + 1;
+                tracked.insert(node, TrackedNode { address, failed_polls });
+            }
+            RedisNodeState::Open(address) => {
+                tracked.insert(node, TrackedNode { address, failed_polls: 0 });
+            }
+        }
+    }
+}
+
+fn available_addresses(tracked: &BTreeMap<u64, TrackedNode>) -> NodeAddresses {
+    let available = tracked.iter().filter(|(_, tracked)| tracked.failed_polls < FAILED_POLLS_MAX);
+    available.map(|(node, tracked)| (*node, tracked.address.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_node_is_dropped_at_once_and_silent_node_after_two_polls() {
+        let mut tracked = BTreeMap::new();
+        let serving = |node: u64| RedisNodeState::Open(format!("node-{node}"));
+        let leaderless = |node: u64| RedisNodeState::Leaderless(format!("node-{node}"));
+        let mut poll = |states: [RedisNodeState; 3]| {
+            record_poll(&mut tracked, (1..).zip(states).collect());
+            available_addresses(&tracked).into_keys().collect::<Vec<u64>>()
+        };
+        assert_eq!(
+            poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]),
+            [1],
+            "nothing is known of node 2"
+        );
+        assert_eq!(poll([serving(1), serving(2), serving(3)]), [1, 2, 3]);
+        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1, 2]);
+        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1]);
+        assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::Closed]), [1], "between two leaders");
+        assert_eq!(poll([serving(1), serving(2), RedisNodeState::Closed]), [1, 2]);
+    }
+}

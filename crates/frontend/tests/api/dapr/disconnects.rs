@@ -1,0 +1,51 @@
+//! Callers that do not wait for their answer.
+
+use leasehold_proto::dapr;
+use leasehold_proto::dapr::dapr_client::DaprClient;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::app::{STORE, get, options, post};
+use crate::server::{Server, with_timeout};
+
+/// Whether a call was given up, as the node counts it.
+async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
+    let line = format!(r#"leasehold_calls_total{{door="{api}",call="try_lock",result="given_up",api="{api}"}}"#);
+    get(server.http, "/metrics").await.body.contains(&line)
+}
+
+/// Without a leader, the node holds the call for some seconds. If the call ends at once, its handler was dropped, and
+/// with it the guard that gives an acquire up.
+#[tokio::test]
+async fn http_disconnect_cancels_call() {
+    let server = Server::start_without_quorum(options()).await;
+    let mut stream = TcpStream::connect(server.http).await.unwrap();
+    let body = r#"{"resourceId":"r","lockOwner":"o","expiryInSeconds":60}"#;
+    stream.write_all(&post("/v1.0-alpha1/lock/lockstore", &[], body)).await.unwrap();
+    stream.flush().await.unwrap();
+    drop(stream);
+    with_timeout(async { while !is_counted_as_abandoned(&server, "dapr-http").await {} }).await;
+}
+
+#[tokio::test]
+async fn grpc_disconnect_cancels_call() {
+    let server = Server::start_without_quorum(options()).await;
+    let channel = server.channel();
+    // A call may be dropped before it has arrived. A later one is not.
+    let calls = async {
+        loop {
+            let message = dapr::TryLockRequest {
+                store_name: STORE.into(),
+                resource_id: "r".into(),
+                lock_owner: "o".into(),
+                expiry_in_seconds: 60,
+            };
+            let mut client = DaprClient::new(channel.clone());
+            tokio::select! {
+                answer = client.try_lock_alpha1(message) => panic!("nobody can answer: {answer:?}"),
+                counted = is_counted_as_abandoned(&server, "dapr-grpc") => if counted { return },
+            }
+        }
+    };
+    with_timeout(calls).await;
+}

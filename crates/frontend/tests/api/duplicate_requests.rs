@@ -1,0 +1,71 @@
+//! A client sends one request again before it has an answer, and drops the second call once the first is answered.
+
+use std::time::Duration;
+
+use leasehold_consensus::runtime;
+use leasehold_proto::v1;
+use leasehold_proto::v1::operation::Operation as Asked;
+use leasehold_state_machine::LEVEL_RESEND_TRACKING;
+
+use crate::server::{Server, ServerConfig, acquire, eventually, request_id, spawn_waiter};
+use crate::stream::ConnectStream;
+
+/// How the second send goes.
+#[derive(Clone, Copy, Debug)]
+enum Transport {
+    Unary,
+    Stream,
+}
+
+/// Sends a request a second time when its lock is held already, and drops that call at many different moments. The
+/// first answer must stay true.
+async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Transport, attempt: u32) {
+    for round in 0..30_u64 {
+        let name = format!("{transport:?}-{attempt}-{round}");
+        let id =
+            request_id(round + 1 + u64::from(attempt) * 100 + if let Transport::Unary = transport { 0 } else { 1_000 });
+        let first = v1::AcquireRequest { request_id: id, ..acquire(&name, None) };
+        let token = server.acquire_now(first.clone()).await.token;
+        let again = v1::AcquireRequest { attempt, ..first };
+        // What is tested is the moment of the drop, so this time has to pass.
+        let drop_delay = Duration::from_micros(round * 100);
+        match transport {
+            Transport::Unary => {
+                let mut locks = server.locks();
+                let call = runtime::spawn(async move { locks.acquire(again).await });
+                tokio::time::sleep(drop_delay).await;
+                call.abort();
+            }
+            Transport::Stream => {
+                let stream = ConnectStream::open(server).await;
+                stream.send(vec![(1, Asked::Acquire(again))]).await;
+                tokio::time::sleep(drop_delay).await;
+                drop(stream);
+            }
+        }
+        // This call is given up in the same way, and later.
+        let marker = v1::AcquireRequest { request_id: None, ..acquire(&name, Some(30_000)) };
+        let waiter = spawn_waiter(server, marker).await;
+        waiter.abort();
+        eventually("the waiter left", || server.queue_length(&name) == 0).await;
+        let held: Vec<u64> = server.get(&name).await.holders.iter().map(|holder| holder.token).collect();
+        assert_eq!(held, [token], "{name}: the first call told the client that it holds the lock");
+    }
+}
+
+#[tokio::test]
+async fn dropped_duplicate_request_does_not_undo_grant() {
+    let server = Server::start().await;
+    for attempt in [1, 2] {
+        assert_grant_survives_dropped_duplicates(&server, Transport::Unary, attempt).await;
+        assert_grant_survives_dropped_duplicates(&server, Transport::Stream, attempt).await;
+    }
+}
+
+/// A cluster that was upgraded, and whose level was not raised yet.
+#[tokio::test]
+async fn dropped_duplicate_request_does_not_undo_grant_at_older_level() {
+    let server = ServerConfig { level_max: LEVEL_RESEND_TRACKING - 1, ..ServerConfig::default() }.start().await;
+    assert_grant_survives_dropped_duplicates(&server, Transport::Unary, 2).await;
+    assert_grant_survives_dropped_duplicates(&server, Transport::Stream, 2).await;
+}

@@ -1,0 +1,62 @@
+//! What a node says of its API.
+
+use std::collections::BTreeSet;
+
+use leasehold_frontend::FrontendOptions;
+use leasehold_platform::settings::Secret;
+use serde_json::{Value, json};
+
+use super::client::{OPENAPI_SPEC, call_as, exchange, hold, id, request, resolve_ref};
+use super::schema::find_violation;
+use crate::server::{Server, open_session, session_id};
+
+#[tokio::test]
+async fn node_serves_openapi_spec_listing_all_endpoints() {
+    let server = Server::start().await;
+    let spec = exchange(server.http, &request("GET /v1/openapi.json", "", b"")).await;
+    assert_eq!((spec.status, &spec.json), (200, &*OPENAPI_SPEC));
+    let unknown = exchange(server.http, &request("POST /v1/", "", b"{}")).await;
+    let described: BTreeSet<&str> = OPENAPI_SPEC["paths"].as_object().unwrap().keys().map(String::as_str).collect();
+    let known = unknown.message().split([' ', ',']).filter(|word| word.starts_with("/v1/"));
+    assert_eq!(known.collect::<BTreeSet<_>>(), described);
+}
+
+/// The bodies are as a generated client would make them: each fits its schema, and so does the answer.
+#[tokio::test]
+async fn requests_and_responses_match_openapi_spec() {
+    let console_password = Some(Secret::from("sesame"));
+    let server = Server::start_with(FrontendOptions { console_password, ..FrontendOptions::default() }).await;
+    let (grant, _) = server.hold("forced").await;
+    server.locks().open_session(open_session(1)).await.unwrap();
+    let full = json!({
+        "id": id(2), "locks": ["b", {"name": "c", "mode": "permits", "permits": 1, "limit": 5}], "ttl_ms": 60_000, "wait_ms": 100,
+        "send": 1, "namespace": "default", "owner": "me", "metadata": "host-3", "client": "c1", "actor": "main", "lock_delay_ms": 10
+    });
+    let calls: Vec<(&str, Value)> = vec![
+        ("hold", hold(1, "a")),
+        ("hold", full),
+        ("hold", hold(3, "a")),
+        ("locks", json!({"namespace": "default", "prefix": "", "longest_wait_first": false, "page_size": 10})),
+        ("lock", json!({"name": "a"})),
+        ("locks", json!({"longest_wait_first": true, "all_namespaces": true})),
+        ("sessions", json!({"page_size": 10})),
+        ("cluster", json!({})),
+        ("force-release", json!({"name": "forced", "token": grant.token.to_string(), "reason": "test"})),
+        ("history", json!({"name": "a"})),
+        ("history", json!({"namespace": "default", "name": "forced", "limit": 10})),
+        ("session/close", json!({"session": session_id(1)})),
+        ("release", json!({"id": id(1)})),
+        ("release", json!({"id": id(1)})),
+    ];
+    for (name, body) in &calls {
+        let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];
+        let schema = &resolve_ref(&post["requestBody"])["content"]["application/json"]["schema"];
+        assert_eq!(find_violation(&OPENAPI_SPEC, schema, body, name), None, "{body}");
+        let response = call_as(&server, "sesame", name, body).await;
+        assert_eq!(response.status, 200, "{name}: {response:?}");
+    }
+    // The tests of events compare those.
+    let called: BTreeSet<String> = calls.iter().map(|(name, _)| format!("/v1/{name}")).collect();
+    let described = OPENAPI_SPEC["paths"].as_object().unwrap().keys().filter(|path| !path.ends_with("events"));
+    assert_eq!(called, described.cloned().collect());
+}

@@ -1,0 +1,94 @@
+//! Whatever comes, a node answers, and goes on.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::client::{call_ok, request};
+use crate::server::Server;
+
+const BODIES: [&str; 8] = [
+    r#"{"id":"00000000000000010000000000000001","lock":"a","ttl_ms":300,"wait_ms":1,"send":2}"#,
+    r#"{"id":"00000000-0000-0001-0000-000000000002","locks":["a",{"name":"b","mode":"shared"}],"ttl_ms":"300"}"#,
+    r#"{"id":"00000000000000010000000000000003","locks":[{"name":"c","permits":1,"limit":5}],"token":"12","ttl_ms":300}"#,
+    r#"{"id":"00000000000000010000000000000001"}"#,
+    r#"{"namespace":"default","prefix":"a","longest_wait_first":true,"page_size":5,"page_token":"161"}"#,
+    r#"{"name":"a","after":"12.0"}"#,
+    r#"{"name":"a","token":12,"reason":"test","namespace":""}"#,
+    r#"{"session":"00000000000000010000000000000001"}"#,
+];
+const CALLS: [&str; 11] = [
+    "hold",
+    "hold",
+    "release",
+    "locks",
+    "lock",
+    "history",
+    "sessions",
+    "events",
+    "cluster",
+    "force-release",
+    "session/close",
+];
+const JSON_FRAGMENTS: [&str; 14] = [
+    "null",
+    "-1",
+    "1e400",
+    "18446744073709551616",
+    "\"\"",
+    "[]",
+    "{}",
+    "\"\\u0000\"",
+    "\"\\ud800\"",
+    "true",
+    "\u{feff}",
+    "0.5",
+    "\"\u{10ffff}\"",
+    ",",
+];
+
+/// A body with some changes that nobody meant.
+fn mutated_body(random: &mut StdRng) -> Vec<u8> {
+    let mut body = BODIES.choose(random).unwrap().as_bytes().to_vec();
+    for _ in 0..random.random_range(0..4) {
+        let (one, other) = (random.random_range(0..=body.len()), random.random_range(0..=body.len()));
+        let (from, to) = (one.min(other), one.max(other));
+        match random.random_range(0..4) {
+            0 => body.splice(from..from, JSON_FRAGMENTS.choose(random).unwrap().bytes()).for_each(drop),
+            1 => body.drain(from..to.min(from + 8)).for_each(drop),
+            2 => body.splice(from..from, body[from..to].to_vec()).for_each(drop),
+            _ if from < body.len() => body[from] = random.random(),
+            _ => {}
+        }
+    }
+    body
+}
+
+#[tokio::test]
+async fn mutated_bodies_never_cause_internal_error() {
+    let server = Server::start().await;
+    for seed in [1, rand::random()] {
+        let mut random = StdRng::seed_from_u64(seed);
+        for _ in 0..1_000 {
+            let (call, body) = (*CALLS.choose(&mut random).unwrap(), mutated_body(&mut random));
+            let mut stream = TcpStream::connect(server.http).await.unwrap();
+            stream.write_all(&request(&format!("POST /v1/{call}"), "", &body)).await.unwrap();
+            let mut line = String::new();
+            // Some bodies ask for a long wait. Their client gives up.
+            let Ok(read) = timeout(Duration::from_millis(200), BufReader::new(stream).read_line(&mut line)).await
+            else {
+                continue;
+            };
+            let status = line.split(' ').nth(1).unwrap_or_default();
+            let shown = String::from_utf8_lossy(&body);
+            assert!(read.is_ok() && !["", "500"].contains(&status), "seed {seed}: {call} {shown}: {line:?}");
+        }
+    }
+    call_ok(&server, "cluster", json!({})).await;
+}

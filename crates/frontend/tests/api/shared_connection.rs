@@ -1,0 +1,87 @@
+//! Many long calls on one connection, as gRPC recommends.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leasehold_consensus::runtime;
+use leasehold_proto::v1;
+use leasehold_proto::v1::answer::Answer;
+use leasehold_proto::v1::lock_service_client::LockServiceClient;
+use leasehold_proto::v1::operation::Operation as Asked;
+use tokio::task::JoinHandle;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::server::{Server, acquire, code_and_reason, eventually, release, renewal, with_timeout};
+use crate::stream::ConnectStream;
+
+/// How many waits a connection may have.
+const WAITS_MAX: usize = 1_024;
+const EXCESS_WAITS: usize = 76;
+
+type Waits = FuturesUnordered<JoinHandle<Result<v1::AcquireResponse, Status>>>;
+
+fn spawn_waiters(locks: &LockServiceClient<Channel>, name: &str, count: usize) -> Waits {
+    let wait = |_| {
+        let (mut locks, request) = (locks.clone(), acquire(name, Some(30_000)));
+        runtime::spawn(async move { locks.acquire(request).await.map(tonic::Response::into_inner) })
+    };
+    (0..count).map(wait).collect()
+}
+
+fn watch() -> v1::WatchRequest {
+    v1::WatchRequest::default()
+}
+
+/// If a renewal stood behind the thousand calls that wait for its lock, the lock would be lost.
+#[tokio::test]
+async fn holder_can_renew_and_release_at_connection_wait_limit() {
+    let server = Server::start().await;
+    let (grant, lease) = server.hold("hot").await;
+    let mut locks = server.locks();
+    let mut waits = spawn_waiters(&locks, "hot", WAITS_MAX + EXCESS_WAITS);
+    for _ in 0..EXCESS_WAITS {
+        let rejected = with_timeout(waits.next()).await.unwrap().unwrap();
+        let text = rejected.as_ref().unwrap_err().message().to_owned();
+        assert!(text.contains("1024 waits and watches") && text.contains("`Connect`"), "{text}");
+        assert_eq!(code_and_reason(rejected), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
+    }
+    eventually("all others wait", || server.queue_length("hot") == WAITS_MAX).await;
+
+    let lease = v1::RenewLease { lease, ..Default::default() };
+    let renewed = with_timeout(locks.renew(renewal(vec![lease]))).await.unwrap().into_inner();
+    assert!(renewed.leases[0].alive);
+    // Watches have the same bound. What the error recommends works.
+    assert_eq!(
+        code_and_reason(with_timeout(locks.watch(watch())).await.map(drop)),
+        (Code::ResourceExhausted, "LIMIT_REACHED".into())
+    );
+    with_timeout(server.locks().watch(watch())).await.expect("on another connection");
+    let mut stream = with_timeout(ConnectStream::open_on(&mut locks)).await;
+    stream.send(vec![(1, Asked::Watch(watch())), (2, Asked::Acquire(acquire("hot", Some(50))))]).await;
+    assert!(matches!(stream.response(1).await, Answer::Watch(_)));
+    assert!(matches!(stream.response(2).await, Answer::Acquire(_)));
+
+    assert!(with_timeout(locks.release(release("hot", grant.token))).await.unwrap().into_inner().released);
+}
+
+#[tokio::test]
+async fn canceled_waits_and_watches_free_connection_slots() {
+    let server = Server::start().await;
+    server.hold("hot").await;
+    let mut locks = server.locks();
+    for _ in 0..2 {
+        let waits = spawn_waiters(&locks, "hot", WAITS_MAX / 2);
+        eventually("they wait", || server.queue_length("hot") == WAITS_MAX / 2).await;
+        let mut watches = Vec::new();
+        for _ in 0..WAITS_MAX / 2 {
+            watches.push(with_timeout(locks.watch(watch())).await.unwrap());
+        }
+        assert!(with_timeout(locks.watch(watch())).await.is_err(), "it is full");
+        waits.iter().for_each(JoinHandle::abort);
+        drop(watches);
+        eventually("nobody waits", || server.queue_length("hot") == 0).await;
+        // The watches end once the node notices.
+        let again = async { while locks.watch(watch()).await.is_err() {} };
+        with_timeout(again).await;
+    }
+}

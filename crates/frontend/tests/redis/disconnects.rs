@@ -1,0 +1,208 @@
+//! A client that goes before it has its answer does not get the lock.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use leasehold_consensus::Node;
+use leasehold_state_machine::{HolderSummary, StateMachine};
+
+use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect};
+use crate::server::{Server, ServerConfig, acquire, eventually, with_timeout};
+use crate::slow_disk::SlowDisks;
+
+/// Keeps the node from applying while it lives, because it holds the lock on the tables. Each task that needs the
+/// tables then blocks a thread. So the tests that use this have more threads than a node has such tasks.
+struct ApplyBlocker {
+    release: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl ApplyBlocker {
+    /// Waits until the state is `so`, and begins then.
+    fn block_when(node: &Node, condition: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
+        let (node, (release, released), (blocked_tx, blocked_rx)) = (node.clone(), mpsc::channel(), mpsc::channel());
+        let runtime = tokio::runtime::Handle::current();
+        let thread = std::thread::spawn(move || {
+            let _state = loop {
+                let state = node.state();
+                if condition(&state) {
+                    break state;
+                }
+                drop(state);
+                std::thread::yield_now();
+            };
+            blocked_tx.send(()).unwrap();
+            // A worker that blocks on the state may be the one that polls the sockets. A new task wakes another worker.
+            let is_released = |_| {
+                drop(runtime.spawn(async {}));
+                released.recv_timeout(Duration::from_millis(10)).is_ok()
+            };
+            assert!((0..3_000).any(is_released), "held for longer than a test takes");
+        });
+        blocked_rx.recv().unwrap();
+        Self { release, thread }
+    }
+
+    fn unblock(self) {
+        self.release.send(()).unwrap();
+        self.thread.join().unwrap();
+    }
+}
+
+/// A server whose disk can be paused, and a connection. A pause keeps commands from being applied, while the node still
+/// answers `INFO`. [`Held`] would block that too, as soon as the applier waits for the state.
+async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
+    let disk = SlowDisks::default();
+    let server = ServerConfig { storage: disk.storage_for(1), ..ServerConfig::default() }.start().await;
+    let client = RespClient::connect_to(&server).await;
+    (server, client, disk)
+}
+
+/// The next token, which counts the grants so far.
+async fn next_token(server: &Server, name: &str) -> u64 {
+    server.acquire_now(acquire(name, None)).await.token
+}
+
+fn is_free(server: &Server, name: &str) -> bool {
+    server.node.state().holder_summary("default", name) == HolderSummary::Free
+}
+
+/// How many commands the node has read, with this one.
+async fn commands_processed(client: &mut RespClient) -> u64 {
+    let info = client.call("INFO stats").await.text();
+    let count = info.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
+    count.unwrap().parse().unwrap()
+}
+
+/// Waits until the node has read a command of another client.
+async fn wait_until_command_read(client: &mut RespClient, before: u64) {
+    let mut own = 1;
+    while commands_processed(client).await == before + own {
+        own += 1;
+        assert!(own < 100_000, "it was never read");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Sends an acquire, lets `go` end the connection before it is applied, and returns once it was applied and undone.
+async fn acquire_and_disconnect(
+    server: &Server,
+    disk: &SlowDisks,
+    mut client: RespClient,
+    disconnect: impl FnOnce(RespClient),
+) {
+    let before = next_token(server, "before").await;
+    let mut other = RespClient::connect_to(server).await;
+    let commands = commands_processed(&mut other).await;
+    disk.pause([1]);
+    client.send(&encode_line("SET k me NX PX 3600000")).await;
+    wait_until_command_read(&mut other, commands).await;
+    disconnect(client);
+    disk.pause([]);
+    let node = server.node.clone();
+    // A grant and its cancel.
+    eventually("granted and undone", || {
+        let lost = node.state().lock("default", "k").and_then(|lock| lock.last_lost);
+        lost.is_some() && is_free(server, "k")
+    })
+    .await;
+    assert!(next_token(server, "after").await > before + 1, "it was granted in between");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_during_acquire_undoes_grant() {
+    let (server, mut client, disk) = start_with_slow_disk().await;
+    client.call("PING").await;
+    acquire_and_disconnect(&server, &disk, client, drop).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reset_during_acquire_undoes_grant() {
+    let (server, mut client, disk) = start_with_slow_disk().await;
+    client.call("PING").await;
+    acquire_and_disconnect(&server, &disk, client, |client| {
+        client.stream.set_zero_linger().unwrap();
+        drop(client);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disconnect_undoes_only_unacknowledged_grants() {
+    let (server, mut client, disk) = start_with_slow_disk().await;
+    assert_eq!(client.call("SET told me NX PX 3600000").await, ok());
+    let token = server.get("told").await.holders[0].token;
+    acquire_and_disconnect(&server, &disk, client, drop).await;
+    assert_eq!(server.get("told").await.holders[0].token, token);
+}
+
+/// Otherwise the lock could run out, and go to another client, before its holder hears of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+async fn grant_reply_is_flushed_while_next_command_waits() {
+    let (server, mut client) = start_and_connect().await;
+    for round in 0..1_000 {
+        // Two commands about one lock are never under way together.
+        let both = [format!("SET k{round} me NX PX 3600000"), format!("SET k{round} me PX 7200000")];
+        client.send(&both.map(|command| encode_line(&command)).concat()).await;
+        let (second_waits, name) = (Arc::new(AtomicBool::new(false)), format!("k{round}"));
+        let blocker = ApplyBlocker::block_when(&server.node, {
+            let second_waits = Arc::clone(&second_waits);
+            move |state| {
+                let HolderSummary::Exclusive(holding) = state.holder_summary("default", &name) else { return false };
+                second_waits.store(holding.left_ms <= 3_600_000, Ordering::Relaxed);
+                true
+            }
+        });
+        assert_eq!(with_timeout(client.reply()).await, ok());
+        blocker.unblock();
+        assert_eq!(with_timeout(client.reply()).await, ok());
+        if second_waits.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+    panic!("the second one never waited");
+}
+
+/// The node reads ahead to see whether the client is still there. It must answer what it has read without waiting for
+/// more.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn command_sent_during_acquire_gets_reply_in_order() {
+    let (_server, mut client) = start_and_connect().await;
+    client.stream.set_nodelay(true).unwrap();
+    for round in 0..300 {
+        client.send(&encode_line(&format!("SET k{round} me NX PX 3600000"))).await;
+        // Sometimes the next request arrives in the middle.
+        for _ in 0..round % 60 {
+            tokio::task::yield_now().await;
+        }
+        client.send(&encode_line("ECHO more")).await;
+        assert_eq!(with_timeout(client.reply()).await, ok());
+        assert_eq!(with_timeout(client.reply()).await, bulk("more"), "round {round}");
+    }
+}
+
+#[tokio::test]
+async fn disconnect_after_reply_keeps_lock() {
+    let (server, mut client) = start_and_connect().await;
+    assert_eq!(client.call("SET k me NX PX 3600000").await, ok());
+    drop(client);
+    let mut other = RespClient::connect_to(&server).await;
+    assert_eq!(other.call("SET k you NX PX 60000").await, Value::Nil, "as with Redis");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shutdown_during_acquire_does_not_hang() {
+    let (mut server, mut client, disk) = start_with_slow_disk().await;
+    client.call("PING").await;
+    let mut other = RespClient::connect_to(&server).await;
+    let commands = commands_processed(&mut other).await;
+    disk.pause([1]);
+    client.send(&encode_line("SET k me NX PX 3600000")).await;
+    wait_until_command_read(&mut other, commands).await;
+    server.stop.cancel();
+    disk.pause([]);
+    with_timeout(server.stop_frontend()).await;
+    let _replied_or_closed = tokio::time::timeout(Duration::from_secs(30), client.is_closed()).await.unwrap();
+}

@@ -1,0 +1,64 @@
+//! `leasehold access locks`.
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_duration_ms};
+use leasehold_client::PrincipalLock;
+use leasehold_json::HolderJson;
+use serde::Serialize;
+
+use super::{list_access, parse};
+use crate::commands::lock_format::mode_text;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AccessLocksArgs {
+    /// The principal, as listed by `access ls`
+    #[arg(value_parser = parse::principal_name)]
+    name: String,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct PrincipalLockJson<'a> {
+    namespace: &'a str,
+    name: &'a str,
+    holder: Option<HolderJson<'a>>,
+    waiter_count: u32,
+}
+
+impl<'a> From<&'a PrincipalLock> for PrincipalLockJson<'a> {
+    fn from(lock: &'a PrincipalLock) -> Self {
+        let PrincipalLock { namespace, name, holder, waiter_count } = lock;
+        Self { namespace, name, holder: holder.as_ref().map(Into::into), waiter_count: *waiter_count }
+    }
+}
+
+pub(in crate::commands) async fn run(args: AccessLocksArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
+    let locks = match leasehold_client::principal_locks(&options, &name).await {
+        Ok(locks) => locks,
+        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
+    };
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&locks.iter().map(PrincipalLockJson::from).collect::<Vec<_>>())?;
+        }
+        Format::Table => {
+            let header = ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"];
+            output::print_table(header, locks.into_iter().map(row));
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn row(lock: PrincipalLock) -> [String; 7] {
+    let holder = lock.holder.unwrap_or_default();
+    let mode = mode_text(holder.mode(), holder.permits, holder.limit);
+    let (token, left) = (holder.token.to_string(), format_duration_ms(holder.left_ms));
+    [lock.namespace, lock.name, mode, holder.owner, token, left, lock.waiter_count.to_string()]
+}

@@ -1,0 +1,247 @@
+//! `leasehold access …`: who may use the cluster, and what for.
+
+mod locks;
+mod parse;
+mod require;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_data, print_notice, printable};
+use leasehold_client::{
+    AccessChange, AccessEntry, AccessRole, ClientOptions, DropOldAccess, GrantAccess, ListAccessResponse, RevokeAccess,
+    RotateAccess,
+};
+use leasehold_json::strip_enum_prefix;
+use leasehold_platform::token::AccessToken;
+use serde::Serialize;
+
+pub(crate) use self::locks::AccessLocksArgs;
+pub(super) use self::locks::run as locks;
+use self::parse::{NamespacePatterns, Role, lenient_enum};
+pub(crate) use self::require::RequireArgs;
+pub(super) use self::require::run as require;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct GrantArgs {
+    /// Principal (user or service) to issue the token to
+    #[arg(value_parser = parse::principal_name)]
+    name: String,
+    /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
+    // Remarks on the namespace of other verbs do not belong here, so the id is another one.
+    #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = parse::namespace_patterns)]
+    namespaces: Vec<NamespacePatterns>,
+    /// Role to grant in the selected namespaces
+    #[arg(long, default_value = "use", ignore_case = true, value_parser = lenient_enum::<Role>())]
+    role: Role,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AccessLsArgs {
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RevokeArgs {
+    /// Principal whose tokens to revoke, as shown by `access ls`
+    #[arg(value_parser = parse::principal_name)]
+    name: String,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RotateArgs {
+    /// Principal whose token to rotate, as shown by `access ls`
+    #[arg(value_parser = parse::principal_name)]
+    name: String,
+    /// Revoke the previous token, once the new one is in use everywhere
+    #[arg(long)]
+    finish: bool,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// What `-o json` prints for a new token.
+#[derive(Debug, Serialize)]
+struct TokenJson<'a> {
+    name: &'a str,
+    token: &'a str,
+}
+
+/// What `access ls -o json` prints.
+#[derive(Debug, Serialize)]
+struct AccessJson<'a> {
+    /// Whether callers without a token are refused.
+    required: bool,
+    callers: Vec<PrincipalJson<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+struct PrincipalJson<'a> {
+    name: &'a str,
+    role: String,
+    namespaces: &'a [String],
+    /// 2 during a rotation; 0 for a password that was revoked.
+    tokens: u32,
+    /// Whether it is a password of a node's config file.
+    configured: bool,
+    age_ms: u64,
+}
+
+impl<'a> From<&'a AccessEntry> for PrincipalJson<'a> {
+    fn from(entry: &'a AccessEntry) -> Self {
+        let AccessEntry { name, namespaces, tokens, configured, age_ms, .. } = entry;
+        Self { name, role: role_name(entry), namespaces, tokens: *tokens, configured: *configured, age_ms: *age_ms }
+    }
+}
+
+/// What `-o json` prints after a change without a new token.
+#[derive(Debug, Serialize)]
+struct RevokedJson<'a> {
+    revoked: &'a str,
+}
+
+pub(super) async fn grant(args: GrantArgs) -> Result<Exit, Failure> {
+    let (options, token) = (args.reach.options(), AccessToken::generate());
+    let (name, role) = (args.name, AccessRole::from(args.role).into());
+    let namespaces = args.namespaces.into_iter().flat_map(|NamespacePatterns(patterns)| patterns).collect();
+    let grant = GrantAccess { name: name.clone(), token_sha256: token.sha256().to_vec(), role, namespaces };
+    register_token(&options, AccessChange::Grant(grant), &name).await?;
+    print_token(&token, &name, args.output.output)
+}
+
+pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
+    let ListAccessResponse { entries, required, .. } = list_access(&args.reach.options()).await?;
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&AccessJson { required, callers: entries.iter().map(PrincipalJson::from).collect() })?;
+        }
+        Format::Table => {
+            output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(row));
+            print_notice(if required {
+                "leasehold: authentication is required: anonymous clients are rejected"
+            } else {
+                "leasehold: authentication is optional: anonymous clients have full access until you run `leasehold access require on`"
+            });
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
+    change_access(&options, AccessChange::Revoke(RevokeAccess { name: name.clone() })).await?;
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&RevokedJson { revoked: &name })?;
+        }
+        Format::Table => {
+            output::print_table(["REVOKED"], [[name]]);
+            print_notice(
+                "leasehold: the principal's locks stay held until their leases expire; to release one now, use \
+                 `leasehold force-release`",
+            );
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
+    if !args.finish {
+        let token = AccessToken::generate();
+        let rotate = RotateAccess { name: name.clone(), token_sha256: token.sha256().to_vec() };
+        register_token(&options, AccessChange::Rotate(rotate), &name).await?;
+        let shown = printable(&name);
+        print_notice(&format!(
+            "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
+        ));
+        return print_token(&token, &name, args.output.output);
+    }
+    let entry = change_access(&options, AccessChange::DropOld(DropOldAccess { name })).await?.unwrap_or_default();
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&PrincipalJson::from(&entry))?;
+        }
+        Format::Table => output::print_table(["NAME", "CREDENTIAL"], [[entry.name.clone(), credential_text(&entry)]]),
+    }
+    Ok(Exit::Ok)
+}
+
+/// Prints a new token alone, so that it can go into a file.
+fn print_token(token: &AccessToken, name: &str, format: Format) -> Result<Exit, Failure> {
+    match format {
+        Format::Json => {
+            output::print_json(&TokenJson { name, token: token.text() })?;
+        }
+        Format::Table => {
+            print_data(token.text());
+            let name = printable(name);
+            print_notice(&format!(
+                "leasehold: this token is shown only once. Store it in a file that only {name} can read, and set \
+                 LEASEHOLD_TOKEN_FILE to its path"
+            ));
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+async fn list_access(options: &ClientOptions) -> Result<ListAccessResponse, Failure> {
+    match leasehold_client::access(options).await {
+        Ok(response) => Ok(response),
+        Err(error) => Err(connectivity::diagnose_error(options, error).await),
+    }
+}
+
+async fn change_access(options: &ClientOptions, change: AccessChange) -> Result<Option<AccessEntry>, Failure> {
+    match leasehold_client::change_access(options, change).await {
+        Ok(entry) => Ok(entry),
+        Err(error) => Err(connectivity::diagnose_error(options, error).await),
+    }
+}
+
+/// Does the same with a token that nobody has seen yet.
+async fn register_token(options: &ClientOptions, token_change: AccessChange, name: &str) -> Result<(), Failure> {
+    let changed = change_access(options, token_change).await;
+    if changed.as_ref().is_err_and(|failure| failure.outcome_unknown) {
+        let name = printable(name);
+        print_notice(&format!(
+            "leasehold: if `leasehold access ls` shows a new token for {name}, it was issued but cannot be retrieved: \
+             revoke {name} and start over"
+        ));
+    }
+    changed.map(drop)
+}
+
+fn role_name(entry: &AccessEntry) -> String {
+    strip_enum_prefix(entry.role().as_str_name(), "ACCESS_ROLE_")
+}
+
+/// How a caller shows who it is.
+fn credential_text(entry: &AccessEntry) -> String {
+    match (entry.configured, entry.tokens) {
+        (true, 0) => "revoked password".to_owned(),
+        (true, _) => "password".to_owned(),
+        (false, 1) => "token".to_owned(),
+        (false, tokens) => format!("{tokens} tokens"),
+    }
+}
+
+fn row(entry: &AccessEntry) -> [String; 5] {
+    let age = format_duration_ms(entry.age_ms / 1_000 * 1_000);
+    [entry.name.clone(), role_name(entry), entry.namespaces.join(","), credential_text(entry), age]
+}

@@ -1,0 +1,125 @@
+//! Names, namespaces and roles as people write them.
+
+use std::ffi::OsStr;
+
+use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
+use clap::{Arg, Command, ValueEnum};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::printable;
+use leasehold_client::{AccessEntry, AccessRole};
+use leasehold_platform::settings;
+
+/// How many letters a name may be away from the one that is meant.
+const EDIT_DISTANCE_MAX: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Role {
+    /// Inspect and watch locks
+    Read,
+    /// Also acquire locks
+    Use,
+    /// Also force-release locks and set limits
+    Admin,
+}
+
+impl From<Role> for AccessRole {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Read => Self::Read,
+            Role::Use => Self::Use,
+            Role::Admin => Self::Admin,
+        }
+    }
+}
+
+/// Reads one of several words, also with quotes and blanks around it.
+#[derive(Debug, Clone)]
+pub(super) struct LenientEnumParser<E: ValueEnum + Clone + Send + Sync + 'static>(EnumValueParser<E>);
+
+pub(super) fn lenient_enum<E: ValueEnum + Clone + Send + Sync + 'static>() -> LenientEnumParser<E> {
+    LenientEnumParser(EnumValueParser::new())
+}
+
+impl<E: ValueEnum + Clone + Send + Sync + 'static> TypedValueParser for LenientEnumParser<E> {
+    type Value = E;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<E, clap::Error> {
+        let word = value.to_str().map_or(value, |text| OsStr::new(settings::trim_quotes_and_whitespace(text)));
+        self.0.parse_ref(command, flag, word)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
+    }
+}
+
+/// Some namespaces, or how their names begin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NamespacePatterns(pub(super) Vec<String>);
+
+/// Reads a list with commas.
+pub(super) fn namespace_patterns(text: &str) -> Result<NamespacePatterns, String> {
+    let list = settings::clean_list(text).map_err(|error| error.to_string())?;
+    if list.is_empty() {
+        return Err("is empty: specify a namespace, or '*' for all namespaces".to_owned());
+    }
+    Ok(NamespacePatterns(list.split(',').map(str::to_owned).collect()))
+}
+
+/// Reads the name of a caller.
+pub(super) fn principal_name(text: &str) -> Result<String, String> {
+    let name = settings::clean(text).map_err(|error| error.to_string())?.text;
+    if name.is_empty() { Err("is empty: specify the name of a principal".to_owned()) } else { Ok(name) }
+}
+
+/// Finds the caller that is meant.
+pub(super) fn find_principal(known: &[AccessEntry], name: &str) -> Result<String, Failure> {
+    let names = || known.iter().map(|entry| entry.name.as_str());
+    if names().any(|known| known == name) {
+        return Ok(name.to_owned());
+    }
+    // Another letter case may mean somebody else, who would lose all locks.
+    let wanted = name.to_lowercase();
+    let distance = |known: &&str| strsim::damerau_levenshtein(&known.to_lowercase(), &wanted);
+    let nearest = names().min_by_key(distance).filter(|known| distance(known) <= EDIT_DISTANCE_MAX);
+    let advice = match nearest {
+        Some(nearest) => format!("did you mean {}?", printable(nearest)),
+        None => "run `leasehold access ls` to list the principals".to_owned(),
+    };
+    Err(Failure::new(Exit::Rejected, format!("unknown principal {}: {advice}", printable(name))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn namespace_patterns_are_cleaned_and_validated() {
+        for text in ["billing*,orders", "'billing*, orders'", "\"billing*\",\"orders\"", " billing* ,orders,\n"] {
+            assert_eq!(
+                namespace_patterns(text),
+                Ok(NamespacePatterns(vec!["billing*".into(), "orders".into()])),
+                "{text:?}"
+            );
+        }
+        for (text, expected) in
+            [("", "is empty"), ("''", "is empty"), ("$TEAM", "contains a variable"), ("bil\u{200b}ling", "U+200B")]
+        {
+            assert!(namespace_patterns(text).unwrap_err().contains(expected), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn find_principal_requires_exact_match_and_suggests_nearest() {
+        let entry = |name: &str| AccessEntry { name: name.to_owned(), ..Default::default() };
+        let known = [entry("Billing"), entry("ORDERS"), entry("orders")];
+        let found =
+            |input: &str| find_principal(&known, &principal_name(input).unwrap()).map_err(|failure| failure.message);
+        assert_eq!(found("' Billing '").as_deref(), Ok("Billing"));
+        assert!(found("billing").unwrap_err().contains("did you mean Billing?"));
+        assert_eq!(found("orders").as_deref(), Ok("orders"));
+        assert!(found("Orders").unwrap_err().contains("did you mean"), "two have it");
+        assert!(found("biling").unwrap_err().contains("did you mean Billing?"));
+        assert!(found("warehouse").unwrap_err().contains("access ls"));
+    }
+}

@@ -1,0 +1,67 @@
+//! `leasehold acquire`: takes locks and prints their tokens. It does not renew them.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
+use leasehold_client::Wait;
+
+use super::acquisition;
+use super::wait_reporter::WaitReporter;
+use crate::cli::LockRequestArgs;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AcquireArgs {
+    /// Lock names; multiple locks are acquired atomically (all or none)
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    pub(crate) take: LockRequestArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
+    let AcquireArgs { names, take, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let mut request = client.raw(take.lock_specs(&names));
+    request = match take.session {
+        Some(session) => request.session(session),
+        None => request.ttl(take.ttl()),
+    };
+    if let Some(actor) = &take.actor {
+        request = request.actor(actor.as_str());
+    }
+    if let Some(owner) = &take.who.owner {
+        request = request.owner(owner);
+    }
+    if let Some(metadata) = &take.who.metadata {
+        request = request.metadata(metadata);
+    }
+    if let Some(value) = &take.who.value {
+        request = request.value(value.as_bytes());
+    }
+    if let Some(delay) = take.lock_delay {
+        request = request.lock_delay(delay);
+    }
+    let (locks, owner, is_quiet) = (take.lock_specs(&names), take.who.owner.clone(), take.wait.quiet);
+    let owner = owner.as_deref().unwrap_or(&client.options().owner);
+    let reporter = WaitReporter { client: &client, locks: &locks, owner, is_quiet };
+    let acquiring = async {
+        let wait = take.wait.wait();
+        if wait != Wait::Try {
+            reporter.check_not_held_by_parent().await?;
+        }
+        match reporter.report_during(request.run(wait)).await {
+            Ok(acquisition) => acquisition::print(reporter, None, &acquisition, output.output).await,
+            Err(error) => {
+                client.settle(CLEANUP_TIMEOUT).await;
+                Err(error.into())
+            }
+        }
+    };
+    // A signal withdraws the request. Otherwise a later grant would have no holder, and under a session it would stay.
+    cancel_on_signal(&client, !is_quiet, Box::pin(acquiring), async {}).await
+}

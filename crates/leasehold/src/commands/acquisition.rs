@@ -1,0 +1,146 @@
+//! Prints the result of an acquire or a convert.
+
+use std::time::Duration;
+
+use leasehold_cli::exit::{Exit, Failure, format_deadlock};
+use leasehold_cli::output::{self, Format, print_notice};
+use leasehold_client::{Acquired, Acquisition, Client, Deadlock, GrantInfo, HeldInfo, LockInfo, LockSpec};
+use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
+use serde::Serialize;
+
+use super::lock_format::{grant_json, held_text, lock_mode_text};
+use super::to_millis;
+use super::wait_reporter::WaitReporter;
+
+/// What `-o json` prints. All fields are always there.
+#[derive(Debug, Default, Serialize)]
+struct AcquisitionJson<'a> {
+    acquired: bool,
+    /// The token, if one lock was asked for.
+    token: Option<String>,
+    lease: Option<&'a str>,
+    ttl_ms: Option<u64>,
+    grants: Vec<GrantJson<'a>>,
+    /// Why the lock was not acquired: `held`, `timed_out` or `deadlock`.
+    reason: Option<&'static str>,
+    /// The lock that is not free, and its holders.
+    name: Option<&'a str>,
+    holder: Option<HolderJson<'a>>,
+    waiters: u32,
+    by_self: bool,
+    delay_left_ms: u64,
+    cycle: Vec<DeadlockStepJson<'a>>,
+    /// How many more steps the cycle has.
+    #[serde(skip_serializing_if = "is_zero")]
+    cycle_more: u32,
+}
+
+fn is_zero(more: &u32) -> bool {
+    *more == 0
+}
+
+/// Prints the result and returns the exit code. `own` is the token of the grant that was to be converted.
+pub(super) async fn print(
+    request: WaitReporter<'_>,
+    own_token: Option<u64>,
+    acquisition: &Acquisition,
+    format: Format,
+) -> Result<Exit, Failure> {
+    match acquisition {
+        Acquisition::Acquired(acquired) => print_acquired(acquired, format)?,
+        Acquisition::Held(held) => {
+            print_held("held", &without_own_grant(held.clone(), own_token), request.is_quiet, format)?
+        }
+        Acquisition::TimedOut => {
+            let held = first_blocking_lock(request.client, request.locks).await;
+            print_held("timed_out", &without_own_grant(held, own_token), request.is_quiet, format)?;
+        }
+        Acquisition::Deadlock(deadlock) => print_deadlock(deadlock, format)?,
+    }
+    let acquired = matches!(acquisition, Acquisition::Acquired(_));
+    Ok(if acquired { Exit::Ok } else { Exit::NotAcquired })
+}
+
+/// The holders without the caller's own grant.
+fn without_own_grant(mut held: HeldInfo, own_token: Option<u64>) -> HeldInfo {
+    if own_token.is_some() {
+        held.holders.retain(|holder| Some(holder.token) != own_token);
+        held.by_self = false;
+    }
+    held
+}
+
+/// The first of the locks that is not free now. If the cluster does not answer, that is not an error.
+pub(super) async fn first_blocking_lock(client: &Client, locks: &[LockSpec]) -> HeldInfo {
+    for LockSpec { name, .. } in locks {
+        if let Ok(lock) = client.get(name).await
+            && (!lock.holders.is_empty() || lock.waiter_count > 0 || lock.delay_left_ms > 0)
+        {
+            return to_held_info(lock);
+        }
+    }
+    let names: Vec<&str> = locks.iter().map(|lock| lock.name.as_str()).collect();
+    HeldInfo { name: names.join(", "), ..HeldInfo::default() }
+}
+
+/// The holders of a lock, and the number of its waiters.
+pub(super) fn to_held_info(lock: LockInfo) -> HeldInfo {
+    let delay_left = Duration::from_millis(lock.delay_left_ms);
+    HeldInfo { name: lock.name, holders: lock.holders, waiters: lock.waiter_count, by_self: false, delay_left }
+}
+
+fn print_acquired(acquired: &Acquired, format: Format) -> Result<(), Failure> {
+    let Acquired { token, lease, ttl, grants, .. } = acquired;
+    match format {
+        Format::Json => {
+            output::print_json(&AcquisitionJson {
+                acquired: true,
+                token: (grants.len() == 1).then(|| token.to_string()),
+                lease: Some(lease.as_str()),
+                ttl_ms: Some(to_millis(*ttl)),
+                grants: grants.iter().map(grant_json).collect(),
+                ..AcquisitionJson::default()
+            })?;
+        }
+        Format::Table => {
+            let row = |grant: &GrantInfo| {
+                let mode = lock_mode_text(grant.mode);
+                [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), output::format_duration(*ttl)]
+            };
+            output::print_table(["LOCK", "MODE", "TOKEN", "LEASE", "TTL"], grants.iter().map(row));
+        }
+    }
+    Ok(())
+}
+
+fn print_held(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: Format) -> Result<(), Failure> {
+    if !is_quiet {
+        print_notice(&format!("leasehold: {}", held_text(held)));
+    }
+    if format == Format::Json {
+        output::print_json(&AcquisitionJson {
+            reason: Some(reason),
+            name: Some(&held.name),
+            holder: held.holders.first().map(Into::into),
+            waiters: held.waiters,
+            by_self: held.by_self,
+            delay_left_ms: to_millis(held.delay_left),
+            ..AcquisitionJson::default()
+        })?;
+    }
+    Ok(())
+}
+
+fn print_deadlock(deadlock: &Deadlock, format: Format) -> Result<(), Failure> {
+    print_notice(&format!("leasehold: {}", format_deadlock(deadlock)));
+    if format == Format::Json {
+        output::print_json(&AcquisitionJson {
+            reason: Some("deadlock"),
+            name: deadlock.cycle.first().map(|step| step.name.as_str()),
+            cycle: deadlock.cycle.iter().map(Into::into).collect(),
+            cycle_more: deadlock.more,
+            ..AcquisitionJson::default()
+        })?;
+    }
+    Ok(())
+}

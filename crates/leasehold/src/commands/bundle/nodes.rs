@@ -1,0 +1,105 @@
+//! What the nodes report. Each is asked by itself: while there is no leader, their answers differ.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
+use leasehold_json::StatusJson;
+use leasehold_platform::settings::contains_credential;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::BundleFile;
+
+/// How long a node may take for an answer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+/// All answer without TLS.
+const HTTP_PAGES: [&str; 3] = ["metrics", "readyz", "version"];
+/// A node's version and metrics pages contain these.
+const NODE_MARKERS: [&str; 2] = [r#"{"name":"leasehold","#, "\nleasehold_build_info{"];
+/// How far the usual HTTP port is above the usual client port.
+const HTTP_PORT_OFFSET: u16 = 2;
+
+/// Asks the nodes of `options`, and all others that they name.
+pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<BundleFile> {
+    // No node has such an address, and it may begin with a password.
+    let is_address = |address: &&String| !address.contains('@') && !contains_credential(address);
+    let mut nodes: Vec<String> = options.endpoints.iter().filter(is_address).cloned().collect();
+    let mut responses = fetch_statuses(options, &nodes).await;
+    let discovered = responses.iter().flatten().flat_map(|status| &status.nodes).map(|node| node.address.clone());
+    let mut others: Vec<String> =
+        discovered.filter(|address| !address.is_empty() && !nodes.contains(address)).collect();
+    others.sort_unstable();
+    others.dedup();
+    responses.extend(fetch_statuses(options, &others).await);
+    nodes.extend(others);
+    let to_file = |(node, response): (&String, Result<StatusResponse, String>)| {
+        let text = response.map(|status| serde_json::to_string_pretty(&StatusJson::from(&status)).unwrap_or_default());
+        BundleFile::new(format!("nodes/{}/status.json", directory_name(node)), text.unwrap_or_else(|message| message))
+    };
+    let files: Vec<BundleFile> = nodes.iter().zip(responses).map(to_file).collect();
+    let http = if http.is_empty() {
+        nodes.iter().filter_map(|node| guess_http_address(node)).collect()
+    } else {
+        http.to_vec()
+    };
+    let pages = join_all(http.iter().filter(is_address).map(|address| fetch_pages(options, address))).await;
+    files.into_iter().chain(pages.into_iter().flatten()).collect()
+}
+
+/// Fetches the pages of a node. The port is a guess, and the responses of another service are not copied.
+async fn fetch_pages(options: &ClientOptions, address: &str) -> Vec<BundleFile> {
+    let responses = join_all(HTTP_PAGES.map(|page| http_get(options, address, page))).await;
+    let is_node =
+        responses.iter().flatten().any(|response| NODE_MARKERS.iter().any(|marker| response.contains(marker)));
+    let to_file = |(page, response): (&str, Result<String, String>)| {
+        let text = match response {
+            Ok(response) => {
+                // A proxy may add headers with cookies.
+                let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+                let status = head.split(' ').nth(1).and_then(|status| status.parse::<u16>().ok());
+                let status = status.map_or("no HTTP response".to_owned(), |status| format!("HTTP {status}"));
+                format!("{status}\n\n{}", if is_node { body } else { "(omitted: not from a Leasehold node)" })
+            }
+            Err(message) => message,
+        };
+        BundleFile::new(format!("nodes/{}/{page}.txt", directory_name(address)), text)
+    };
+    HTTP_PAGES.into_iter().zip(responses).map(to_file).collect()
+}
+
+async fn fetch_statuses(options: &ClientOptions, nodes: &[String]) -> Vec<Result<StatusResponse, String>> {
+    join_all(nodes.iter().map(|node| fetch_status(options, node))).await
+}
+
+async fn fetch_status(options: &ClientOptions, node: &str) -> Result<StatusResponse, String> {
+    let connect_timeout = options.connect_timeout.min(RESPONSE_TIMEOUT);
+    let node_options = ClientOptions { endpoints: vec![node.to_owned()], connect_timeout, ..options.clone() };
+    cluster_status(&node_options).await.map_err(|error| error.to_string())
+}
+
+fn guess_http_address(client: &str) -> Option<String> {
+    let (host, port) = client.rsplit_once(':')?;
+    Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(HTTP_PORT_OFFSET)?))
+}
+
+async fn http_get(options: &ClientOptions, address: &str, page: &str) -> Result<String, String> {
+    let request = async {
+        let mut stream = options.dialer.hosts().connect(address, TcpStream::connect).await?;
+        stream.write_all(format!("GET /{page} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes()).await?;
+        let mut bytes = Vec::new();
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await?;
+        io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    match timeout(RESPONSE_TIMEOUT, request).await {
+        Ok(response) => response.map_err(|error| format!("no response from {address}: {error}")),
+        Err(_) => Err(format!("no response from {address} within {RESPONSE_TIMEOUT:?}")),
+    }
+}
+
+fn directory_name(address: &str) -> String {
+    address.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-")
+}

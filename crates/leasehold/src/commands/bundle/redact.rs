@@ -1,0 +1,88 @@
+//! Removes secrets, and namespace labels unless they are asked for.
+
+use std::borrow::Cow;
+
+use leasehold_platform::settings::contains_credential;
+
+/// In the place of what was removed.
+const PLACEHOLDER: &str = "(removed)";
+/// A shorter secret would also match harmless text. No setting that holds one is copied.
+const SECRET_BYTES_MIN: usize = 4;
+
+pub(super) struct Redactor {
+    /// The longest first, because one may contain another.
+    secrets: Vec<String>,
+    with_names: bool,
+}
+
+impl Redactor {
+    pub(super) fn new(mut secrets: Vec<String>, with_names: bool) -> Self {
+        secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        secrets.dedup();
+        Self { secrets, with_names }
+    }
+
+    pub(super) fn redact(&self, text: &str) -> String {
+        let mut redacted = String::with_capacity(text.len());
+        let mut in_key = false;
+        for line in text.lines() {
+            in_key |= line.contains("PRIVATE KEY-----");
+            let is_removed = in_key || contains_credential(line);
+            in_key &= !line.contains("-----END ");
+            redacted.push_str(&if is_removed { PLACEHOLDER.into() } else { self.redact_line(line) });
+            redacted.push('\n');
+        }
+        redacted
+    }
+
+    fn redact_line<'a>(&self, line: &'a str) -> Cow<'a, str> {
+        let mut line = Cow::Borrowed(line);
+        for secret in &self.secrets {
+            if line.contains(secret) {
+                line = line.replace(secret, PLACEHOLDER).into();
+            }
+        }
+        if !self.with_names
+            && let Some((before, rest)) = line.split_once("namespace=\"")
+        {
+            let after = skip_label_value(rest);
+            line = format!("{before}namespace=\"{PLACEHOLDER}{after}").into();
+        }
+        line
+    }
+}
+
+/// What follows the value of a label, from its quote on.
+fn skip_label_value(text: &str) -> &str {
+    let mut is_escaped = false;
+    let end = text.find(|c| {
+        let ends = c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        ends
+    });
+    end.map_or("\"", |at| &text[at..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_keys_and_tokens_are_redacted() {
+        let redactor = Redactor::new(vec!["hunter2".into(), "hunter2-longer".into(), "x".into()], true);
+        let key = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----";
+        let token = format!("token lht_{}", "a".repeat(43));
+        let text = format!("a=hunter2 b=hunter2-longer x\n{key}\n{token}\nafter");
+        let expected = "a=(removed) b=(removed) x\n(removed)\n(removed)\n(removed)\n(removed)\nafter\n";
+        assert_eq!(redactor.redact(&text), expected);
+    }
+
+    #[test]
+    fn namespace_labels_are_redacted_unless_names_are_requested() {
+        let text = "use{limit=\"leases_max\",namespace=\"pay\\\"roll\",of=\"1\"} 0.5\n";
+        assert_eq!(Redactor::new(Vec::new(), true).redact(text), text);
+        let expected = "use{limit=\"leases_max\",namespace=\"(removed)\",of=\"1\"} 0.5\n";
+        assert_eq!(Redactor::new(Vec::new(), false).redact(text), expected);
+    }
+}

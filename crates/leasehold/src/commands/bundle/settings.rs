@@ -1,0 +1,173 @@
+//! The settings of nodes on this machine: of running ones, the environment, and config files.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use leasehold_platform::settings::{Secret, display_path, read_text};
+use toml::{Table, Value};
+
+const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
+const VARIABLE_PREFIX: &str = "leasehold-";
+/// Those whose values are copied. Of all others, the file says only that they are set.
+const SAFE_SETTINGS: [&str; 27] = [
+    "advertise",
+    "bootstrap",
+    "config",
+    "data-dir",
+    "discover",
+    "endpoints",
+    "grace-period",
+    "holders-stopped",
+    "http-listen",
+    "insecure",
+    "join",
+    "leader-priority",
+    "level-max",
+    "listen",
+    "log",
+    "log-format",
+    "node-id",
+    "peer-listen",
+    "peers",
+    "plaintext",
+    "quiet",
+    "redis.advertise",
+    "redis.connections-max",
+    "redis.del-without-owner-check",
+    "redis.listen",
+    "redis.set-without-ttl",
+    "tls-names",
+];
+/// Keys of this table are copied if their value is a number, a size, a duration or a boolean. A line that is appended to
+/// a config file often ends up in it by mistake.
+const TUNING_PREFIX: &str = "tuning.";
+/// What the name of a setting has that holds a secret, or names its file.
+const SECRET_KEYWORDS: [&str; 4] = ["password", "secret", "token", "tls-key"];
+
+#[derive(Default)]
+pub(super) struct CollectedSettings {
+    /// For the bundle.
+    pub(super) text: String,
+    /// Texts that must not appear in any part of it.
+    pub(super) secrets: Vec<String>,
+    config_files: BTreeSet<PathBuf>,
+    /// The working directory of the process whose settings are being read. Empty: that of this process.
+    working_dir: PathBuf,
+}
+
+pub(super) fn collect(config: Option<PathBuf>) -> CollectedSettings {
+    let mut settings = CollectedSettings::default();
+    settings
+        .config_files
+        .extend(config.or_else(|| Some(CONFIG_PATH_DEFAULT.into()).filter(|path: &PathBuf| path.exists())));
+    settings.add_heading("environment of this command");
+    for (name, value) in std::env::vars_os() {
+        settings.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
+    }
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    for process in processes {
+        settings.add_process(&process.path());
+    }
+    settings.working_dir.clear();
+    for file in std::mem::take(&mut settings.config_files) {
+        settings.add_config_file(&file);
+    }
+    settings
+}
+
+impl CollectedSettings {
+    fn add_heading(&mut self, source: &str) {
+        let _infallible = writeln!(self.text, "\n# {source}");
+    }
+
+    /// Adds a running node. Others than root see only their own processes' environment.
+    fn add_process(&mut self, proc_dir: &Path) {
+        let read = |name: &str| fs::read(proc_dir.join(name)).unwrap_or_default();
+        let texts = |bytes: Vec<u8>| {
+            bytes.split(|byte| *byte == 0).map(|text| String::from_utf8_lossy(text).into_owned()).collect::<Vec<_>>()
+        };
+        let words = texts(read("cmdline"));
+        let is_node = words.first().is_some_and(|program| program.ends_with("leasehold"))
+            && words.get(1).is_some_and(|subcommand| ["serve", "start", "dev"].contains(&subcommand.as_str()));
+        if !is_node {
+            return;
+        }
+        self.add_heading(&format!("process {}", proc_dir.file_name().unwrap_or_default().display()));
+        self.working_dir = fs::read_link(proc_dir.join("cwd")).unwrap_or_default();
+        let mut words = words.iter().skip(2).peekable();
+        while let Some(word) = words.next() {
+            let Some(flag) = word.strip_prefix("--") else { continue };
+            match flag.split_once('=') {
+                Some((flag, value)) => self.add_setting(flag, value),
+                None => {
+                    let value = words.next_if(|next| !next.starts_with("--"));
+                    self.add_setting(flag, value.map_or("true", String::as_str));
+                }
+            }
+        }
+        for variable in texts(read("environ")) {
+            let (name, value) = variable.split_once('=').unwrap_or_default();
+            self.add_variable(name, value);
+        }
+    }
+
+    fn add_variable(&mut self, name: &str, value: &str) {
+        let key = name.to_lowercase().replace('_', "-");
+        if let Some(key) = key.strip_prefix(VARIABLE_PREFIX) {
+            self.add_setting(key, value);
+        }
+    }
+
+    fn add_config_file(&mut self, path: &Path) {
+        self.add_heading(&format!("config file {}", display_path(path)));
+        match read_text(path).map(|text| text.parse::<Table>()) {
+            Ok(Ok(table)) => self.add_table("", &table),
+            // The error would show the line.
+            Ok(Err(_)) => self.add_heading("not valid TOML"),
+            Err(error) => self.add_heading(&error),
+        }
+    }
+
+    fn add_table(&mut self, prefix: &str, table: &Table) {
+        for (key, value) in table {
+            self.add_value(&format!("{prefix}{key}"), value);
+        }
+    }
+
+    fn add_value(&mut self, key: &str, value: &Value) {
+        match value {
+            Value::Table(table) => self.add_table(&format!("{key}."), table),
+            Value::Array(values) => values.iter().for_each(|value| self.add_value(key, value)),
+            Value::String(text) => self.add_setting(key, text),
+            other => self.add_setting(key, &other.to_string()),
+        }
+    }
+
+    fn add_setting(&mut self, key: &str, value: &str) {
+        // The flags and variables of the table "redis" have a dash.
+        let name = key.to_lowercase().replace('_', "-").replace("redis-", "redis.");
+        let is_confidential = |part: &str| SECRET_KEYWORDS.iter().any(|word| part.contains(word));
+        let is_quantity = value.starts_with(|c: char| c.is_ascii_digit()) || value.parse::<bool>().is_ok();
+        let is_tuning = name.starts_with(TUNING_PREFIX) && is_quantity && !is_confidential(&name);
+        // A URL can have a password before the @.
+        let is_safe = (SAFE_SETTINGS.contains(&name.as_str()) || is_tuning) && !value.contains('@');
+        // A key in a table of passwords may itself be one, in a file that the node rejects.
+        let parts: Vec<&str> = name.split('.').collect();
+        let shown = parts.split_inclusive(|part| is_confidential(part)).next().unwrap_or_default().join(".");
+        let _infallible = writeln!(self.text, "{shown} = {}", if is_safe { value } else { "(set)" });
+        let path = self.working_dir.join(value);
+        if name == "config" {
+            self.config_files.insert(path);
+        // Beside a password stand the names of its user and namespace.
+        } else if parts.last().is_some_and(|last| is_confidential(last)) {
+            // Reading a pipe could block.
+            let content = path.is_file().then(|| read_text(&path).ok()).flatten();
+            for line in content.as_deref().unwrap_or(value).lines() {
+                let Secret { raw, cleaned } = line.trim().into();
+                self.secrets.extend(std::iter::once(raw).chain(cleaned));
+            }
+        }
+    }
+}

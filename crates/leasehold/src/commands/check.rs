@@ -1,0 +1,67 @@
+//! `leasehold check`: asks whether a token is the current one.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, printable};
+use leasehold_client::Token;
+use leasehold_json::{LossJson, mode_name};
+use serde::Serialize;
+
+use super::lock_format::loss_text;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CheckArgs {
+    /// Lock name
+    name: String,
+    /// Fencing token to check
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    token: u64,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// What `-o json` prints.
+#[derive(Debug, Serialize)]
+struct CheckJson<'a> {
+    current: bool,
+    mode: Option<String>,
+    left_ms: u64,
+    lost: Option<LossJson<'a>>,
+    revision: u64,
+}
+
+pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
+    let client = connectivity::connect(&args.client).await?;
+    let response = client.check_token(&args.name, Token(args.token)).await?;
+    let mode = response.current.then(|| mode_name(response.mode()));
+    if !response.current {
+        let loss_suffix = response.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
+        print_notice(&format!(
+            "leasehold: {} is not held with token {}{loss_suffix}",
+            printable(&args.name),
+            args.token
+        ));
+    }
+    match args.output.output {
+        Format::Json => {
+            let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
+            output::print_json(&CheckJson {
+                current: response.current,
+                mode,
+                left_ms,
+                lost,
+                revision: response.revision,
+            })?;
+        }
+        Format::Table => {
+            let (current, left) =
+                if response.current { ("yes", format_duration_ms(response.left_ms)) } else { ("no", String::new()) };
+            let row = [args.name, args.token.to_string(), current.to_owned(), mode.unwrap_or_default(), left];
+            output::print_table(["LOCK", "TOKEN", "CURRENT", "MODE", "LEFT"], [row]);
+        }
+    }
+    Ok(if response.current { Exit::Ok } else { Exit::Rejected })
+}

@@ -1,0 +1,177 @@
+//! `leasehold cluster …`.
+
+pub(super) mod can_stop;
+mod encryption;
+mod format_level;
+pub(super) mod health;
+mod placement;
+mod quorum;
+mod stop_queue;
+
+use std::collections::BTreeMap;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format};
+use leasehold_client::{NodeStatus, StatusResponse, cluster_status};
+use leasehold_json::{StatusJson, non_empty, role_name};
+use serde::Serialize;
+
+use self::encryption::{encryption_summary, secrets_summary};
+use self::placement::{leader_priorities_summary, round_trips_summary};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RaiseLevelArgs {
+    /// Target format level; exit 65 if a member does not support it (default: the highest that all members support)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    level: Option<u32>,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    let status = match cluster_status(&options).await {
+        Ok(status) => status,
+        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
+    };
+    if !status.trouble.is_empty() {
+        output::print_notice(&format!("leasehold: {}", status.trouble));
+    } else if status.leader.is_none() {
+        // The node has no leader, and gives no reason yet.
+        output::print_notice("leasehold: no leader");
+    }
+    if let Some(builds) = build_mismatch_text(&status.nodes) {
+        output::print_notice(&format!("leasehold: the nodes run different builds: {builds}"));
+    }
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&StatusJson::from(&status))?;
+        }
+        Format::Table => {
+            output::print_table(
+                ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"],
+                status.nodes.iter().map(row),
+            );
+            output::print_notice(&format!("leasehold: format level {}", status.level));
+            let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
+                .map(|line| line(&status.nodes));
+            for summary in lines.into_iter().chain([format_level::upgrade_advice(&status)]).flatten() {
+                output::print_notice(&format!("leasehold: {summary}"));
+            }
+            if let Some(failures) = status.failures_tolerated {
+                output::print_notice(&format!("leasehold: {}", failure_tolerance_text(failures)));
+            }
+            if !status.advice.is_empty() {
+                output::print_notice(&format!("leasehold: {}", status.advice));
+            }
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+/// What `-o json` prints.
+#[derive(Debug, Serialize)]
+struct LevelJson {
+    level: u32,
+    level_before: u32,
+}
+
+pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    let raised = match leasehold_client::raise_level(&options, args.level).await {
+        Ok(raised) => raised,
+        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
+    };
+    let (level, level_before) = (raised.level, raised.level_before);
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&LevelJson { level, level_before })?;
+        }
+        Format::Table => output::print_table(["LEVEL", "BEFORE"], [[level.to_string(), level_before.to_string()]]),
+    }
+    // The exit code stays 0: scripts run this after each node of an upgrade. With --level, an older node is an error.
+    if args.level.is_none()
+        && let Ok(status) = cluster_status(&options).await
+        // The responding node may not have applied the new level yet.
+        && let Some(advice) = format_level::upgrade_advice(&StatusResponse { level, ..status })
+    {
+        output::print_notice(&format!("leasehold: {advice}"));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Whether its tables are equal to those of the answering node.
+fn state_comparison_text(node: &NodeStatus) -> String {
+    match (node.differs_at, node.agreed_at) {
+        (Some(index), _) => format!("DIVERGED at {index}"),
+        (None, Some(index)) => format!("same at {index}"),
+        (None, None) => "-".to_owned(),
+    }
+}
+
+/// Which nodes run which build. None if all that are up run the same one.
+fn build_mismatch_text(nodes: &[NodeStatus]) -> Option<String> {
+    let builds = group_nodes_by(nodes, |node| node.version.as_str());
+    let describe = |(version, nodes): (&&str, &String)| {
+        let version = if version.is_empty() { "unknown version" } else { version };
+        format!("{version} ({nodes})")
+    };
+    (builds.len() > 1).then(|| builds.iter().map(describe).collect::<Vec<_>>().join(", "))
+}
+
+/// Names the nodes that are up, by what they have in common.
+fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], by: impl Fn(&'a NodeStatus) -> K) -> BTreeMap<K, String> {
+    let mut groups: BTreeMap<K, Vec<String>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| node.up) {
+        groups.entry(by(node)).or_default().push(node.id.to_string());
+    }
+    let name = |ids: Vec<String>| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
+    groups.into_iter().map(|(common, ids)| (common, name(ids))).collect()
+}
+
+fn failure_tolerance_text(failures: u32) -> String {
+    match failures {
+        0 => "cannot tolerate another node failure".to_owned(),
+        1 => "tolerates 1 node failure".to_owned(),
+        more => format!("tolerates {more} node failures"),
+    }
+}
+
+fn row(node: &NodeStatus) -> [String; 9] {
+    let role = node.catching_up.map_or_else(|| role_name(node.role()), |percent| format!("joining ({percent} %)"));
+    let up = if node.up { "yes" } else { "no" };
+    let level_max = if node.level_max == 0 { "-".to_owned() } else { node.level_max.to_string() };
+    let (id, applied) = (node.id.to_string(), node.applied.to_string());
+    let text = |text| non_empty(text).unwrap_or("-").to_owned();
+    let (version, peers) = (text(&node.version), text(&node.peer_address));
+    [id, node.address.clone(), role, applied, up.to_owned(), level_max, state_comparison_text(node), version, peers]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn build_mismatch_lists_only_nodes_that_are_up() {
+        let node = |id, up, version: &str| NodeStatus { id, up, version: version.to_owned(), ..Default::default() };
+        let describe = |nodes: &[NodeStatus]| build_mismatch_text(nodes).unwrap_or_default();
+        assert_eq!(describe(&[node(1, true, "1.2.0"), node(2, true, "1.2.0"), node(3, false, "")]), "");
+        assert_eq!(describe(&[node(1, true, ""), node(2, true, "")]), "", "an old node answers for all of them");
+        let mixed = [node(1, true, "1.2.0"), node(2, true, "1.1.0"), node(3, true, "1.2.0")];
+        assert_eq!(describe(&mixed), "1.1.0 (node 2), 1.2.0 (nodes 1, 3)");
+        let old = [node(1, true, ""), node(2, true, "1.2.0")];
+        assert_eq!(describe(&old), "unknown version (node 1), 1.2.0 (node 2)");
+    }
+}

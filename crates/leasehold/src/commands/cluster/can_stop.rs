@@ -1,0 +1,203 @@
+//! `leasehold cluster can-stop`: whether the quorum survives the stop of a node.
+//!
+//! The Helm chart runs it as a `preStop` hook. Kubernetes ignores the exit code and stops the node once the command
+//! ends, so `--wait` must outlast short disturbances, and must end early if waiting protects nothing.
+
+use std::time::Duration;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format};
+use leasehold_client::clock::Clock;
+use leasehold_client::{ClientOptions, StatusResponse};
+use serde::Serialize;
+
+use super::quorum::{self, EXIT_TEMPFAIL, POLL_INTERVAL, Quorum};
+use super::stop_queue::{self, StopQueue, StoppingNodes};
+
+pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it; 69 if the cluster is \
+     unreachable or has no quorum; 65 if the node is unknown or a token is required.\n\nWith --wait, concurrent \
+     commands take turns through the lock \"stopping\" in the namespace \"leasehold\": stop the node within 15s. The \
+     wait fails at once in a cluster of fewer than three nodes, and after 20s in which there is no quorum or all \
+     remaining nodes are waiting to stop.";
+
+/// How long waiting must be futile before it ends. By then an election is over, and the queue entries of nodes that
+/// have already restarted have expired.
+const FUTILE_WAIT_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CanStopArgs {
+    /// Node id (default: the node at --endpoints, which must then be a single address)
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    node: Option<u64>,
+    /// Wait at most this long until the node can stop
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    reach: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Safe,
+    /// The quorum needs the node until another one recovers.
+    NeededForQuorum,
+    /// The quorum needs the node, but all of its nodes are waiting to stop.
+    AllStopping,
+    /// The cluster has fewer than three nodes.
+    ClusterTooSmall,
+    Unavailable,
+}
+
+/// What `-o json` prints.
+#[derive(Debug, Serialize)]
+struct CanStopJson<'a> {
+    can_stop: bool,
+    reason: &'a str,
+}
+
+pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
+    let options = args.reach.options();
+    if args.node.is_none() && options.endpoints.len() > 1 {
+        return Err(Failure::usage("NODE is required with several endpoints: pass a node id, or a single endpoint"));
+    }
+    let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
+    let queue = (!wait.is_zero()).then(|| StopQueue::new(&options));
+    let mut check = StopCheck { options, node: args.node, queue, has_warned: false };
+    let (start, mut futile_since, mut printed) = (clock.now(), None, String::new());
+    let (verdict, reason) = loop {
+        let (verdict, reason) = check.run().await?;
+        let now = clock.now();
+        let is_futile = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
+        futile_since = is_futile.then(|| futile_since.unwrap_or(now));
+        if matches!(verdict, Verdict::Safe | Verdict::ClusterTooSmall)
+            || futile_since.is_some_and(|since| now.since(since) >= FUTILE_WAIT_TIMEOUT)
+        {
+            break (verdict, reason);
+        }
+        if now.since(start) >= wait {
+            // Otherwise two scripts that retry would block each other with the entries of their failed attempts.
+            if let Some(queue) = &check.queue {
+                queue.leave().await;
+            }
+            break (verdict, reason);
+        }
+        if reason != printed {
+            output::print_notice(&format!("leasehold: waiting: {reason}"));
+            printed = reason;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    match args.output.output {
+        Format::Json => output::print_json(&CanStopJson { can_stop: verdict == Verdict::Safe, reason: &reason })?,
+        Format::Table => output::print_data(&reason),
+    };
+    Ok(match verdict {
+        Verdict::Safe => Exit::Ok,
+        Verdict::NeededForQuorum | Verdict::AllStopping | Verdict::ClusterTooSmall => EXIT_TEMPFAIL,
+        Verdict::Unavailable => Exit::Unavailable,
+    })
+}
+
+struct StopCheck {
+    options: ClientOptions,
+    node: Option<u64>,
+    queue: Option<StopQueue>,
+    has_warned: bool,
+}
+
+impl StopCheck {
+    async fn run(&mut self) -> Result<(Verdict, String), Failure> {
+        let unavailable = |reason| Ok((Verdict::Unavailable, format!("unavailable: {reason}")));
+        let status = match quorum::fetch_status(&self.options).await? {
+            Ok(status) => status,
+            Err(reason) => return unavailable(reason),
+        };
+        let node = *self.node.get_or_insert(status.node_id);
+        let (verdict, reason) = evaluate(&status, node, &StoppingNodes::default())?;
+        let (Some(queue), Verdict::Safe | Verdict::NeededForQuorum, Some(_)) =
+            (&mut self.queue, verdict, status.leader)
+        else {
+            return Ok((verdict, reason));
+        };
+        // A cluster that rejects new locks, for example at a limit, must still be able to restart its nodes.
+        let stopping = queue.update(node).await.unwrap_or_else(|error| {
+            if !std::mem::replace(&mut self.has_warned, true) {
+                output::print_notice(&format!(
+                    "leasehold: cannot check whether other nodes are about to stop: {error}"
+                ));
+            }
+            StoppingNodes::default()
+        });
+        // Read after the queue, so that a node that stops meanwhile appears in at least one of them.
+        match quorum::fetch_status(&self.options).await? {
+            Ok(status) => evaluate(&status, node, &stopping),
+            Err(reason) => unavailable(reason),
+        }
+    }
+}
+
+fn evaluate(status: &StatusResponse, node: u64, stopping: &StoppingNodes) -> Result<(Verdict, String), Failure> {
+    let member = status.nodes.iter().find(|member| member.id == node);
+    if member.is_some_and(|member| member.catching_up.is_some()) {
+        return Ok((Verdict::Safe, format!("node {node} can stop: it is not a voter yet")));
+    }
+    let Some(quorum) = Quorum::from_status(status) else {
+        return Ok((Verdict::Unavailable, format!("unavailable: {}", quorum::outage_reason(status))));
+    };
+    if member.is_none() {
+        let message = format!("the cluster has no node {node}: `leasehold cluster status` lists its nodes");
+        return Err(Failure::new(Exit::Rejected, message));
+    }
+    let ahead: Vec<u64> = quorum.healthy_voters().filter(|id| *id != node && stopping.ahead.contains(id)).collect();
+    if quorum.healthy_voters().all(|id| id != node) || ahead.len() < quorum.failures_tolerated as usize {
+        return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
+    }
+    let (verdict, cause) = if status.nodes.len() < 3 {
+        (Verdict::ClusterTooSmall, "the cluster has fewer than three nodes".to_owned())
+    } else if quorum.healthy_voters().all(|id| stopping.all.contains(&id)) {
+        (Verdict::AllStopping, "all remaining nodes are about to stop".to_owned())
+    } else {
+        let mut causes = quorum.problems();
+        causes.extend(ahead.iter().map(|id| format!("node {id} is about to stop")));
+        (Verdict::NeededForQuorum, causes.join("; "))
+    };
+    Ok((verdict, format!("node {node} cannot stop without a loss of quorum: {cause}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{AllStopping, ClusterTooSmall, NeededForQuorum, Safe, Unavailable};
+    use super::*;
+
+    /// The verdict for node 2, with `queue` in the order in which its nodes were queued.
+    fn verdict(applied: &[u64], failures_tolerated: Option<u32>, queue: &[u64]) -> Verdict {
+        let ahead = queue.iter().copied().take_while(|id| *id != 2).collect();
+        evaluate(&quorum::example_status(applied, failures_tolerated), 2, &StoppingNodes { ahead, all: queue.to_vec() })
+            .unwrap()
+            .0
+    }
+
+    #[test]
+    fn node_can_stop_if_other_nodes_form_quorum() {
+        assert_eq!(verdict(&[9, 9, 9], Some(1), &[]), Safe);
+        assert_eq!(verdict(&[9, 9, 0], Some(0), &[]), NeededForQuorum);
+        assert_eq!(verdict(&[9, 9, 1], Some(0), &[]), NeededForQuorum);
+        assert_eq!(verdict(&[9, 1, 9], Some(0), &[]), Safe, "node 2 is the lagging node");
+        assert_eq!(verdict(&[9, 0, 9], Some(0), &[]), Safe);
+        assert_eq!(verdict(&[9, 9, 9, 9, 0], Some(1), &[]), Safe);
+        assert_eq!(verdict(&[9, 9], Some(0), &[]), ClusterTooSmall);
+        assert_eq!(verdict(&[0, 9, 0], None, &[]), Unavailable);
+    }
+
+    #[test]
+    fn nodes_queued_earlier_count_as_stopped() {
+        assert_eq!(verdict(&[9, 9, 9], Some(1), &[2, 1, 3]), Safe);
+        assert_eq!(verdict(&[9, 9, 9], Some(1), &[1, 2]), NeededForQuorum);
+        assert_eq!(verdict(&[9, 9, 9, 9, 9], Some(2), &[1, 2]), Safe);
+        assert_eq!(verdict(&[0, 9, 9, 9, 9], Some(1), &[1, 2]), Safe, "node 1 counts once");
+        assert_eq!(verdict(&[0, 9, 9], Some(0), &[2, 3]), AllStopping);
+    }
+}

@@ -1,0 +1,111 @@
+//! Derives from the cluster status which nodes the quorum depends on.
+
+use std::time::Duration;
+
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+
+/// How often `--wait` checks the cluster.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// `EX_TEMPFAIL`: the result is negative now, and may change.
+pub(super) const EXIT_TEMPFAIL: Exit = Exit::Code(75);
+
+/// Returns the status, or the reason why no node responded. Fails if a retry cannot help.
+pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<StatusResponse, String>, Failure> {
+    match cluster_status(options).await {
+        // A client without a valid token receives no nodes, and advice on how to authenticate.
+        Ok(status) if status.nodes.is_empty() => Err(Failure::new(Exit::Rejected, status.advice)),
+        Ok(status) => Ok(Ok(status)),
+        Err(error) => match connectivity::diagnose_error(options, error).await {
+            Failure { exit: Exit::Unavailable, message, .. } => {
+                Ok(Err(message.trim_start_matches("unavailable: ").to_owned()))
+            }
+            failure => Err(failure),
+        },
+    }
+}
+
+/// Why the cluster does not serve requests.
+pub(super) fn outage_reason(status: &StatusResponse) -> String {
+    if status.trouble.is_empty() { "no leader".to_owned() } else { status.trouble.clone() }
+}
+
+/// The nodes of a cluster that has a leader and a reachable majority.
+pub(super) struct Quorum<'a> {
+    nodes: &'a [NodeStatus],
+    pub(super) failures_tolerated: u32,
+    /// The failures tolerated once all voters are up and have caught up.
+    failures_tolerated_max: usize,
+    /// A voter that has applied less is lagging.
+    applied_min: u64,
+}
+
+impl<'a> Quorum<'a> {
+    pub(super) fn from_status(status: &'a StatusResponse) -> Option<Self> {
+        let failures_tolerated = status.leader.and(status.failures_tolerated)?;
+        let voters = || status.nodes.iter().filter(|node| node.catching_up.is_none());
+        let majority = voters().count() / 2 + 1;
+        // The status does not mark lagging nodes, but `failures_tolerated` counts only those that have caught up, and
+        // they are the ones with the highest applied index.
+        let mut applied: Vec<u64> = voters().filter(|node| node.up).map(|node| node.applied).collect();
+        applied.sort_unstable();
+        let lagging = applied.len().saturating_sub(majority + failures_tolerated as usize);
+        Some(Self {
+            nodes: &status.nodes,
+            failures_tolerated,
+            failures_tolerated_max: voters().count().saturating_sub(majority),
+            applied_min: *applied.get(lagging)?,
+        })
+    }
+
+    /// The ids of the voters that are up and have caught up.
+    pub(super) fn healthy_voters(&self) -> impl Iterator<Item = u64> {
+        self.nodes.iter().filter(|node| self.problem(node).is_none()).map(|node| node.id)
+    }
+
+    /// Describes each node that does not count towards the quorum. Empty if the cluster is healthy.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let describe = |node: &NodeStatus| Some(format!("node {} is {}", node.id, self.problem(node)?));
+        let mut problems: Vec<String> = self.nodes.iter().filter_map(describe).collect();
+        if problems.is_empty() && (self.failures_tolerated as usize) < self.failures_tolerated_max {
+            problems.push("a majority of the nodes is lagging".to_owned());
+        }
+        problems
+    }
+
+    fn problem(&self, node: &NodeStatus) -> Option<&'static str> {
+        if !node.up {
+            Some("down")
+        } else if node.catching_up.is_some() {
+            Some("joining")
+        } else {
+            (node.applied < self.applied_min).then_some("lagging")
+        }
+    }
+}
+
+/// The status of a cluster whose nodes have these applied indexes; 0 is a node that is down.
+#[cfg(test)]
+pub(super) fn example_status(applied: &[u64], failures_tolerated: Option<u32>) -> StatusResponse {
+    let node = |(id, &applied): (u64, &u64)| NodeStatus { id, up: applied > 0, applied, ..Default::default() };
+    let nodes = (1..).zip(applied).map(node).collect();
+    StatusResponse { leader: Some(1), nodes, failures_tolerated, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_nodes_that_reduce_failure_tolerance_are_reported() {
+        let problems = |applied, tolerated| {
+            Quorum::from_status(&example_status(applied, Some(tolerated))).unwrap().problems().join("; ")
+        };
+        assert_eq!(problems(&[90, 88, 89], 1), "");
+        assert_eq!(problems(&[90, 20, 89], 0), "node 2 is lagging");
+        assert_eq!(problems(&[90, 20, 20], 0), "a majority of the nodes is lagging");
+        assert_eq!(problems(&[90, 0, 89, 20, 90], 0), "node 2 is down; node 4 is lagging");
+        assert_eq!(problems(&[90], 0), "");
+    }
+}

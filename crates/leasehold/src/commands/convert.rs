@@ -1,0 +1,92 @@
+//! `leasehold convert`: changes a held lock from shared to exclusive or back.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{print_notice, printable};
+use leasehold_cli::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
+use leasehold_client::{Client, Convert, Error, LockSpec, Token};
+use leasehold_proto::v1::LossReason;
+
+use super::acquisition;
+use super::lock_format::loss_text;
+use super::wait_reporter::WaitReporter;
+use crate::cli::WaitArgs;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConvertArgs {
+    /// Lock name
+    name: String,
+    /// Current fencing token; the conversion issues a new one
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    token: u64,
+    /// Mode to convert to
+    #[arg(long, value_enum)]
+    to: TargetMode,
+    #[command(flatten)]
+    wait: WaitArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum TargetMode {
+    /// Downgrade: always immediate
+    Shared,
+    /// Upgrade: waits for the other shared holders, ahead of the queue
+    Exclusive,
+}
+
+pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
+    let ConvertArgs { name, token, to, wait, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let to = match to {
+        TargetMode::Shared => Convert::ToShared,
+        TargetMode::Exclusive => Convert::ToExclusive,
+    };
+    let locks = [LockSpec::exclusive(name.as_str())];
+    // The caller is one of the holders, and is served before all waiters.
+    let reporter = WaitReporter { client: &client, locks: &locks, owner: "", is_quiet: wait.quiet };
+    let converting = async {
+        match reporter.report_during(client.convert_raw(&name, Token(token), to, wait.wait())).await {
+            Ok(acquisition) => acquisition::print(reporter, Some(token), &acquisition, output.output).await,
+            Err(error) => {
+                client.settle(CLEANUP_TIMEOUT).await;
+                Err(explain_failure(&client, &name, token, error).await)
+            }
+        }
+    };
+    // The lock may have been converted just before the signal. Then the user needs the new token.
+    let on_interrupt = async {
+        let response = client.check_token(&name, Token(token)).await;
+        let loss = response.ok().and_then(|response| response.loss);
+        if loss.is_some_and(|loss| loss.reason() == LossReason::Converted) {
+            let name = printable(&name);
+            print_notice(&format!(
+                "leasehold: {name} was converted despite the interruption; to see its new token, run: \
+                 leasehold get {name}"
+            ));
+        }
+    };
+    cancel_on_signal(&client, !wait.quiet, Box::pin(converting), on_interrupt).await
+}
+
+/// The failure, with how the grant was lost if that is the reason.
+async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) -> Failure {
+    let not_held = matches!(error, Error::NotHeld { .. });
+    let Failure { exit, message, outcome_unknown } = error.into();
+    // If the cluster does not answer, the first error stands.
+    let lost = if not_held {
+        client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss)
+    } else {
+        None
+    };
+    let name = printable(name);
+    match lost {
+        Some(loss) => Failure::new(exit, format!("{name} is no longer held with token {token}; {}", loss_text(&loss))),
+        None if not_held => Failure::new(exit, format!("{name} with token {token}: {message}")),
+        None => Failure { exit, message, outcome_unknown },
+    }
+}

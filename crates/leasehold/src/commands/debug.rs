@@ -1,0 +1,31 @@
+//! `leasehold debug …`: shows the data of a node.
+
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_consensus::debug::{DumpError, dump_log};
+use leasehold_platform::settings::{self, display_path};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DebugLogArgs {
+    /// Data directory of the node, which must be stopped
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+/// Prints the log of a stopped node.
+pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
+    if !args.data_dir.is_dir() {
+        let reason =
+            settings::check_path(&args.data_dir).err().map_or(String::new(), |path_error| format!(": {path_error}"));
+        return Err(Failure::usage(format!("{} is not a directory{reason}", display_path(&args.data_dir))));
+    }
+    let mut out = BufWriter::new(io::stdout().lock());
+    match dump_log(&args.data_dir, &mut out).and_then(|()| Ok(out.flush()?)) {
+        // The reader of stdout has ended, as `head` does.
+        Err(DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
+        Err(error @ DumpError::Directory(_)) => Err(Failure::usage(error.to_string())),
+        dumped => dumped.map(|()| Exit::Ok).map_err(|error| Failure::internal(error.to_string())),
+    }
+}

@@ -1,0 +1,219 @@
+//! The steps of the demonstration. It ends with an error if one of them does not go as expected.
+
+use std::time::Duration;
+
+use leasehold_cli::exit::Failure;
+use leasehold_cli::local_cluster::LocalCluster;
+use leasehold_cli::output::print_data;
+use leasehold_client::clock::{Clock, Moment};
+use leasehold_client::{Client, ClientOptions, Guard, LockInfo, StatusResponse, Token, TryAcquire, cluster_status};
+use leasehold_platform::net::Dialer;
+use tokio::task::JoinHandle;
+
+use super::with_step_timeout;
+
+const LOCK_NAME: &str = "nightly-report";
+const TTL: Duration = Duration::from_secs(10);
+/// Between two looks at the cluster while a step waits for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Scenario {
+    clock: Clock,
+    start: Moment,
+    /// How the nodes are reached.
+    dialer: Dialer,
+}
+
+impl Scenario {
+    pub(super) fn new(dialer: Dialer) -> Self {
+        let clock = Clock::system();
+        let start = clock.now();
+        Self { clock, start, dialer }
+    }
+
+    pub(super) async fn run(&self, nodes: &mut LocalCluster) -> Result<(), Failure> {
+        let (leader, [one, other]) = self.wait_for_cluster(nodes).await?;
+        let alice = self.client(nodes, one, "alice").await?;
+        let bob = self.client(nodes, other, "bob").await?;
+        let guard = self.acquire_lock(&alice, &bob, one, other).await?;
+        let waiting = self.queue_waiter(&bob, other).await?;
+        self.kill_leader(nodes, leader, other, &guard, &bob).await?;
+        self.release_to_waiter(guard, waiting).await?;
+        self.restart_and_catch_up(nodes, leader).await
+    }
+
+    pub(super) fn print_step(&self, text: &str) {
+        let since = self.clock.now().since(self.start);
+        print_data(&format!("{:>7.3} s  {text}", since.as_secs_f64()));
+    }
+
+    fn options(&self, endpoints: Vec<String>, owner: &str) -> ClientOptions {
+        let (owner, dialer) = (owner.to_owned(), self.dialer.clone());
+        ClientOptions { owner, dialer, session_ttl: TTL, ..ClientOptions::new(endpoints) }
+    }
+
+    async fn client(&self, nodes: &LocalCluster, id: u64, owner: &str) -> Result<Client, Failure> {
+        Ok(Client::connect(self.options(vec![nodes.endpoint(id)?], owner)).await?)
+    }
+
+    /// Waits for a cluster, and returns its leader and two other nodes.
+    async fn wait_for_cluster(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
+        let ids = nodes.ids();
+        self.print_step(&format!(
+            "starting {} server processes on loopback, data in {}",
+            ids.len(),
+            nodes.dir().display()
+        ));
+        let all = self.options(nodes.endpoints(), "demo");
+        let (leader, status) = with_step_timeout("a leader", async {
+            loop {
+                nodes.check_none_exited()?;
+                if let Some((leader, status)) = current_leader(&all).await
+                    && status.nodes.iter().all(|node| node.up)
+                {
+                    return Ok((leader, status));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+        .await?;
+        self.print_step(&format!("node {leader} was elected leader, term {}", status.term));
+        let mut others = ids.into_iter().filter(|id| *id != leader);
+        match (others.next(), others.next()) {
+            (Some(one), Some(other)) => Ok((leader, [one, other])),
+            _ => Err(Failure::internal("too few nodes")),
+        }
+    }
+
+    async fn acquire_lock(&self, alice: &Client, bob: &Client, one: u64, other: u64) -> Result<Guard, Failure> {
+        let outcome = with_step_timeout("the lock", async { Ok(alice.lock(LOCK_NAME).try_acquire().await?) }).await?;
+        let TryAcquire::Acquired(guard) = outcome else {
+            return Err(Failure::internal(format!("{LOCK_NAME} is already held in a new cluster")));
+        };
+        let token = guard.token();
+        self.print_step(&format!("alice acquired the lock {LOCK_NAME:?} through node {one}: fencing token {token}"));
+        let lock = with_step_timeout("a read of the lock", async { Ok(bob.get(LOCK_NAME).await?) }).await?;
+        expect_holder(&lock, "alice", token)?;
+        self.print_step(&format!("node {other} agrees: held by alice, token {token}"));
+        Ok(guard)
+    }
+
+    async fn queue_waiter(&self, bob: &Client, other: u64) -> Result<PendingAcquire, Failure> {
+        let waiting = tokio::spawn(bob.lock(LOCK_NAME).acquire());
+        with_step_timeout("the queue", async {
+            while bob.get(LOCK_NAME).await?.waiter_count == 0 {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        })
+        .await?;
+        self.print_step(&format!("bob is queued for the lock through node {other}"));
+        Ok(waiting)
+    }
+
+    async fn kill_leader(
+        &self,
+        nodes: &mut LocalCluster,
+        leader: u64,
+        other: u64,
+        guard: &Guard,
+        bob: &Client,
+    ) -> Result<(), Failure> {
+        let pid = nodes.kill(leader).await?;
+        let killed = self.clock.now();
+        self.print_step(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
+        let lock =
+            with_step_timeout("a read of the lock after the leader died", async { Ok(bob.get(LOCK_NAME).await?) })
+                .await?;
+        let gap = self.clock.now().since(killed);
+        expect_holder(&lock, "alice", guard.token())?;
+        let survivors = self.options(vec![nodes.endpoint(other)?], "demo");
+        let (successor, status) = with_step_timeout("a new leader", async {
+            loop {
+                match current_leader(&survivors).await {
+                    Some((new, status)) if new != leader => return Ok((new, status)),
+                    _ => tokio::time::sleep(POLL_INTERVAL).await,
+                }
+            }
+        })
+        .await?;
+        let (term, token) = (status.term, guard.token());
+        self.print_step(&format!(
+            "node {successor} is the new leader, term {term}; {} ms after the kill, a read shows that alice \
+             holds the lock (still token {token})",
+            gap.as_millis()
+        ));
+        if !guard.is_held() {
+            return Err(Failure::internal("alice lost the lock"));
+        }
+        Ok(())
+    }
+
+    async fn release_to_waiter(&self, guard: Guard, waiting: PendingAcquire) -> Result<(), Failure> {
+        let old = guard.token();
+        let response = with_step_timeout("the release", async { Ok(guard.release().await?) }).await?;
+        if !response.released {
+            return Err(Failure::internal("alice lost the lock before releasing it"));
+        }
+        self.print_step("alice released it");
+        let guard = with_step_timeout("bob's turn", async {
+            waiting.await.map_err(|error| Failure::internal(error.to_string()))?.map_err(Failure::from)
+        })
+        .await?;
+        let new = guard.token();
+        if new <= old {
+            return Err(Failure::internal(format!("bob's token {new} is not greater than alice's token {old}")));
+        }
+        self.print_step(&format!(
+            "bob, first in the queue, acquired it: token {new} > {old}, so storage can reject a late write from alice"
+        ));
+        with_step_timeout("bob's release", async { Ok(guard.release().await?) }).await?;
+        Ok(())
+    }
+
+    async fn restart_and_catch_up(&self, nodes: &mut LocalCluster, killed_node: u64) -> Result<(), Failure> {
+        nodes.start(killed_node)?;
+        self.print_step(&format!("restarting node {killed_node} with its existing data"));
+        let all = self.options(nodes.endpoints(), "demo");
+        let applied = with_step_timeout("the node to catch up", async {
+            loop {
+                nodes.check_none_exited()?;
+                if let Some((_, status)) = current_leader(&all).await
+                    && let Some(applied) = common_applied_index(&status)
+                {
+                    return Ok(applied);
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+        .await?;
+        self.print_step(&format!(
+            "node {killed_node} has caught up: all {} nodes have applied the log up to index {applied}",
+            nodes.ids().len()
+        ));
+        Ok(())
+    }
+}
+
+type PendingAcquire = JoinHandle<Result<Guard, leasehold_client::Error>>;
+
+/// The leader that the cluster names. None if the cluster does not answer now; the caller asks again.
+async fn current_leader(options: &ClientOptions) -> Option<(u64, StatusResponse)> {
+    let status = cluster_status(options).await.ok()?;
+    status.leader.map(|leader| (leader, status))
+}
+
+/// The log index that all nodes have applied, if all are up and it is the same.
+fn common_applied_index(status: &StatusResponse) -> Option<u64> {
+    let first = status.nodes.first()?.applied;
+    status.nodes.iter().all(|node| node.up && node.applied == first).then_some(first)
+}
+
+fn expect_holder(lock: &LockInfo, owner: &str, token: Token) -> Result<(), Failure> {
+    match lock.holders.as_slice() {
+        [holder] if holder.owner == owner && holder.token == token.0 => Ok(()),
+        other => {
+            Err(Failure::internal(format!("expected {owner} to hold the lock with token {token}, found: {other:?}")))
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! `leasehold elect NAME -- CMD`: waits to lead, runs a command while leading, and resigns.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use leasehold_cli::args::{ClientArgs, parse_nonzero_duration};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_client::{LockSpec, TTL_DEFAULT};
+
+use super::lock::{LockedJob, run_locked};
+use crate::cli::{HolderArgs, WaitArgs};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ElectArgs {
+    /// Election name (the name of its lock)
+    name: String,
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Lease TTL: leadership expires unless renewed within this time (default: 30s)
+    #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    who: HolderArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Command and arguments, run without a shell
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
+    let ElectArgs { name, wait, ttl, who: holder, client, command } = args;
+    // The leader is the exclusive holder, under a session, of the lock with the election's name.
+    let job = LockedJob {
+        description: format!("the leadership of {name}"),
+        locks: vec![LockSpec::exclusive(name)],
+        wait: wait.wait(),
+        is_quiet: wait.quiet,
+        hold_min: Duration::ZERO,
+        ttl: ttl.unwrap_or(TTL_DEFAULT),
+        session: None,
+        actor: None,
+        lock_delay: None,
+        holder,
+        client,
+        command,
+    };
+    run_locked(job).await
+}

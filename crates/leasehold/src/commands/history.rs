@@ -1,0 +1,94 @@
+//! `leasehold history`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_notice};
+use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
+use leasehold_json::HistoryJson;
+
+use super::lock_format::mode_text;
+
+/// The most entries that a node returns.
+const LIMIT_MAX: i64 = 1_000;
+/// The end of the year 9999, the latest time that can be formatted.
+const UNIX_MS_MAX: u64 = 253_402_300_799_000;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct HistoryArgs {
+    /// Lock name
+    name: String,
+    /// Show only the newest N entries
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=LIMIT_MAX))]
+    limit: u32,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
+    let options = args.client.options();
+    let history = match leasehold_client::history(&options, &args.name, args.limit).await {
+        Ok(history) => history,
+        Err(error) => return Err(connectivity::diagnose_error(&options, error).await),
+    };
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&HistoryJson::from(&history))?;
+        }
+        Format::Table => print_table(&history),
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_table(history: &HistoryResponse) {
+    let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME"];
+    output::print_table(header, history.entries.iter().map(row));
+    if history.truncated {
+        print_notice(&format!("leasehold: showing only the newest {} entries (see --limit)", history.entries.len()));
+    }
+    let age = format_duration_ms(history.now_unix_ms.saturating_sub(history.since_unix_ms) / 1_000 * 1_000);
+    print_notice(&format!("leasehold: this node's history starts at {} ({age} ago)", timestamp(history.since_unix_ms)));
+}
+
+fn row(entry: &HistoryEntry) -> [String; 8] {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    [
+        entry.owner.clone(),
+        or_dash((entry.mode() != Mode::Unspecified).then(|| mode_text(entry.mode(), entry.permits, entry.limit))),
+        or_dash((entry.token != 0).then(|| entry.token.to_string())),
+        or_dash(entry.waited_ms.map(format_duration_ms)),
+        or_dash(entry.acquired_unix_ms.map(timestamp)),
+        or_dash(entry.ended_unix_ms.map(timestamp)),
+        or_dash(entry.held_ms.map(format_duration_ms)),
+        outcome(entry),
+    ]
+}
+
+fn outcome(entry: &HistoryEntry) -> String {
+    let outcome = match entry.reason() {
+        _ if entry.ended_unix_ms.is_none() => "still held",
+        LossReason::Expired if entry.token == 0 => "timed out",
+        // An HTTP client leaves the queue by releasing its hold.
+        LossReason::Released if entry.token == 0 => "cancelled",
+        LossReason::Expired => "expired",
+        LossReason::Released => "released",
+        LossReason::Cancelled => "cancelled",
+        LossReason::Forced => "force-released",
+        LossReason::LeaseClosed => "lease closed",
+        LossReason::Converted => "converted",
+        LossReason::Unspecified => "ended",
+    };
+    match entry.note.as_str() {
+        _ if entry.token == 0 => format!("not acquired: {outcome}"),
+        "" => outcome.to_owned(),
+        note => format!("{outcome}: {note}"),
+    }
+}
+
+fn timestamp(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX))).to_string()
+}

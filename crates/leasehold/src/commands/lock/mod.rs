@@ -1,0 +1,308 @@
+//! `leasehold lock NAME… -- CMD`: runs a command while it holds locks.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use leasehold_cli::args::{ClientArgs, parse_duration};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, print_notice, printable};
+use leasehold_cli::signals::{self, CLEANUP_TIMEOUT, Signals};
+use leasehold_cli::{broken_pipe, connectivity};
+use leasehold_client::clock::{Clock, Moment};
+use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, SessionId, TryAcquire, Wait};
+use rustix::process::{Signal, kill_current_process_group};
+
+use super::acquisition::first_blocking_lock;
+use super::lock_format::{held_text, loss_reason_text};
+use super::reason_suffix;
+use super::wait_reporter::WaitReporter;
+use crate::cli::{HolderArgs, LockRequestArgs};
+use crate::systemd::NOTIFY_SOCKET_VARIABLE;
+
+mod environment;
+mod notify;
+mod renewal_warning;
+mod supervise;
+mod terminal;
+
+use supervise::{CommandOutcome, HeldLocks, supervise};
+
+/// The longest time for one timer. Timers stand still while the machine is suspended.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The reason for a refusal if the cluster's format level is too low.
+const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct LockArgs {
+    /// Lock names; multiple locks are acquired atomically (all or none)
+    #[arg(required = true, value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    #[command(flatten)]
+    take: LockRequestArgs,
+    /// Hold the lock at least this long, even if CMD exits sooner; keeps a job scheduled on several hosts from
+    /// running twice because of clock skew
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
+    at_least: Option<Duration>,
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Command and arguments, run without a shell
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// The locks to take, and the command to run under them.
+pub(super) struct LockedJob {
+    /// The locks, in words.
+    pub(super) description: String,
+    pub(super) locks: Vec<LockSpec>,
+    pub(super) wait: Wait,
+    /// Do not tell who holds a lock that is not free.
+    pub(super) is_quiet: bool,
+    /// The locks are held at least this long, even if the command ends sooner.
+    pub(super) hold_min: Duration,
+    pub(super) ttl: Duration,
+    /// Take the locks under this session instead of a new one.
+    pub(super) session: Option<SessionId>,
+    pub(super) actor: Option<String>,
+    pub(super) lock_delay: Option<Duration>,
+    pub(super) holder: HolderArgs,
+    pub(super) client: ClientArgs,
+    pub(super) command: Vec<OsString>,
+}
+
+impl LockedJob {
+    fn wait_reporter<'a>(&'a self, client: &'a Client) -> WaitReporter<'a> {
+        let owner = self.holder.owner.as_deref().unwrap_or(&client.options().owner);
+        WaitReporter { client, locks: &self.locks, owner, is_quiet: self.is_quiet }
+    }
+}
+
+pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
+    let LockArgs { names, take, at_least, client, command } = args;
+    let job = LockedJob {
+        description: names.join(", "),
+        locks: take.lock_specs(&names),
+        wait: take.wait.wait(),
+        is_quiet: take.wait.quiet,
+        hold_min: at_least.unwrap_or_default(),
+        ttl: take.ttl(),
+        session: take.session,
+        actor: take.actor,
+        lock_delay: take.lock_delay,
+        holder: take.who,
+        client,
+        command,
+    };
+    run_locked(job).await
+}
+
+/// Takes the locks, runs the command, and releases the locks.
+pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
+    job.description = printable(&job.description);
+    // This comes first. From here on a signal cannot end the process without a release.
+    let mut signals = Signals::listen_for_termination()?;
+    // These signals are for the command, which does not run yet.
+    let _ignored_signals = Signals::listen_for_log_only()?;
+    let mut options = job.client.options();
+    options.session_ttl = job.ttl;
+    if let Some(owner) = &job.holder.owner {
+        options.owner.clone_from(owner);
+    }
+    let is_verbose = !job.is_quiet;
+    let client = tokio::select! {
+        client = connectivity::connect_with_options(options, &job.client.connection) => client?,
+        signal = wait_for_cancellation(&mut signals, is_verbose) => return Ok(signals::terminate_with_signal(signal)),
+    };
+    let exit = tokio::select! {
+        taken = acquire_checked(&client, &mut job) => Ok(taken),
+        // Dropping the future withdraws the request.
+        signal = wait_for_cancellation(&mut signals, is_verbose) => Err(signal),
+    };
+    let exit = match exit {
+        Ok(Ok(Some(guard))) => run_and_release(&job, guard, &mut signals).await,
+        Ok(Ok(None)) => Ok(Ok(Exit::NotAcquired)),
+        Ok(Err(failure)) => Err(failure),
+        Err(signal) => Ok(Err(signal)),
+    };
+    // The release and the end of the wait must reach the cluster before the process ends.
+    client.shutdown(CLEANUP_TIMEOUT).await;
+    Ok(exit?.unwrap_or_else(signals::terminate_with_signal))
+}
+
+/// Returns the signal that ends the wait for the locks. If this process told why it waits, and its reader has gone, that
+/// is the signal which a program gets that writes to such a pipe. Standard output belongs to the command.
+async fn wait_for_cancellation(signals: &mut Signals, is_verbose: bool) -> Signal {
+    tokio::select! {
+        signal = signals.next() => signal,
+        () = broken_pipe::wait_for_output_closed_while_blocked(false, is_verbose) => Signal::PIPE,
+    }
+}
+
+/// Takes the locks. `None` means that another holder has one.
+async fn acquire_checked(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Failure> {
+    if job.wait != Wait::Try {
+        job.wait_reporter(client).check_not_held_by_parent().await?;
+    }
+    Ok(acquire_locks(client, job).await?)
+}
+
+/// Takes the locks under a session. Its watch tells at once if they are lost.
+async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Error> {
+    let locks = job.locks.clone();
+    if let Some(id) = job.session {
+        let session = client.attach_session(id).await?;
+        job.ttl = session.ttl();
+        let request = session.locks(locks);
+        let request = match &job.actor {
+            Some(actor) => request.actor(actor.as_str()),
+            None => request,
+        };
+        return send_acquire(client, job, request).await;
+    }
+    match send_acquire(client, job, client.locks(locks.clone())).await {
+        // During an upgrade the cluster may have no sessions yet. A lease for the locks alone is enough then.
+        Err(Error::Refused { reason, .. }) if reason == LEVEL_TOO_LOW => {
+            send_acquire(client, job, client.locks(locks).own_lease().ttl(job.ttl)).await
+        }
+        result => result,
+    }
+}
+
+/// Waits for the locks as long as the command line says.
+async fn send_acquire<L>(
+    client: &Client,
+    job: &LockedJob,
+    mut request: LockSetBuilder<L>,
+) -> Result<Option<MultiGuard>, Error> {
+    if let Some(owner) = &job.holder.owner {
+        request = request.owner(owner);
+    }
+    if let Some(metadata) = &job.holder.metadata {
+        request = request.metadata(metadata);
+    }
+    if let Some(value) = &job.holder.value {
+        request = request.value(value.as_bytes());
+    }
+    if let Some(delay) = job.lock_delay {
+        request = request.lock_delay(delay);
+    }
+    match job.wait {
+        Wait::Try => match request.try_acquire().await? {
+            TryAcquire::Acquired(guard) => Ok(Some(guard)),
+            TryAcquire::Held(held) => {
+                if !job.is_quiet {
+                    print_notice(&format!("leasehold: {}", held_text(&held)));
+                }
+                Ok(None)
+            }
+        },
+        Wait::For(timeout) => {
+            let guard = job.wait_reporter(client).report_during(request.acquire_timeout(timeout)).await?;
+            if guard.is_none() && !job.is_quiet {
+                let held = first_blocking_lock(client, &job.locks).await;
+                print_notice(&format!(
+                    "leasehold: not acquired within {}: {}",
+                    output::format_duration(timeout),
+                    held_text(&held)
+                ));
+            }
+            Ok(guard)
+        }
+        Wait::Forever => job.wait_reporter(client).report_during(request.acquire()).await.map(Some),
+    }
+}
+
+/// Runs the command under the locks and releases them. `Err` means that this process must end by that signal.
+async fn run_and_release(
+    job: &LockedJob,
+    guard: MultiGuard,
+    signals: &mut Signals,
+) -> Result<Result<Exit, Signal>, Failure> {
+    let hold_deadline = Clock::system().now().after(job.hold_min);
+    let mut environment = environment::for_command(&guard, &job.client);
+    environment.0.extend(notify::start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
+    let connection = job.client.connection.settings();
+    let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl };
+    let outcome = tokio::select! {
+        biased;
+        outcome = supervise(&job.command, &environment, &connection, &held_locks, signals) => outcome?,
+        never = renewal_warning::warn_on_stalled_renewal(&held_locks) => match never {},
+    };
+    let (exit, was_received, is_stop_requested) = match outcome {
+        CommandOutcome::Lost(reason) => {
+            print_notice(&format!("leasehold: lost {}: {reason}", job.description));
+            return Ok(Ok(Exit::LockLost));
+        }
+        CommandOutcome::Exited { code, is_stop_requested } => (Ok(Exit::Code(code)), true, is_stop_requested),
+        CommandOutcome::Signaled { signal, was_received: told, is_stop_requested } => {
+            (Err(signal), told, is_stop_requested)
+        }
+    };
+    // If a lock was lost before the command ended, its last work was not protected.
+    if let Some(loss) = guard.loss() {
+        print_notice(&format!("leasehold: lost {}: {}", job.description, loss_reason_text(&loss)));
+        return Ok(Ok(Exit::LockLost));
+    }
+    let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
+    if !job.hold_min.is_zero() && guard.loss().is_some() {
+        // The command has ended, and the user knows of the loss.
+        return Ok(exit);
+    }
+    if !release(job, guard).await {
+        return Ok(Ok(Exit::LockLost));
+    }
+    if let (false, Err(signal)) = (was_received, &exit) {
+        // The terminal sent the signal to the command's process group only. The script around this process should get
+        // it, too.
+        let _ = kill_current_process_group(*signal);
+    }
+    Ok(stop_signal.map_or(exit, Err))
+}
+
+/// Keeps the locks until `end`, or until a signal or the loss of a lock.
+async fn hold_until(
+    job: &LockedJob,
+    guard: &MultiGuard,
+    hold_deadline: Moment,
+    signals: &mut Signals,
+) -> Option<Signal> {
+    let clock = Clock::system();
+    loop {
+        let left = hold_deadline.since(clock.now());
+        if left.is_zero() {
+            return None;
+        }
+        tokio::select! {
+            () = tokio::time::sleep(left.min(POLL_INTERVAL)) => {}
+            signal = signals.next() => return Some(signal),
+            loss = guard.lost() => {
+                print_notice(&format!("leasehold: lost {} before --at-least elapsed: {}", job.description, loss_reason_text(&loss)));
+                return None;
+            }
+        }
+    }
+}
+
+/// Releases the locks. Returns whether all of them were held until now. If the cluster does not answer, the user is
+/// told, and it does not count as a loss.
+async fn release(job: &LockedJob, guard: MultiGuard) -> bool {
+    match guard.release().await {
+        Ok(locks) => {
+            let lost = locks.iter().filter(|lock| !lock.released);
+            let held = lost.clone().count() == 0;
+            for lock in lost {
+                let (name, reason) = (printable(&lock.name), reason_suffix(lock.reason));
+                print_notice(&format!("leasehold: lost {name} before releasing it{reason}"));
+            }
+            held
+        }
+        Err(error) => {
+            let until = match job.session {
+                None => "it will expire on its own".to_owned(),
+                Some(session) => format!("it stays held until session {session} ends"),
+            };
+            print_notice(&format!("leasehold: cannot release {} ({until}): {error}", job.description));
+            true
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Locks as JSON and in words, the same for all verbs.
+
+use leasehold_cli::output::{format_duration, format_duration_ms, printable};
+use leasehold_client::{GrantInfo, HeldInfo, Holder, LockMode, Loss, LossInfo, LossReason, Mode};
+use leasehold_json::{GrantJson, ModeJson, mode_name};
+
+/// A lock that was granted, as JSON.
+pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {
+    let mode = match grant.mode {
+        LockMode::Exclusive => ModeJson::new(Mode::Exclusive, 0, 0),
+        LockMode::Shared => ModeJson::new(Mode::Shared, 0, 0),
+        LockMode::Permits { permits, limit } => ModeJson::new(Mode::Permits, permits, limit),
+    };
+    GrantJson::new(&grant.name, mode, grant.token.0)
+}
+
+/// `shared`, or `permits 2/5`.
+pub(super) fn mode_text(mode: Mode, permits: u32, limit: u32) -> String {
+    if mode == Mode::Permits { format!("permits {permits}/{limit}") } else { mode_name(mode) }
+}
+
+pub(super) fn lock_mode_text(mode: LockMode) -> String {
+    match mode {
+        LockMode::Exclusive => mode_text(Mode::Exclusive, 0, 0),
+        LockMode::Shared => mode_text(Mode::Shared, 0, 0),
+        LockMode::Permits { permits, limit } => mode_text(Mode::Permits, permits, limit),
+    }
+}
+
+/// How a grant was lost, in a sentence.
+pub(super) fn loss_text(loss: &LossInfo) -> String {
+    let reason = match loss.reason() {
+        LossReason::Unspecified => "ended",
+        LossReason::Released => "released",
+        LossReason::Expired => "expired",
+        LossReason::Cancelled => "cancelled",
+        LossReason::Forced => "force-released",
+        LossReason::LeaseClosed => "lease closed",
+        LossReason::Converted => "converted",
+    };
+    let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", printable(&loss.note)) };
+    format!("previous holder: token {}, {reason} {} ago{note}", loss.token, format_duration_ms(loss.ago_ms))
+}
+
+/// Why this process no longer holds a lock, in the words that other verbs use.
+pub(super) fn loss_reason_text(loss: &Loss) -> String {
+    printable(&loss.to_string())
+}
+
+/// The holders that are in the way, in a sentence.
+pub(super) fn held_text(held: &HeldInfo) -> String {
+    let name = printable(&held.name);
+    let queue = match held.waiters {
+        0 => String::new(),
+        1 => "; 1 queued".to_owned(),
+        count => format!("; {count} queued"),
+    };
+    let delay = match held.delay_left.is_zero() {
+        true => String::new(),
+        false => format!("; lock delay ends in {}", format_duration(held.delay_left)),
+    };
+    let by_self = if held.by_self { "; this session already holds it" } else { "" };
+    let others = match held.holders.len() {
+        0 | 1 => String::new(),
+        count => format!(" and {} more", count - 1),
+    };
+    match held.holders.first() {
+        Some(holder) => {
+            let Holder { owner, token, left_ms, .. } = holder;
+            let (owner, left) = (printable(owner), format_duration_ms(*left_ms));
+            format!("{name} is held by {owner} (token {token}, {left} left){others}{by_self}{delay}{queue}")
+        }
+        None => format!("{name} was not acquired{delay}{queue}"),
+    }
+}

@@ -1,0 +1,161 @@
+//! `leasehold ls`.
+
+use std::collections::BTreeSet;
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, StreamingTable, format_duration_ms, print_notice};
+use leasehold_client::LockInfo;
+use leasehold_json::LockJson;
+
+use super::lock_format::mode_text;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct LsArgs {
+    /// Only locks with this name prefix
+    #[arg(default_value = "")]
+    prefix: String,
+    /// Only contended locks, longest wait first
+    #[arg(long)]
+    longest_wait: bool,
+    /// List contended locks in every namespace that you can read; implies --longest-wait
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    /// Show only the first N locks
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
+    let client = connectivity::connect(&args.client).await?;
+    let mut printer = Printer::new(&args);
+    let (mut left, mut page_token) = (args.limit.unwrap_or(usize::MAX), String::new());
+    // One page after another: a million locks need much memory, and the user sees the first ones sooner.
+    loop {
+        let mut page = match args.longest_wait {
+            _ if args.all_namespaces => client.list_awaited_page_in_all_namespaces(&args.prefix, &page_token).await?,
+            true => client.list_awaited_page(&args.prefix, &page_token).await?,
+            false => client.list_page(&args.prefix, &page_token).await?,
+        };
+        page.locks.truncate(left);
+        left -= page.locks.len();
+        page_token = page.next_page_token;
+        let is_last = page_token.is_empty() || left == 0;
+        if is_last && page.locks.is_empty() && args.prefix.contains(['*', '?']) {
+            let prefix = args.prefix.split(['*', '?']).next().unwrap_or_default();
+            print_notice(&format!(
+                "leasehold: no match for {:?}: ls takes a prefix, not a glob; try `leasehold ls {prefix}`",
+                args.prefix
+            ));
+        }
+        if !printer.print(&page.locks, is_last)? || is_last {
+            return Ok(Exit::Ok);
+        }
+    }
+}
+
+/// Prints pages as one list.
+enum Printer {
+    Table {
+        columns: StreamingTable,
+        /// The columns of [`HEADER`] that were asked for.
+        visible_columns: Vec<usize>,
+    },
+    /// Whether a lock was printed before.
+    Json(bool),
+}
+
+impl Printer {
+    fn new(args: &LsArgs) -> Self {
+        match args.output.output {
+            Format::Table => {
+                let is_shown = |at: &usize| match HEADER[*at] {
+                    "NAMESPACE" => args.all_namespaces,
+                    "LONGEST WAIT" => args.all_namespaces || args.longest_wait,
+                    _ => true,
+                };
+                let visible_columns: Vec<usize> = (0..HEADER.len()).filter(is_shown).collect();
+                Self::Table {
+                    columns: StreamingTable::with_header(visible_columns.iter().map(|at| HEADER[*at])),
+                    visible_columns,
+                }
+            }
+            Format::Json => Self::Json(false),
+        }
+    }
+
+    /// Returns whether stdout still has a reader.
+    fn print(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
+        let is_continued = match self {
+            Self::Table { columns, visible_columns } => {
+                if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {
+                    columns.hide_column_title("PRINCIPAL");
+                }
+                let cells = |row: [String; 9]| visible_columns.iter().map(move |at| row[*at].clone());
+                return Ok(columns.print(locks.iter().map(full_row).map(cells)));
+            }
+            Self::Json(is_continued) => is_continued,
+        };
+        // All pages make one array on one line.
+        let mut text = String::new();
+        for lock in locks {
+            text.push(if std::mem::replace(is_continued, true) { ',' } else { '[' });
+            let lock = serde_json::to_string(&LockJson::from(lock));
+            text.push_str(&lock.map_err(|error| Failure::internal(error.to_string()))?);
+        }
+        if is_last {
+            text.push_str(if *is_continued { "]\n" } else { "[]\n" });
+        }
+        Ok(output::print_bytes(text.as_bytes()))
+    }
+}
+
+const HEADER: [&str; 9] =
+    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL"];
+
+fn full_row(lock: &LockInfo) -> [String; 9] {
+    // An upgrade stands first in the queue and can be younger than the next one.
+    let longest = lock.waiters.iter().map(|waiter| waiter.waited_ms).max();
+    let [name, mode, owner, token, left, waiters] = base_row(lock);
+    let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
+    let principals = principals.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
+    [
+        lock.namespace.clone(),
+        name,
+        mode,
+        owner,
+        token,
+        left,
+        waiters,
+        format_duration_ms(longest.unwrap_or_default()),
+        principals,
+    ]
+}
+
+fn base_row(lock: &LockInfo) -> [String; 6] {
+    let none = || "-".to_owned();
+    let (name, waiters) = (lock.name.clone(), lock.waiter_count.to_string());
+    match lock.holders.as_slice() {
+        [] if lock.delay_left_ms > 0 => {
+            [name, "delayed".to_owned(), none(), none(), format_duration_ms(lock.delay_left_ms), waiters]
+        }
+        [] => [name, none(), none(), none(), none(), waiters],
+        [one] => {
+            let mode = mode_text(one.mode(), one.permits, one.limit);
+            [name, mode, one.owner.clone(), one.token.to_string(), format_duration_ms(one.left_ms), waiters]
+        }
+        [first, ..] => {
+            let permits_held: u32 = lock.holders.iter().map(|holder| holder.permits).sum();
+            let mode = mode_text(first.mode(), permits_held, first.limit);
+            // The cluster lists only some of very many holders.
+            let is_complete = lock.holders.len() == lock.holder_count as usize;
+            let mode = if is_complete { mode } else { mode.replace('/', "+/") };
+            [name, mode, format!("{} holders", lock.holder_count), none(), none(), waiters]
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! `leasehold session …`.
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use leasehold_cli::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_notice};
+use leasehold_client::{Error, GrantInfo, LeaseId, Renewed, SessionId, SessionInfo, TTL_DEFAULT};
+use leasehold_json::{CloseSessionJson, SessionJson, reason_name};
+use serde::Serialize;
+
+use super::lock_format::loss_reason_text;
+use super::{reason_suffix, to_millis};
+use crate::cli::parse_session_id;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SessionOpenArgs {
+    /// Session TTL: the session expires unless renewed within this time (default: 30s)
+    #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
+    ttl: Option<Duration>,
+    /// Owner name shown to other clients (default: user@host)
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    owner: Option<String>,
+    /// Free-form text shown with the session, such as a host, a process or a note
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    metadata: String,
+    /// Session id: 32 hex digits; must be hard to guess (default: random). Retrying with the same id is safe
+    #[arg(long, value_parser = parse_session_id, value_name = "ID")]
+    id: Option<SessionId>,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct KeepAliveArgs {
+    /// Session id
+    #[arg(value_parser = parse_session_id, value_name = "ID")]
+    session: SessionId,
+    /// Renew once and exit
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SessionArgs {
+    /// Session id
+    #[arg(value_parser = parse_session_id, value_name = "ID")]
+    session: SessionId,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SessionLsArgs {
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// An open session, as `open` and `keep-alive` print it.
+#[derive(Debug, Serialize)]
+struct OpenSessionJson {
+    session: String,
+    ttl_ms: u64,
+}
+
+/// A session that is not open.
+#[derive(Debug, Serialize)]
+struct SessionNotOpenJson {
+    session: Option<()>,
+    reason: Option<String>,
+}
+
+pub(super) async fn open(args: SessionOpenArgs) -> Result<Exit, Failure> {
+    let SessionOpenArgs { ttl, owner, metadata, id, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let id = id.unwrap_or_else(SessionId::random);
+    let owner = owner.unwrap_or_else(|| strip_pid(&client.options().owner).to_owned());
+    let opened = client.open_session(id, ttl.unwrap_or(TTL_DEFAULT), &owner, &metadata).await;
+    let left = opened.map_err(|error| {
+        let in_doubt = matches!(error, Error::FateUnknown { .. });
+        let failure = Failure::from(error);
+        // The session may be open. With its id the user can ask again, or close it.
+        if in_doubt { Failure::new(failure.exit, format!("{} (session {id})", failure.message)) } else { failure }
+    })?;
+    print_open_session(id, left, output.output)?;
+    Ok(Exit::Ok)
+}
+
+/// The owner without the process id. This process ends with the call, and the same command again must mean the same
+/// session.
+fn strip_pid(owner: &str) -> &str {
+    owner.strip_suffix(&format!(":{}", std::process::id())).unwrap_or(owner)
+}
+
+fn print_open_session(id: SessionId, left: Duration, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => {
+            output::print_json(&OpenSessionJson { session: id.to_string(), ttl_ms: to_millis(left) })?;
+        }
+        Format::Table => output::print_table(["SESSION", "TTL"], [[id.to_string(), output::format_duration(left)]]),
+    }
+    Ok(())
+}
+
+pub(super) async fn keep_alive(args: KeepAliveArgs) -> Result<Exit, Failure> {
+    let KeepAliveArgs { session: id, once, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    if once {
+        return match client.renew(&LeaseId::from(id), None).await? {
+            Renewed::Alive { ttl } => print_open_session(id, ttl, output.output).map(|()| Exit::Ok),
+            Renewed::Ended { reason } => Err(not_open_failure(id, &reason_suffix(reason))),
+        };
+    }
+    let session = client.attach_session(id).await?;
+    print_open_session(id, session.deadline_left(), output.output)?;
+    // Another process opened it, and may keep it alive after this one has ended.
+    let loss = session.lost().await;
+    Err(Failure::new(Exit::LockLost, format!("session {id} was lost: {}", loss_reason_text(&loss))))
+}
+
+fn not_open_failure(id: SessionId, reason_suffix: &str) -> Failure {
+    Failure::new(Exit::Rejected, format!("session {id} is not open{reason_suffix}"))
+}
+
+pub(super) async fn close(args: SessionArgs) -> Result<Exit, Failure> {
+    let SessionArgs { session: id, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let response = client.close_lease(&LeaseId::from(id)).await?;
+    if !response.closed {
+        print_notice(&format!("leasehold: session {id} was not open"));
+    }
+    match output.output {
+        Format::Json => {
+            output::print_json(&CloseSessionJson::new(response.closed, response.grants_ended))?;
+        }
+        Format::Table => {
+            let row = [id.to_string(), response.closed.to_string(), response.grants_ended.to_string()];
+            output::print_table(["SESSION", "CLOSED", "GRANTS ENDED"], [row]);
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) async fn ls(args: SessionLsArgs) -> Result<Exit, Failure> {
+    let client = connectivity::connect(&args.client).await?;
+    let sessions = client.list_sessions().await?;
+    match args.output.output {
+        Format::Json => {
+            output::print_json(&sessions.iter().map(SessionJson::from).collect::<Vec<_>>())?;
+        }
+        Format::Table => print_table(&sessions),
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_table(sessions: &[SessionInfo]) {
+    let row = |info: &SessionInfo| {
+        let SessionInfo { session, owner, metadata, ttl_ms, left_ms, open_ms, grant_count, wait_count, .. } = info;
+        let (ttl, left, open) =
+            (format_duration_ms(*ttl_ms), format_duration_ms(*left_ms), format_duration_ms(*open_ms));
+        let (locks, waits) = (grant_count.to_string(), wait_count.to_string());
+        [session.clone(), owner.clone(), ttl, left, open, locks, waits, metadata.clone()]
+    };
+    let header = ["SESSION", "OWNER", "TTL", "LEFT", "OPEN", "LOCKS", "WAITS", "METADATA"];
+    output::print_table_omitting_empty_columns(7, header, sessions.iter().map(row));
+}
+
+pub(super) async fn get(args: SessionArgs) -> Result<Exit, Failure> {
+    let SessionArgs { session: id, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let response = client.get_session(id).await?;
+    let Some(info) = &response.session else {
+        let reason = reason_name(response.reason());
+        if output.output == Format::Json {
+            output::print_json(&SessionNotOpenJson { session: None, reason: reason.clone() })?;
+        }
+        return Err(not_open_failure(id, &reason_suffix(reason.map(|_| response.reason()))));
+    };
+    match output.output {
+        Format::Json => {
+            output::print_json(&SessionJson::from(info))?;
+        }
+        Format::Table => {
+            print_table(std::slice::from_ref(info));
+            if !info.grants.is_empty() {
+                let grants: Vec<GrantInfo> = info.grants.iter().map(Into::into).collect();
+                output::print_data("");
+                let row = |grant: &GrantInfo| {
+                    let mode = super::lock_format::lock_mode_text(grant.mode);
+                    [grant.name.clone(), mode, grant.token.to_string()]
+                };
+                output::print_table(["LOCK", "MODE", "TOKEN"], grants.iter().map(row));
+            }
+        }
+    }
+    Ok(Exit::Ok)
+}

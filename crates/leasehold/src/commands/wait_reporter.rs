@@ -1,0 +1,86 @@
+//! Tells the user during a wait who holds the lock, and refuses a wait that could never end.
+
+use std::time::Duration;
+
+use leasehold_cli::broken_pipe;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{print_notice, printable};
+use leasehold_client::{Client, HeldInfo, LockMode, LockSpec, Mode};
+use leasehold_platform::settings;
+
+use super::acquisition::to_held_info;
+use super::lock_format::held_text;
+
+/// A shorter wait is not worth a message.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+/// `leasehold lock` sets this variable for its command.
+const LEASE_VARIABLE: &str = "LEASEHOLD_LEASE";
+
+/// A request that may have to wait for locks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WaitReporter<'a> {
+    pub(super) client: &'a Client,
+    pub(super) locks: &'a [LockSpec],
+    /// The owner of the request, as others see it.
+    pub(super) owner: &'a str,
+    pub(super) is_quiet: bool,
+}
+
+impl WaitReporter<'_> {
+    /// Waits for `asking`. If that takes long, it prints who holds the lock.
+    pub(super) async fn report_during<T>(self, request: impl Future<Output = T>) -> T {
+        let report = async {
+            tokio::time::sleep(REPORT_DELAY).await;
+            if !self.is_quiet
+                && let Some(text) = self.describe_blocker().await
+            {
+                print_notice(&format!("leasehold: waiting: {text} (use --try to fail instead)"));
+            }
+            broken_pipe::mark_wait_reported();
+            std::future::pending().await
+        };
+        tokio::select! {
+            asked = request => asked,
+            never = report => never,
+        }
+    }
+
+    async fn describe_blocker(self) -> Option<String> {
+        for lock in self.locks {
+            // If the cluster does not answer, `asking` reports the trouble.
+            let Ok(found) = self.client.get(&lock.name).await else { continue };
+            let position =
+                found.waiters.iter().filter(|waiter| waiter.owner == self.owner).map(|waiter| waiter.position).max();
+            if found.holders.is_empty() && found.delay_left_ms == 0 && position.is_none_or(|position| position <= 1) {
+                continue;
+            }
+            let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
+            // The queue is left out, because this request is in it.
+            return Some(held_text(&HeldInfo { waiters: 0, ..to_held_info(found) }) + &position);
+        }
+        None
+    }
+
+    /// Refuses to wait for a lock of the `leasehold lock` that runs this command. That lock is released only after this
+    /// command has ended.
+    pub(super) async fn check_not_held_by_parent(self) -> Result<(), Failure> {
+        let Ok(Some(lease)) = settings::read_env_var(LEASE_VARIABLE) else { return Ok(()) };
+        for lock in self.locks {
+            let Ok(found) = self.client.get(&lock.name).await else { continue };
+            let Some(holder) = found.holders.iter().find(|holder| holder.lease == lease.text) else { continue };
+            let is_shared = lock.mode == LockMode::Shared && holder.mode() == Mode::Shared;
+            if is_shared || matches!(lock.mode, LockMode::Permits { .. }) {
+                continue;
+            }
+            let (name, token) = (printable(&lock.name), holder.token);
+            return Err(Failure::new(
+                Exit::NotAcquired,
+                format!(
+                    "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
+                     deadlock: acquire it in either the outer or the inner command, not both"
+                ),
+            ));
+        }
+        Ok(())
+    }
+}

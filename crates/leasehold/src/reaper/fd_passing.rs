@@ -1,0 +1,60 @@
+//! Messages that bring open descriptors with them, over Unix sockets that need no folder.
+
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::SocketAddr;
+
+use leasehold_client::SessionId;
+use rustix::cmsg_space;
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, UCred,
+    recvmsg, sendmsg,
+};
+
+/// The kernel takes no more with one message.
+const DESCRIPTORS_MAX: usize = 253;
+
+/// An address that no other process has. Others can see it once a socket has it.
+pub(crate) fn new_abstract_address(purpose: &str) -> io::Result<(String, SocketAddr)> {
+    let name = format!("leasehold-{purpose}-{}", SessionId::random());
+    let address = SocketAddr::from_abstract_name(&name)?;
+    Ok((name, address))
+}
+
+/// A message that was received.
+#[derive(Debug)]
+pub(crate) struct ReceivedMessage {
+    pub(crate) length: usize,
+    pub(crate) descriptors: Vec<OwnedFd>,
+    /// Who sent it, if the socket was set to ask.
+    pub(crate) sender: Option<UCred>,
+}
+
+/// Sends `text` and `descriptors` in one message.
+pub(crate) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if !descriptors.is_empty() && !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
+        return Err(io::Error::other(format!("too many file descriptors for one message: {}", descriptors.len())));
+    }
+    sendmsg(socket, &[IoSlice::new(payload)], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// Receives a message into `text`. No program that is started later inherits the descriptors.
+pub(crate) fn receive(socket: impl AsFd, payload: &mut [u8]) -> io::Result<ReceivedMessage> {
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX), ScmCredentials(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let length = recvmsg(socket, &mut [IoSliceMut::new(payload)], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
+    let mut received = ReceivedMessage { length, descriptors: Vec::new(), sender: None };
+    for part in control.drain() {
+        match part {
+            RecvAncillaryMessage::ScmRights(descriptors) => received.descriptors.extend(descriptors),
+            RecvAncillaryMessage::ScmCredentials(sender) => received.sender = Some(sender),
+            _ => {}
+        }
+    }
+    Ok(received)
+}

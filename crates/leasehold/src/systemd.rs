@@ -1,0 +1,100 @@
+//! Tells systemd how the node is, if the unit has `Type=notify`. The messages are those of `sd_notify(3)`.
+
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
+use leasehold_consensus::{Node, Readiness};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+/// Where systemd listens: a path, or an abstract name behind an @.
+pub(crate) const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+/// Set if systemd ends a process that is silent for too long.
+const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
+/// How often the node is looked at. A watchdog has to wait some times longer.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The service manager that started this process, if it wants to hear of it.
+pub(crate) struct SystemdNotifier {
+    socket: Option<(UnixDatagram, SocketAddr)>,
+    has_watchdog: bool,
+}
+
+impl SystemdNotifier {
+    pub(crate) fn from_env() -> Self {
+        let has_watchdog = std::env::var_os(WATCHDOG_VARIABLE).is_some();
+        let socket = notify_socket_address().and_then(|address| match address.and_then(open) {
+            Ok(socket) => Some(socket),
+            Err(error) => {
+                warn!(%error, "cannot use {NOTIFY_SOCKET_VARIABLE}: systemd will not be notified that this node is running");
+                None
+            }
+        });
+        Self { socket, has_watchdog }
+    }
+
+    /// Says that the node has started, and then how it is, until `stop`.
+    ///
+    /// A node has started once it answers the others. It cannot wait for a leader: that needs other nodes, which an
+    /// operator may start only after this one.
+    pub(crate) async fn report_status(&self, node: &Node, stop: &CancellationToken) {
+        if self.socket.is_none() {
+            return;
+        }
+        let mut last_status: Option<String> = None;
+        loop {
+            let status = match node.readiness() {
+                Readiness::Ready => "ok".to_owned(),
+                Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+                    let reason = node.explain_not_ready(reason).await;
+                    format!("not ready: {reason}")
+                }
+            };
+            if stop.is_cancelled() {
+                return;
+            }
+            if last_status.as_ref() != Some(&status) {
+                let started = if last_status.is_none() { "READY=1\n" } else { "" };
+                // What does not arrive is told again.
+                if self.notify(&format!("{started}STATUS={}", status.replace('\n', " "))) {
+                    last_status = Some(status);
+                }
+            }
+            if self.has_watchdog {
+                self.notify("WATCHDOG=1");
+            }
+            if stop.run_until_cancelled(tokio::time::sleep(STATUS_INTERVAL)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Says that the process is about to end.
+    pub(crate) fn notify_stopping(&self) {
+        self.notify("STOPPING=1\nSTATUS=stopping");
+    }
+
+    /// Whether the message was taken.
+    fn notify(&self, message: &str) -> bool {
+        self.socket.as_ref().is_some_and(|(socket, to)| socket.send_to_addr(message.as_bytes(), to).is_ok())
+    }
+}
+
+/// Where the service manager of this process listens, if there is one.
+pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
+    let address = std::env::var_os(NOTIFY_SOCKET_VARIABLE).filter(|address| !address.is_empty())?;
+    Some(match address.as_bytes() {
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+        _ => SocketAddr::from_pathname(&address),
+    })
+}
+
+fn open(to: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {
+    let socket = UnixDatagram::unbound()?;
+    // A reader that hangs must not hold up the node.
+    socket.set_nonblocking(true)?;
+    Ok((socket, to))
+}

@@ -1,0 +1,240 @@
+//! Opens connections with TLS.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rustls::ClientConfig;
+use rustls::pki_types::{IpAddr, ServerName};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::port::{Plaintext, Security};
+use super::{ByteStream, Dial, Dialer, boxed_lookup, connect_tcp, host_of};
+use crate::names::{AddressCache, parse_ip_literal};
+use crate::tls::{ClientTls, NodeTls, VerifiedChain, describe_tls_error};
+
+impl Dialer {
+    /// Returns a dialer that encrypts its connections, and goes on only with a node that `tls` trusts.
+    #[must_use]
+    pub fn encrypted(self, tls: &ClientTls) -> Self {
+        Self { dial: Arc::new(ClientTlsDial(tls.clone(), self.hosts.clone())), ..self }
+    }
+
+    /// Returns a dialer that opens nothing, and says why.
+    #[must_use]
+    pub fn unusable(self, reason: String) -> Self {
+        Self { dial: Arc::new(FailingDial(reason)), ..self }
+    }
+
+    /// Returns the dialer of a node for its peers. Unless plaintext is refused, it takes it from peers that have no TLS
+    /// yet.
+    #[must_use]
+    pub fn between_peers(security: &Security) -> Self {
+        let hosts = AddressCache::default();
+        Self {
+            dial: Arc::new(PeerDial {
+                security: security.clone(),
+                hosts: hosts.clone(),
+                secrets: security.tls.secrets(),
+            }),
+            hosts,
+            ..Self::default()
+        }
+    }
+}
+
+/// How a client connects.
+struct ClientTlsDial(ClientTls, AddressCache);
+
+impl Dial for ClientTlsDial {
+    fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let (config, hosts) = (Arc::clone(&self.0.0), self.1.clone());
+        async move {
+            let stream = handshake(config, &hosts, &address).await?.map_err(explain_handshake_error)?;
+            Ok(Box::new(stream) as Box<dyn ByteStream>)
+        }
+        .boxed()
+    }
+
+    fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        boxed_lookup(&self.1, address)
+    }
+
+    fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
+        Some(Arc::new(Self(self.0.clone(), hosts)))
+    }
+
+    fn is_encrypted(&self) -> bool {
+        true
+    }
+}
+
+/// Settings with which nobody can connect.
+struct FailingDial(String);
+
+impl Dial for FailingDial {
+    fn dial(&self, _: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let error = io::Error::new(io::ErrorKind::InvalidInput, self.0.clone());
+        async move { Err(error) }.boxed()
+    }
+
+    /// It sends nothing at all.
+    fn is_encrypted(&self) -> bool {
+        true
+    }
+}
+
+/// How a node connects to another.
+struct PeerDial {
+    security: Security,
+    hosts: AddressCache,
+    secrets: Vec<String>,
+}
+
+impl Dial for PeerDial {
+    fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let (security, hosts) = (self.security.clone(), self.hosts.clone());
+        async move {
+            match handshake(Arc::clone(&security.tls.configs().peer_client), &hosts, &address).await? {
+                Err(error) if security.allows_plaintext_peers() && is_non_tls_server(&error) => {
+                    Ok(Box::new(connect_tcp(&hosts, &address).await?) as Box<dyn ByteStream>)
+                }
+                result => Ok(Box::new(PeerStream::new(result.map_err(explain_handshake_error)?, security.tls))
+                    as Box<dyn ByteStream>),
+            }
+        }
+        .boxed()
+    }
+
+    fn encryption(&self) -> &'static str {
+        match self.security.plaintext {
+            Plaintext::Taken => "optional",
+            Plaintext::Refused => "required",
+        }
+    }
+
+    fn secrets(&self) -> &[String] {
+        &self.secrets
+    }
+
+    fn present_secrets(&self) -> Vec<String> {
+        self.security.tls.secrets()
+    }
+}
+
+/// Connects and does the handshake. The outer error is that of the connection, the inner one that of the handshake.
+async fn handshake(
+    config: Arc<ClientConfig>,
+    hosts: &AddressCache,
+    address: &str,
+) -> io::Result<io::Result<TlsStream<TcpStream>>> {
+    let tcp = connect_tcp(hosts, address).await?;
+    let name = match parse_ip_literal(address) {
+        Some(address) => ServerName::IpAddress(IpAddr::from(address.ip())),
+        None => ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?,
+    };
+    Ok(TlsConnector::from(config).connect(name, tcp).await)
+}
+
+/// A connection to another node. It ends once that node is no longer trusted.
+struct PeerStream {
+    stream: TlsStream<TcpStream>,
+    tls: NodeTls,
+    verified_chain: Option<VerifiedChain>,
+}
+
+impl PeerStream {
+    fn new(stream: TlsStream<TcpStream>, tls: NodeTls) -> Self {
+        let verified_chain = tls.verify_node_chain(stream.get_ref().1.peer_certificates().unwrap_or_default());
+        Self { stream, tls, verified_chain }
+    }
+
+    fn stream(&mut self) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
+        ensure_still_trusted(&self.tls, self.verified_chain.as_mut())?;
+        Ok(Pin::new(&mut self.stream))
+    }
+}
+
+/// Ends a connection whose other side has shown the certificate of a node that is no longer trusted.
+pub(super) fn ensure_still_trusted(tls: &NodeTls, verified_chain: Option<&mut VerifiedChain>) -> io::Result<()> {
+    let is_trusted = verified_chain.is_none_or(|verified_chain| tls.is_still_trusted(verified_chain));
+    let untrusted = || io::Error::new(io::ErrorKind::PermissionDenied, "peer certificate is no longer trusted");
+    is_trusted.then_some(()).ok_or_else(untrusted)
+}
+
+impl AsyncRead for PeerStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // In TLS 1.3, the other node rejects our certificate after our handshake has completed.
+        self.stream()?.poll_read(cx, buf).map_err(reword_tls_error)
+    }
+}
+
+impl AsyncWrite for PeerStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream()?.poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream()?.poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+pub(super) fn as_tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Returns whether the other side has answered something else than TLS, or has ended the connection at once.
+fn is_non_tls_server(error: &io::Error) -> bool {
+    match as_tls_error(error) {
+        Some(error) => matches!(error, rustls::Error::InvalidMessage(_)),
+        None => matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+        ),
+    }
+}
+
+/// Explains a failed handshake.
+fn explain_handshake_error(error: io::Error) -> io::Error {
+    let text = match (is_non_tls_server(&error), as_tls_error(&error)) {
+        (false, _) => return reword_tls_error(error),
+        (true, Some(_)) => {
+            "the server does not use TLS: if it is a node, start it with --secret-file, or connect without TLS"
+        }
+        (true, None) => {
+            "the connection was closed during the TLS handshake: a proxy there reaches no node, or the server does \
+             not use TLS"
+        }
+    };
+    io::Error::new(error.kind(), text)
+}
+
+/// Replaces the message of a TLS error.
+fn reword_tls_error(error: io::Error) -> io::Error {
+    match as_tls_error(&error) {
+        Some(cause) => io::Error::new(error.kind(), describe_tls_error(cause)),
+        None => error,
+    }
+}

@@ -1,0 +1,42 @@
+//! Notes from which files `src/generated` was made, and what they were at that time.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Returns a line for each .proto file and each file of `src/generated`, with its checksum. `own` is the folder of this
+/// crate.
+pub(crate) fn manifest(crate_dir: &Path) -> io::Result<String> {
+    let mut files = list_files(&crate_dir.join("../../proto"))?;
+    files.extend(generated_files(crate_dir)?);
+    let mut text = String::new();
+    for (name, path) in files {
+        let sum = crc32fast::hash(&std::fs::read(path)?);
+        text += &format!("{sum:08x} {name}\n");
+    }
+    Ok(text)
+}
+
+fn generated_files(crate_dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut files = list_files(&crate_dir.join("src/generated"))?;
+    files.retain(|(name, _)| name != "made-from");
+    Ok(files)
+}
+
+/// Returns the files below `root`, by their names from there.
+fn list_files(root: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut found = Vec::new();
+    let mut dirs = vec![root.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                dirs.push(path);
+            } else {
+                let name = path.strip_prefix(root).map_err(io::Error::other)?;
+                found.push((name.to_string_lossy().into_owned(), path));
+            }
+        }
+    }
+    found.sort();
+    Ok(found)
+}

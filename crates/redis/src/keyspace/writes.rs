@@ -1,0 +1,196 @@
+//! Operations that change keys.
+
+use bytes::Bytes;
+
+use super::{Change, KeyView, Keyspace, integer_reply};
+use crate::{
+    CommandRejection, Entry, Reply,
+    operation::{ExpireCondition, SetArgs, SetCondition},
+};
+
+impl Keyspace<'_> {
+    pub(super) fn set(&mut self, key: usize, set: &SetArgs, from_client: bool) -> Result<Reply, CommandRejection> {
+        let compares = matches!(set.condition, SetCondition::IfEqual(_));
+        let old = match self.string_value(key) {
+            Ok(old) => old,
+            // A key that is no string has no value to compare or to return.
+            Err(wrong_type) if compares || set.returns_previous => return Ok(wrong_type),
+            Err(_) => None,
+        };
+        let applies = match &set.condition {
+            SetCondition::Always => true,
+            SetCondition::IfAbsent => !self.exists(key),
+            SetCondition::IfPresent => self.exists(key),
+            SetCondition::IfEqual(expected) => old.as_ref() == Some(expected),
+        };
+        if applies {
+            self.set_value(key, &set.value, set.ttl_ms, from_client)?;
+        }
+        Ok(match old {
+            Some(old) if set.returns_previous => Reply::Bulk(old),
+            _ if applies && !set.returns_previous => Reply::ok(),
+            _ => Reply::Nil,
+        })
+    }
+
+    /// `SETNX` and `MSETNX`: set all keys or none.
+    pub(super) fn set_all_if_absent(&mut self, keys: &[usize], values: &[Bytes]) -> Result<Reply, CommandRejection> {
+        if keys.iter().any(|key| self.exists(*key)) {
+            return Ok(Reply::Integer(0));
+        }
+        for (key, value) in keys.iter().zip(values) {
+            self.set_value(*key, value, None, true)?;
+        }
+        Ok(Reply::Integer(1))
+    }
+
+    /// Sets the value of a key that was looked at. A held lock keeps its owner, so only the same value can be set.
+    pub(super) fn set_value(
+        &mut self,
+        key: usize,
+        value: &Bytes,
+        ttl_ms: Option<u64>,
+        from_client: bool,
+    ) -> Result<(), CommandRejection> {
+        let slot = &mut self.slots[key];
+        match (&slot.change, slot.entry) {
+            (Change::Unchanged | Change::Acquired { .. }, Entry::Absent) => {
+                slot.change = Change::Acquired { value: value.clone(), ttl_ms };
+                Ok(())
+            }
+            (Change::Released { .. }, _) => Err(slot.rejection(
+                "mixed_effects",
+                "is released and then acquired again: a script or transaction cannot do both",
+            )),
+            (_, Entry::Held(held)) if held.owner != value => {
+                Err(slot.rejection("changes_owner", "is held by another owner: SET cannot transfer it"))
+            }
+            (_, Entry::Held(_)) => {
+                let Some(ttl_ms) = ttl_ms else {
+                    return Err(slot.rejection("removes_ttl", "is held: its TTL can be set, but not removed"));
+                };
+                slot.owner_checked |= from_client;
+                self.extend(key, Some(ttl_ms));
+                Ok(())
+            }
+            _ => Err(self.unmodifiable_rejection(key)),
+        }
+    }
+
+    pub(super) fn delete(&mut self, keys: &[usize]) -> Result<Reply, CommandRejection> {
+        let mut deleted = 0;
+        for key in keys {
+            if self.exists(*key) {
+                self.release(*key)?;
+                deleted += 1;
+            }
+        }
+        Ok(integer_reply(deleted))
+    }
+
+    /// `DELEX key IFEQ value`.
+    pub(super) fn delete_if_equal(
+        &mut self,
+        key: usize,
+        expected: &Bytes,
+        from_client: bool,
+    ) -> Result<Reply, CommandRejection> {
+        match self.string_value(key) {
+            Ok(Some(owner)) if owner == expected => {
+                self.slots[key].owner_checked |= from_client;
+                self.release(key)?;
+                Ok(integer_reply(1))
+            }
+            Ok(_) => Ok(integer_reply(0)),
+            Err(_) => Ok(Reply::err("Key should be of string type if conditions are specified")),
+        }
+    }
+
+    pub(super) fn expire(
+        &mut self,
+        key: usize,
+        ms: i64,
+        condition: ExpireCondition,
+    ) -> Result<Reply, CommandRejection> {
+        let remaining_ms = match self.observe(key) {
+            KeyView::Absent => return Ok(Reply::Integer(0)),
+            KeyView::String { remaining_ms, .. } => remaining_ms,
+            KeyView::WrongType => return Err(self.unmodifiable_rejection(key)),
+        };
+        self.ttl_observed |= condition.if_longer || condition.if_shorter;
+        // A key without a time to live lives longer than any other.
+        let is_longer = remaining_ms.is_some_and(|left| i128::from(ms) > i128::from(left));
+        let is_shorter = remaining_ms.is_none_or(|left| i128::from(ms) < i128::from(left));
+        if (condition.if_no_ttl && remaining_ms.is_some())
+            || (condition.if_has_ttl && remaining_ms.is_none())
+            || (condition.if_longer && !is_longer)
+            || (condition.if_shorter && !is_shorter)
+        {
+            return Ok(Reply::Integer(0));
+        }
+        match u64::try_from(ms) {
+            Err(_) | Ok(0) => self.release(key)?,
+            Ok(ms) => self.set_ttl(key, Some(ms))?,
+        }
+        Ok(Reply::Integer(1))
+    }
+
+    /// `PERSIST`: removes the time to live of a key.
+    pub(super) fn persist(&mut self, key: usize) -> Result<Reply, CommandRejection> {
+        match self.observe(key) {
+            KeyView::Absent | KeyView::String { remaining_ms: None, .. } => return Ok(Reply::Integer(0)),
+            KeyView::String { .. } | KeyView::WrongType => self.set_ttl(key, None)?,
+        }
+        Ok(Reply::Integer(1))
+    }
+
+    /// Sets the time left of an existing key. None: for ever.
+    fn set_ttl(&mut self, key: usize, remaining_ms: Option<u64>) -> Result<(), CommandRejection> {
+        let slot = &mut self.slots[key];
+        match (&mut slot.change, slot.entry) {
+            (Change::Acquired { ttl_ms, .. }, _) => *ttl_ms = remaining_ms,
+            (_, Entry::Held(_)) => self.extend(key, remaining_ms),
+            _ => return Err(self.unmodifiable_rejection(key)),
+        }
+        Ok(())
+    }
+
+    /// Sets the time left of a held key. None: for ever.
+    fn extend(&mut self, key: usize, ttl_ms: Option<u64>) {
+        let slot = &mut self.slots[key];
+        let mut unchecked = false;
+        if let Entry::Held(held) = slot.entry
+            && !slot.owner_checked
+        {
+            // The policy depends on whether the time becomes shorter, and that depends on the time left now.
+            self.ttl_observed = true;
+            unchecked = ttl_ms.is_none_or(|ttl_ms| ttl_ms < held.remaining_ms);
+        }
+        slot.change = Change::Extended { ttl_ms, unchecked };
+    }
+
+    /// Releases an existing key.
+    fn release(&mut self, key: usize) -> Result<(), CommandRejection> {
+        let slot = &mut self.slots[key];
+        slot.change = match (&slot.change, slot.entry) {
+            // The same command has taken the key, so nothing is left of both.
+            (Change::Acquired { .. }, _) => Change::Unchanged,
+            (_, Entry::Held(_)) => Change::Released { unchecked: !slot.owner_checked },
+            _ => return Err(self.unmodifiable_rejection(key)),
+        };
+        Ok(())
+    }
+
+    fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
+        let slot = &self.slots[key];
+        match slot.entry {
+            Entry::InLockDelay { .. } => {
+                slot.rejection("lock_delay", "cannot be changed or deleted until its lock delay ends")
+            }
+            _ => {
+                let text = "is held in shared mode or as a semaphore: only the native API can change it";
+                slot.rejection("other_mode", text)
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Resolves names: to a variable of the function itself, or to one that it captures from a function around it.
+
+use super::VariableRef;
+
+/// The most variables of a function at one point.
+const VARIABLES_MAX: usize = 200;
+
+/// The names that are known at a point of a script.
+#[derive(Debug, Default)]
+pub(super) struct Scopes {
+    /// From the outermost to the innermost.
+    functions: Vec<FunctionScope>,
+}
+
+#[derive(Debug, Default)]
+struct FunctionScope {
+    /// In the order of declaration. A later one hides an earlier one of the same name. The index of a variable is its
+    /// slot.
+    variables: Vec<String>,
+    slot_count: usize,
+    captured: Vec<(String, VariableRef)>,
+}
+
+impl Scopes {
+    pub(super) fn begin_function(&mut self) {
+        self.functions.push(FunctionScope::default());
+    }
+
+    /// Returns the number of slots, and the captured variables as the function around it knows them.
+    pub(super) fn end_function(&mut self) -> (usize, Vec<VariableRef>) {
+        let function = self.functions.pop().unwrap_or_default();
+        (function.slot_count, function.captured.into_iter().map(|(_, variable_ref)| variable_ref).collect())
+    }
+
+    /// Returns what [`Scopes::end_scope`] needs.
+    pub(super) fn begin_scope(&self) -> usize {
+        self.functions.last().map_or(0, |function| function.variables.len())
+    }
+
+    pub(super) fn end_scope(&mut self, scope: usize) {
+        if let Some(function) = self.functions.last_mut() {
+            function.variables.truncate(scope);
+        }
+    }
+
+    /// Declares a variable of the innermost function. Returns its slot.
+    pub(super) fn declare(&mut self, name: String) -> Result<usize, String> {
+        let Some(function) = self.functions.last_mut() else { return Err("variable outside any function".into()) };
+        let slot = function.variables.len();
+        if slot == VARIABLES_MAX {
+            return Err(format!("more than {VARIABLES_MAX} variables"));
+        }
+        function.variables.push(name);
+        function.slot_count = function.slot_count.max(slot + 1);
+        Ok(slot)
+    }
+
+    /// The index of the innermost function that has such a variable.
+    pub(super) fn declaring_function(&self, name: &str) -> Option<usize> {
+        self.functions.iter().rposition(|function| function.slot_of(name).is_some())
+    }
+
+    /// Resolves a name. A variable of a function further out is captured by all functions in between.
+    pub(super) fn resolve(&mut self, name: &str) -> Option<VariableRef> {
+        let owner = self.declaring_function(name)?;
+        let mut variable_ref = VariableRef::Slot(self.functions[owner].slot_of(name)?);
+        for function in &mut self.functions[owner + 1..] {
+            variable_ref = VariableRef::Captured(function.capture(name, variable_ref));
+        }
+        Some(variable_ref)
+    }
+}
+
+impl FunctionScope {
+    fn slot_of(&self, name: &str) -> Option<usize> {
+        self.variables.iter().rposition(|variable| variable == name)
+    }
+
+    fn capture(&mut self, name: &str, variable_ref: VariableRef) -> usize {
+        let existing = self.captured.iter().position(|(captured, at)| captured == name && *at == variable_ref);
+        existing.unwrap_or_else(|| {
+            self.captured.push((name.to_owned(), variable_ref));
+            self.captured.len() - 1
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! A list of tokens that mostly has one member. A lock with one holder, or a lease with one lock, needs no allocation
+//! for it.
+
+use crate::FencingToken;
+
+/// Tokens in ascending order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum TokenList {
+    #[default]
+    None,
+    One(FencingToken),
+    /// Boxed to keep the other variants small.
+    #[expect(clippy::box_collection, reason = "three words more for every lock and lease")]
+    Many(Box<Vec<FencingToken>>),
+}
+
+impl TokenList {
+    pub(crate) fn as_slice(&self) -> &[FencingToken] {
+        match self {
+            Self::None => &[],
+            Self::One(token) => std::slice::from_ref(token),
+            Self::Many(tokens) => tokens,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.as_slice().is_empty()
+    }
+
+    /// Adds a token, which must be greater than all others.
+    pub(crate) fn push(&mut self, token: FencingToken) {
+        assert!(self.as_slice().last().is_none_or(|last| *last < token), "tokens ascend");
+        match self {
+            Self::None => *self = Self::One(token),
+            Self::One(first) => *self = Self::Many(Box::new(vec![*first, token])),
+            Self::Many(tokens) => tokens.push(token),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, token: FencingToken) {
+        match self {
+            Self::One(only) if *only == token => *self = Self::None,
+            Self::Many(tokens) => {
+                if let Ok(index) = tokens.binary_search(&token) {
+                    tokens.remove(index);
+                }
+                if tokens.is_empty() {
+                    *self = Self::None;
+                }
+            }
+            Self::None | Self::One(_) => {}
+        }
+    }
+}

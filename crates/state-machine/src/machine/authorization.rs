@@ -1,0 +1,281 @@
+//! Who may do what (RULES.md, M88 to M94).
+//!
+//! A command is checked against the table as it is when the command is applied. So a caller has no effect after the
+//! entry that revokes it, through whichever node it calls. While nobody has a token and nobody needs one, all this is
+//! one test for each command.
+
+use super::state::{ClientIdentity, StateMachine};
+use crate::tables::keys::WaiterId;
+use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
+use crate::tables::rows::HOLD_ACTOR_SCOPE;
+use crate::tables::rows::RequestState;
+use crate::{
+    Command, DenialReason, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX,
+    Rejection, Release, RequestId, Role,
+};
+
+/// What a command does with something that is held or awaited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OwnerAction {
+    /// To renew it, or to give it back. Who held something before tokens were needed may go on with that.
+    RenewOrRelease,
+    /// All else that only a holder may do.
+    Modify,
+}
+
+impl StateMachine {
+    /// Whether a caller has a role in a namespace now. `*` stands for the whole cluster. While access is not required,
+    /// an unnamed caller may do everything but change access.
+    pub fn check_access(
+        &self,
+        principal: Option<&Principal>,
+        needed: Role,
+        namespace: &str,
+    ) -> Result<(), DenialReason> {
+        self.check_role(self.identify(principal)?, needed, namespace)
+    }
+
+    /// Whether a caller may see the id of a lease or session, and so use it. While access is not required, everybody
+    /// may, and after that its owner and admins. The id of one that has ended is of no use to anybody.
+    #[must_use]
+    pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
+        let Some(found) = self.tables.leases().get(&lease).filter(|_| self.is_token_required()) else { return true };
+        match self.identify(principal) {
+            Err(_) => false,
+            Ok(ClientIdentity::Principal(principal_id))
+                if self.tables.owners().lease_owner(lease) == Some(principal_id) =>
+            {
+                true
+            }
+            Ok(principal) => self.check_role(principal, Role::Admin, self.tables.namespace_of(found)).is_ok(),
+        }
+    }
+
+    /// Whether a principal may read the namespace in which this actor of a hold waits for this lock. False if there is
+    /// no such wait.
+    #[must_use]
+    pub fn may_see_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
+        let waits =
+            self.tables.actors().get(&(HOLD_ACTOR_SCOPE, actor.into())).map(|found| &found.waits).into_iter().flatten();
+        let claims = waits.filter_map(|waiter| self.tables.waiters().get(waiter)).map(|waiter| &waiter.claim);
+        let mut claims =
+            claims.filter(|claim| claim.locks.iter().any(|requested| requested.lock.name() == name)).peekable();
+        claims.peek().is_some()
+            && claims.all(|claim| self.check_access(principal, Role::Read, &claim.namespace).is_ok())
+    }
+
+    /// Whether a lease was acquired anonymously, so that it can be renewed and released without a token (M92).
+    #[must_use]
+    pub fn is_anonymous_lease(&self, lease: LeaseId) -> bool {
+        self.tables.owners().lease_owner(lease).is_none()
+    }
+
+    pub(super) fn identify(&self, principal: Option<&Principal>) -> Result<ClientIdentity, DenialReason> {
+        match principal {
+            _ if self.level() < LEVEL_ACCESS => Ok(ClientIdentity::Anonymous),
+            None if self.is_token_required() => Ok(ClientIdentity::Unauthenticated),
+            None => Ok(ClientIdentity::Anonymous),
+            Some(Principal::Secret) => Ok(ClientIdentity::Secret),
+            Some(Principal::Token(token)) => {
+                self.tables.access().find_by_token(token).map(ClientIdentity::Principal).ok_or(DenialReason::Unknown)
+            }
+        }
+    }
+
+    /// Finds out who sent a command, and refuses what that caller may not do.
+    pub(super) fn authorize(&mut self, command: &Command) -> Result<(), Rejection> {
+        self.identity = ClientIdentity::Anonymous;
+        // The usual case.
+        if command.principal.is_none() && !self.tables.access().is_token_required() {
+            return Ok(());
+        }
+        self.authorize_slow_path(command)
+    }
+
+    #[cold]
+    fn authorize_slow_path(&mut self, command: &Command) -> Result<(), Rejection> {
+        let principal = match &command.principal {
+            Some(text) if self.level() >= LEVEL_ACCESS => {
+                Some(Principal::from_text(text).ok_or(DenialReason::Unknown)?)
+            }
+            _ => None,
+        };
+        self.identity = self.identify(principal.as_ref())?;
+        Ok(self.check_operation(self.identity, &command.operation)?)
+    }
+
+    pub(super) fn check_operation(&self, identity: ClientIdentity, operation: &Operation) -> Result<(), DenialReason> {
+        match operation {
+            Operation::Acquire(acquire) => {
+                self.check_role(identity, Role::Use, &acquire.namespace)?;
+                match acquire.lease {
+                    LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => Ok(()),
+                    LeaseRequest::Session { session } => self.check_lease_owner(identity, session, OwnerAction::Modify),
+                    LeaseRequest::Convert { token } => self.check_grant_owner(identity, token, OwnerAction::Modify),
+                }
+            }
+            Operation::OpenSession(open) => self.check_role(identity, Role::Use, &open.namespace),
+            Operation::Release(release) => self.check_release(identity, release),
+            Operation::CloseLease(close) => self.check_lease_owner(identity, close.lease, OwnerAction::RenewOrRelease),
+            Operation::SetValue(set) => {
+                self.check_role(identity, Role::Use, &set.namespace)?;
+                self.check_grant_owner(identity, set.token, OwnerAction::Modify)
+            }
+            Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
+            Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
+            Operation::EndHold(end) => self.check_cancel(identity, end.request),
+            Operation::ForceRelease(force) => self.check_role(identity, Role::Admin, &force.namespace),
+            Operation::SetLimits(set) => self.check_may_change_limits(identity, set.namespace.as_deref()),
+            Operation::ChangeLimits(change) => self.check_may_change_limits(identity, change.namespace.as_deref()),
+            // Each lease is checked for itself, because a node puts the renewals of many calls into one command.
+            Operation::Renew(_) | Operation::RenewSeen(_) => Ok(()),
+            // It asks for the secret by itself.
+            Operation::ChangeAccess(_) => Ok(()),
+            // Nodes send these on their own.
+            Operation::Found(_)
+            | Operation::Refound(_)
+            | Operation::Open
+            | Operation::Tick
+            | Operation::SetLevel(_)
+            | Operation::RaiseCounters(_)
+            | Operation::ShortenQuiet(_)
+            | Operation::AbandonAcquire(_) => Ok(()),
+        }
+    }
+
+    fn check_may_change_limits(&self, identity: ClientIdentity, namespace: Option<&str>) -> Result<(), DenialReason> {
+        self.check_role(identity, Role::Admin, namespace.unwrap_or("*"))
+    }
+
+    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Result<(), DenialReason> {
+        let principal_id = match identity {
+            ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
+            ClientIdentity::Unauthenticated => return Err(DenialReason::Unnamed),
+            ClientIdentity::Principal(principal_id) => principal_id,
+        };
+        let entry = self.tables.access().expect_entry(principal_id);
+        if entry.role >= needed && entry.covers(namespace) {
+            return Ok(());
+        }
+        Err(DenialReason::Role { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
+    }
+
+    /// Whether a caller may do this with what has this owner.
+    fn check_owner(
+        &self,
+        identity: ClientIdentity,
+        owner: Option<PrincipalId>,
+        namespace: &str,
+        action: OwnerAction,
+    ) -> Result<(), DenialReason> {
+        match (identity, owner) {
+            (ClientIdentity::Unauthenticated, None) if action == OwnerAction::RenewOrRelease => Ok(()),
+            (ClientIdentity::Principal(identity), Some(owner)) if identity == owner => Ok(()),
+            (ClientIdentity::Principal(_), Some(_)) => {
+                self.check_role(identity, Role::Admin, namespace).map_err(|_| DenialReason::NotOwner)
+            }
+            (identity, _) => self.check_role(identity, Role::Use, namespace),
+        }
+    }
+
+    /// One that does not exist is no secret.
+    pub(super) fn check_lease_owner(
+        &self,
+        identity: ClientIdentity,
+        lease: LeaseId,
+        action: OwnerAction,
+    ) -> Result<(), DenialReason> {
+        let Some(found) = self.tables.leases().get(&lease) else { return Ok(()) };
+        self.check_owner(identity, self.tables.owners().lease_owner(lease), self.tables.namespace_of(found), action)
+    }
+
+    pub(super) fn check_grant_owner(
+        &self,
+        identity: ClientIdentity,
+        token: FencingToken,
+        action: OwnerAction,
+    ) -> Result<(), DenialReason> {
+        let Some(grant) = self.tables.grants().get(&token) else { return Ok(()) };
+        self.check_lease_owner(identity, self.tables.lease_of(grant).key, action)
+    }
+
+    /// Whether the caller of the command that runs may renew a lease.
+    pub(super) fn may_renew(&self, lease: LeaseId) -> bool {
+        self.identity == ClientIdentity::Anonymous
+            || self.check_lease_owner(self.identity, lease, OwnerAction::RenewOrRelease).is_ok()
+    }
+
+    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Result<(), DenialReason> {
+        if identity != ClientIdentity::Unauthenticated {
+            self.check_role(identity, Role::Use, &release.namespace)?;
+        }
+        // A command that names more is refused.
+        let mut locks = release.locks.iter().take(RELEASES_MAX);
+        locks.try_for_each(|held| self.check_grant_owner(identity, held.token, OwnerAction::RenewOrRelease))
+    }
+
+    /// Without a principal, it is a node that gives up what a broken call asked for.
+    fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Result<(), DenialReason> {
+        let ClientIdentity::Principal(principal_id) = identity else { return Ok(()) };
+        if let Some(lease) = self.granted_lease_of(request) {
+            return self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease);
+        }
+        if let Some(RequestState::Waiting { waiter, .. }) =
+            self.tables.requests().get(&request).map(|record| &record.state)
+            && let Some(waiting) = self.tables.waiters().get(waiter)
+        {
+            return self.check_owner(
+                identity,
+                self.tables.owners().waiter_owner(*waiter),
+                &waiting.claim.namespace,
+                OwnerAction::RenewOrRelease,
+            );
+        }
+        // It is remembered for its id, which takes room.
+        self.check_use_in_any_namespace(principal_id)
+    }
+
+    /// Whether a principal may acquire locks in at least one namespace.
+    pub(super) fn check_use_in_any_namespace(&self, principal_id: PrincipalId) -> Result<(), DenialReason> {
+        let entry = self.tables.access().expect_entry(principal_id);
+        self.check_role(
+            ClientIdentity::Principal(principal_id),
+            Role::Use,
+            entry.namespaces.first().map_or("*", |pattern| pattern),
+        )
+    }
+
+    /// Whom that belongs to what the command takes. None: nobody.
+    pub(super) fn acquiring_principal(&self) -> Option<PrincipalId> {
+        match self.identity {
+            ClientIdentity::Anonymous | ClientIdentity::Unauthenticated => None,
+            // Otherwise each lock would cost one more row in a cluster that gives its secret to all clients.
+            ClientIdentity::Secret => self.tables.access().is_enabled().then_some(SECRET_PRINCIPAL_ID),
+            ClientIdentity::Principal(principal_id) => Some(principal_id),
+        }
+    }
+
+    /// What a request body is hashed with, so that a request id cannot be used by another caller. Who has the secret
+    /// counts like an unnamed caller: the first entry must not part it from the requests that it waits with.
+    pub(super) fn body_hash_salt(&self) -> Option<PrincipalId> {
+        match self.identity {
+            ClientIdentity::Principal(principal_id) => Some(principal_id),
+            ClientIdentity::Anonymous | ClientIdentity::Unauthenticated | ClientIdentity::Secret => None,
+        }
+    }
+
+    /// Whether a waiter may still have what it waits for.
+    pub(super) fn is_waiter_authorized(&self, waiter: WaiterId) -> bool {
+        match self.tables.owners().waiter_owner(waiter) {
+            None => !self.is_token_required(),
+            Some(SECRET_PRINCIPAL_ID) => true,
+            Some(principal_id) => self.tables.access().get(principal_id).is_some_and(|entry| !entry.tokens.is_empty()),
+        }
+    }
+
+    /// Whether nobody may do anything without a token.
+    #[must_use]
+    pub fn is_token_required(&self) -> bool {
+        self.tables.access().is_token_required()
+    }
+}

@@ -1,0 +1,22 @@
+//! Recognizes commands that lose nothing by a short delay. `apply` does not use this.
+
+use super::claim::requested_locks;
+use super::state::StateMachine;
+use crate::{Hold, Operation, RequestView, Wait};
+
+impl StateMachine {
+    /// Whether this operation waits for a lock that must go to another waiter first.
+    #[must_use]
+    pub fn would_wait_behind_others(&self, operation: &Operation) -> bool {
+        let (Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, token: None })) = operation else {
+            return false;
+        };
+        let has_waiters = |key| self.tables.locks().get(key).is_some_and(|lock| lock.waiter_count() > 0);
+        acquire.wait != Wait::Try
+            && match self.request(acquire.request) {
+                RequestView::Unknown => requested_locks(acquire).iter().any(|requested| has_waiters(&requested.lock)),
+                RequestView::Waiting { .. } => self.waiters_ahead_of(acquire.request) > Some(0),
+                RequestView::Granted { .. } | RequestView::Ended { .. } => false,
+            }
+    }
+}

@@ -1,0 +1,81 @@
+//! Queues acquires.
+//!
+//! Every wait ends after `wait_ms_max`, also under a session, and its client arms it again. A blocked request for
+//! several locks keeps all of them idle, so all requests have the same bound.
+
+use super::claim::requested_locks;
+use super::state::StateMachine;
+use crate::tables::change_tracker::{BodyHash, DirtyState};
+use crate::tables::keys::WaiterId;
+use crate::tables::rows::{Claim, RecordedRejection, Request, RequestState, RequestedLock, Waiter};
+use crate::validate::limit_reached;
+use crate::{Acquire, EventKind, LossReason, Outcome, QueueOutcome, Rejection, Wait};
+
+impl StateMachine {
+    /// Queues the request, unless a queue is full or the wait would close a cycle.
+    pub(super) fn start_wait(
+        &mut self,
+        acquire: &Acquire,
+        claim: Claim,
+        body_hash: BodyHash,
+    ) -> Result<Outcome, Rejection> {
+        let waiters_max = self.tables.limits(&acquire.namespace).waiters_per_lock_max;
+        if self.longest_queue_len(&claim.locks) >= waiters_max {
+            let rejection = limit_reached("waiters_per_lock_max", u64::from(waiters_max));
+            return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Rejected(rejection));
+        }
+        if let Some(deadlock) = self.tables.find_deadlock(&claim, &mut self.deadlock_steps_left) {
+            return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Deadlock(deadlock));
+        }
+        Ok(self.enqueue(acquire, claim, body_hash))
+    }
+
+    fn enqueue(&mut self, acquire: &Acquire, mut claim: Claim, body_hash: BodyHash) -> Outcome {
+        for requested in &mut claim.locks {
+            requested.lock = self.tables.intern_lock(requested.lock.clone());
+        }
+        let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try does not queue") };
+        let since = self.now();
+        let deadline = since.plus_ms(wait_ms);
+        let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim.locks) };
+        let id = WaiterId(self.tables.header().next_waiter);
+        self.tables.header_mut().next_waiter += 1;
+        self.tables.insert_waiter(id, Waiter { claim, since, deadline, dirty_state: DirtyState::default() });
+        if let Some(principal_id) = self.acquiring_principal() {
+            self.tables.set_waiter_owner(id, principal_id);
+        }
+        let state = RequestState::Waiting { waiter: id, resent: false };
+        self.record_request(acquire, Request::new(acquire.attempt, Some(body_hash), state));
+        self.emit_queued(acquire, id);
+        Outcome::Queued(QueueOutcome { ahead, deadline })
+    }
+
+    /// Ends a wait because its client now only tries.
+    pub(super) fn leave_queue(&mut self, acquire: &Acquire, body_hash: Option<BodyHash>, waiter: WaiterId) -> Outcome {
+        self.end_waiter(waiter, LossReason::Cancelled, false);
+        self.grant_freed_locks();
+        let state = RequestState::Held { until: self.retention_deadline() };
+        self.record_request(acquire, Request::new(acquire.attempt, body_hash, state));
+        Outcome::Held(self.held_outcome(acquire, &requested_locks(acquire)))
+    }
+
+    /// The length of the longest queue of these locks.
+    fn longest_queue_len(&self, requested: &[RequestedLock]) -> u32 {
+        let waiters =
+            |requested: &RequestedLock| self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.waiter_count());
+        requested.iter().map(waiters).max().map_or(0, |length| u32::try_from(length).unwrap_or(u32::MAX))
+    }
+
+    pub(super) fn emit_queued(&mut self, acquire: &Acquire, waiter: WaiterId) {
+        let claim = &self.tables.waiters().get(&waiter).expect("a request that queues has a waiter").claim;
+        let kind = EventKind::Queued {
+            request: acquire.request,
+            attempt: acquire.attempt,
+            locks: acquire.locks.clone(),
+            owner: self.tables.owner_of(claim),
+            lease: self.tables.lease_of_claim(claim),
+        };
+        let namespace = claim.namespace.clone();
+        self.emit(namespace, kind);
+    }
+}

@@ -1,0 +1,114 @@
+//! Grants freed locks to their waiters.
+//!
+//! All callers wait while an entry is applied. So it grants only so many locks to waiters, and the rest comes with the
+//! next entry ([`crate::SIDE_EFFECTS_PER_ENTRY_MAX`]).
+
+use std::collections::BTreeSet;
+
+use super::state::StateMachine;
+use crate::LossReason;
+use crate::tables::keys::WaiterId;
+use crate::tables::queue::Lock;
+use crate::tables::rows::{Request, RequestedLock, Waiter};
+
+impl StateMachine {
+    /// Grants freed locks to their waiters, in log order over all these locks. Waiters that are due get nothing. What
+    /// is too much for one entry is left to the next.
+    pub(super) fn grant_freed_locks(&mut self) {
+        // The usual case.
+        if self.freed_locks.is_empty() {
+            return;
+        }
+        let mut woken = BTreeSet::new();
+        loop {
+            // Everything that leaves does so before anything is granted: a session leaves with all its waits at once.
+            while let Some(key) = self.freed_locks.pop_first() {
+                self.tables.lock_mut(&key).into_iter().for_each(|lock| lock.wake_waiters(&mut woken));
+            }
+            let Some(waiter) = woken.pop_first() else { return };
+            if !self.tables.check_grantable(waiter) {
+                continue;
+            }
+            if self.side_effects_left == 0 {
+                self.postpone_grant(waiter);
+            } else if self.check_waiter_alive(waiter) {
+                self.grant_waiter(waiter);
+            }
+        }
+    }
+
+    /// Postpones a waiter that fits now to the next entry. Until then, one of its locks is blocked.
+    fn postpone_grant(&mut self, id: WaiterId) {
+        let Some(Waiter { claim, .. }) = self.tables.waiters().get(&id) else { return };
+        // The lock with the most waiters, so that all of them are postponed at once.
+        let queue_len =
+            |requested: &&RequestedLock| self.tables.locks().get(&requested.lock).map_or(0, Lock::waiter_count);
+        let longest = claim.locks.iter().rev().max_by_key(queue_len).expect("a request names a lock");
+        self.tables.block_until_next_entry(longest.lock.clone());
+        self.tables.check_grantable(id);
+    }
+
+    /// Ends a wait with a grant. The answer may reach the client late. So without a session it has to renew the lease
+    /// before it counts on any time. If its caller has lost the right to the lock, the wait ends without a grant.
+    fn grant_waiter(&mut self, id: WaiterId) {
+        if !self.is_waiter_authorized(id) {
+            self.consume_side_effect_budget(1);
+            return self.end_waiter(id, LossReason::Cancelled, false);
+        }
+        let owner = self.tables.owners().waiter_owner(id);
+        let Some(waiter) = self.tables.remove_waiter(id) else { return };
+        self.stats.record_wait(waiter.since.ms_until(self.now()));
+        self.consume_side_effect_budget(waiter.claim.locks.len());
+        let request = waiter.claim.request;
+        let Some(existing) = self.tables.requests().get(&request) else { return };
+        let (attempt, resent, body_hash) = (existing.attempt, existing.was_resent(), existing.body_hash);
+        let lease_request = waiter.claim.lease;
+        let granted = match waiter.claim.converted_token() {
+            Some(token) => self.replace_grant(token, &waiter.claim, attempt, body_hash),
+            None => self.grant(waiter.claim, attempt, body_hash, Some(waiter.deadline)),
+        };
+        self.record_lease_owner(lease_request, granted.lease, owner);
+        if resent {
+            let granted = self.tables.requests().get(&request).expect("it was granted just now").clone();
+            let state = granted.state.clone().resent(true);
+            self.tables.upsert_request(request, Request { state, ..granted });
+        }
+    }
+
+    /// Ends the holders, waiters and lock-delays of these locks that are due, and hands over what that frees. Once an
+    /// entry has no room left for side effects, the others count as alive until a later entry ends them.
+    pub(super) fn expire_due_on_locks(&mut self, requested: &[RequestedLock]) {
+        // The usual case, and a lock can have very many holders.
+        if self.is_nothing_due() {
+            return;
+        }
+        let entry = self.tables.header().applied.map_or(0, |entry| entry.index);
+        for requested in requested {
+            if self.side_effects_left > 0 {
+                self.expire_delay_if_due(&requested.lock);
+            }
+            let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
+            for token in lock.holders_to_check(entry, self.bounds.expiry_checks_per_lock_max) {
+                if self.side_effects_left > 0 {
+                    self.expire_grant_if_due(token);
+                }
+            }
+            // A new request stands behind the waiters, so they matter only if the holders leave room for it. But an
+            // upgrade that waits blocks another upgrade.
+            let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
+            let upgrade = lock.pending_upgrade();
+            let queued = if lock.excludes(requested.mode) {
+                Vec::new()
+            } else {
+                lock.waiters_to_check(entry, self.bounds.expiry_checks_per_lock_max)
+            };
+            for waiter in upgrade.into_iter().chain(queued) {
+                // An upgrade that waits is checked in any case, because another one is refused for it.
+                if self.side_effects_left > 0 || upgrade == Some(waiter) {
+                    self.check_waiter_alive(waiter);
+                }
+            }
+        }
+        self.grant_freed_locks();
+    }
+}

@@ -1,0 +1,85 @@
+//! Refuses acquires, and remembers that.
+
+use super::state::StateMachine;
+use crate::tables::change_tracker::BodyHash;
+use crate::tables::rows::{RecordedRejection, Request, RequestState, RequestedLock};
+use crate::{Acquire, HOLDER_LIST_LEN_MAX, HeldOutcome, HolderView, Outcome, Rejection};
+
+impl StateMachine {
+    /// Refuses a try because a lock is held. This is an ordinary answer.
+    pub(super) fn deny_try_lock(
+        &mut self,
+        acquire: &Acquire,
+        requested: &[RequestedLock],
+        body_hash: BodyHash,
+    ) -> Outcome {
+        let state = RequestState::Held { until: self.retention_deadline() };
+        self.record_request(acquire, Request::new(acquire.attempt, Some(body_hash), state));
+        Outcome::Held(self.held_outcome(acquire, requested))
+    }
+
+    /// Refuses the request and remembers the answer. A copy of this attempt, or a delayed earlier one, gets nothing
+    /// even if things have changed, because no caller waits for it. A later attempt is tried anew. Of a long cycle only
+    /// the first steps are remembered.
+    pub(super) fn record_rejection(
+        &mut self,
+        acquire: &Acquire,
+        body_hash: Option<BodyHash>,
+        rejection: RecordedRejection,
+    ) -> Result<Outcome, Rejection> {
+        let recorded = match &rejection {
+            RecordedRejection::Rejected(_) => rejection.clone(),
+            RecordedRejection::Deadlock(deadlock) => RecordedRejection::Deadlock(deadlock.to_truncated()),
+        };
+        let state = RequestState::Rejected { rejection: Box::new(recorded), until: self.retention_deadline() };
+        self.record_request(acquire, Request::new(acquire.attempt, body_hash, state));
+        match rejection {
+            RecordedRejection::Rejected(rejection) => Err(rejection),
+            RecordedRejection::Deadlock(deadlock) => Ok(Outcome::Deadlock(deadlock)),
+        }
+    }
+
+    /// The refusal for the first lock that is in use with another limit of permits.
+    pub(super) fn permit_limit_conflict(&self, requested: &[RequestedLock]) -> Option<Rejection> {
+        requested.iter().find_map(|requested| {
+            let asked = requested.mode.permit_limit()?;
+            let limit = self.tables.locks().get(&requested.lock)?.conflicting_limit(requested.mode)?;
+            let name = requested.lock.name().to_owned();
+            Some(Rejection::LimitConflict { name, limit, asked })
+        })
+    }
+
+    /// Describes the holders of the first lock that blocks the request, or of the first lock if none does.
+    pub(super) fn held_outcome(&mut self, acquire: &Acquire, requested: &[RequestedLock]) -> HeldOutcome {
+        let holders_max = if self.holder_list_bytes_left == 0 { 1 } else { HOLDER_LIST_LEN_MAX };
+        let held = self.describe_holders(acquire, requested, holders_max);
+        let size_of_holder = |holder: &HolderView| holder.owner.len() + holder.metadata.len() + holder.value.len();
+        let bytes = held.holders.iter().map(size_of_holder).sum();
+        self.holder_list_bytes_left = self.holder_list_bytes_left.saturating_sub(bytes);
+        held
+    }
+
+    pub(super) fn describe_holders(
+        &self,
+        acquire: &Acquire,
+        requested: &[RequestedLock],
+        holders_max: usize,
+    ) -> HeldOutcome {
+        let requester_lease = self.tables.lease_of_lease_request(acquire.lease);
+        let blocked = |requested: &&RequestedLock| {
+            self.tables.locks().get(&requested.lock).is_some_and(|lock| !lock.admits_new_request(requested.mode))
+        };
+        let key = &requested.iter().find(blocked).unwrap_or(&requested[0]).lock;
+        let lock = self.tables.locks().get(key);
+        let tokens = lock.map_or(&[][..], |lock| lock.holders());
+        let waiters = lock.map_or(0, |lock| lock.waiter_count());
+        let holders = tokens.iter().take(holders_max).filter_map(|token| self.holder_view(*token));
+        HeldOutcome {
+            name: key.name().to_owned(),
+            holders: holders.map(|holder| HolderView { principal: String::new(), ..holder }).collect(),
+            waiters: u32::try_from(waiters).unwrap_or(u32::MAX),
+            by_self: requester_lease.is_some_and(|lease| self.tables.is_held_under(lease, key)),
+            delay_left_ms: self.delay_left_ms(key),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Ends grants, leases and waits, whatever the reason.
+
+use super::state::StateMachine;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Row;
+use crate::tables::keys::WaiterId;
+use crate::tables::queue::Lock;
+use crate::tables::rows::{Grant, Lease, RequestedLock};
+use crate::{EventKind, FencingToken, LeaseId, LossReason};
+
+impl StateMachine {
+    /// Ends one grant. A lease of an acquire's own ends with its last grant, and that of a hold with the first one that
+    /// ends.
+    pub(super) fn end_grant(&mut self, token: FencingToken, reason: LossReason, note: &str) {
+        let Some(slot) = self.tables.grants().find(&token) else { return };
+        let grant = self.terminate_grant(slot, reason, note);
+        let Row { key: id, value: lease } = self.tables.leases().row(grant.slots.lease);
+        if lease.session.is_none() && lease.grants.is_empty() {
+            self.close_empty_lease(grant.slots.lease, reason);
+        } else if lease.renewal_state.is_hold() {
+            self.end_lease(*id, reason);
+        }
+    }
+
+    /// Ends a lease with its grants, then its waits. Returns the number of grants.
+    pub(super) fn end_lease(&mut self, id: LeaseId, reason: LossReason) -> u32 {
+        let Some(slot) = self.tables.leases().find(&id) else { return 0 };
+        let Lease { grants, session, .. } = self.tables.leases().value_at(slot);
+        let tokens = grants.as_slice().to_vec();
+        let waits = session.as_ref().map(|session| session.waits.clone());
+        for token in &tokens {
+            let grant = self.tables.grants().find(token).expect("what hangs on a lease exists");
+            self.terminate_grant(grant, reason, "");
+        }
+        for waiter in waits.into_iter().flatten() {
+            self.end_waiter(waiter, reason, false);
+        }
+        self.close_empty_lease(slot, reason);
+        u32::try_from(tokens.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Ends a wait without a grant. For an upgrade, call it while its shared grant still exists.
+    pub(super) fn end_waiter(&mut self, id: WaiterId, reason: LossReason, timed_out: bool) {
+        let Some(waiter) = self.tables.waiters().get(&id) else { return };
+        let (owner, lease) = (self.tables.owner_of(&waiter.claim), self.tables.lease_of_claim(&waiter.claim));
+        for RequestedLock { lock, .. } in &waiter.claim.locks {
+            if self.tables.locks().get(lock).is_some_and(Lock::has_blocked_waiters) {
+                self.freed_locks.insert(lock.clone());
+            }
+        }
+        let Some(waiter) = self.tables.remove_waiter(id) else { return };
+        let request = waiter.claim.request;
+        let slot = self.tables.requests().find(&request).expect("the request of a waiter is known");
+        let attempt = self.tables.requests().row(slot).value.attempt;
+        let names = waiter.claim.locks.iter().map(|wanted| wanted.lock.name().to_owned()).collect();
+        let kind = EventKind::WaitEnded { request, attempt, reason, timed_out, names, owner, lease };
+        self.emit(waiter.claim.namespace, kind);
+        self.end_request(slot, reason, None);
+    }
+
+    fn terminate_grant(&mut self, slot: SlotId, reason: LossReason, note: &str) -> Grant {
+        let row = self.tables.grants().row(slot);
+        let (token, grant) = (row.key, &row.value);
+        let (slots, lock) = (grant.slots, self.tables.lock_of(grant).clone());
+        let has_waiters = self.tables.locks().lock_at(slots.lock).waiter_count() > 0;
+        let kind = EventKind::Lost {
+            name: lock.name().to_owned(),
+            token,
+            mode: grant.mode,
+            lease: self.tables.lease_of(grant).key,
+            owner: grant.owner.clone(),
+            reason,
+            note: note.to_owned(),
+        };
+        let upgrade = if has_waiters { self.tables.upgrade_of(token) } else { None };
+        self.emit(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
+        if let Some(upgrade) = upgrade {
+            // The upgrade hangs on the grant, and is described by means of it.
+            self.end_waiter(upgrade, reason, false);
+        }
+        if self.tables.locks().lock_at(slots.lock).has_blocked_waiters() {
+            self.freed_locks.insert(lock.clone());
+        }
+        let grant = self.tables.remove_grant(slot);
+        if reason == LossReason::Forced {
+            self.tables.record_force_release(slots.lease);
+        }
+        let delay_ms = grant.extras.lock_delay_ms;
+        if delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
+            self.tables.start_or_extend_delay(lock.clone(), self.now().plus_ms(delay_ms));
+        }
+        self.tables.record_loss(lock, token, reason, note, self.bounds.end_records_max);
+        self.record_lost_grant(slots.request, reason);
+        grant
+    }
+
+    /// Counts a grant that a request has lost. With the last one the request has ended.
+    pub(super) fn record_lost_grant(&mut self, slot: SlotId, reason: LossReason) {
+        if let Some(first) = self.tables.decrement_live_grants(slot) {
+            self.end_request(slot, reason, Some(first));
+        }
+    }
+
+    fn close_empty_lease(&mut self, slot: SlotId, reason: LossReason) {
+        let Row { key: id, value: lease } = self.tables.leases().row(slot);
+        let id = *id;
+        if let Some(session) = &lease.session {
+            let (namespace, owner) = (self.tables.namespace_of(lease).clone(), session.owner.clone());
+            self.emit(namespace, EventKind::SessionEnded { lease: id, owner, reason });
+        }
+        self.tables.remove_lease(slot);
+        self.stats.record_lease_end(reason);
+        self.tables.record_lease_end(id, reason, self.bounds.end_records_max);
+    }
+}

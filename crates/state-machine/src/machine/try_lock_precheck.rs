@@ -1,0 +1,63 @@
+//! Tries that are refused without a log entry (RULES.md, M23 and M24).
+
+use super::claim::requested_locks;
+use super::state::StateMachine;
+use crate::tables::keys::LockKey;
+use crate::tables::occupancy::Occupancy;
+use crate::{Acquire, FencingToken, HOLDER_LIST_LEN_MAX, HeldOutcome, LeaseRequest, LogTime, Mode, Wait};
+
+/// How many holders are examined to find a lock held. If that is not enough, the log decides.
+const HOLDERS_EXAMINED_MAX: usize = 1_024;
+
+impl StateMachine {
+    /// The answer to a try, if it can only be that the lock is held. Then it needs no log entry. This is true for the
+    /// first attempt of an unknown id, if holders that are not due by `clock` block the lock. The state must include
+    /// everything that was acknowledged before the try arrived, and `clock` must be the leader's clock since then.
+    /// None: the log decides.
+    #[must_use]
+    pub fn precheck_try_lock(&self, acquire: &Acquire, clock: LogTime) -> Option<HeldOutcome> {
+        // The usual case.
+        if !acquire.locks.iter().any(|lock| self.tables.locks().contains(&acquire.namespace, &lock.name)) {
+            return None;
+        }
+        let clock = clock.max(self.now());
+        let is_first_attempt = acquire.wait == Wait::Try
+            && acquire.attempt <= 1
+            && !self.tables.requests().contains_key(&acquire.request)
+            && self.covering_low_water_mark(acquire.request).is_none();
+        let is_eligible = match acquire.lease {
+            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => true,
+            // Otherwise the log has to refuse it.
+            LeaseRequest::Session { session } => self.tables.leases().get(&session).is_some_and(|lease| {
+                lease.session.is_some()
+                    && **self.tables.namespace_of(lease) == *acquire.namespace
+                    && lease.deadline >= clock
+            }),
+            LeaseRequest::Convert { .. } => false,
+        };
+        if !is_first_attempt || !is_eligible {
+            return None;
+        }
+        let requested = requested_locks(acquire);
+        let blocked = requested.iter().any(|requested| self.is_blocked_at(&requested.lock, requested.mode, clock));
+        (blocked && self.permit_limit_conflict(&requested).is_none())
+            .then(|| self.describe_holders(acquire, &requested, HOLDER_LIST_LEN_MAX))
+    }
+
+    /// Whether a lock blocks this mode even without all that is due by `clock`.
+    fn is_blocked_at(&self, key: &LockKey, mode: Mode, clock: LogTime) -> bool {
+        let Some(lock) = self.tables.locks().get(key) else { return false };
+        if lock.is_delayed() && self.tables.delays().get(key).is_some_and(|delay| delay.until >= clock) {
+            return true;
+        }
+        let mut occupancy = Occupancy::default();
+        let live_mode = |token: &FencingToken| {
+            let grant = self.tables.grants().get(token)?;
+            (self.tables.lease_of(grant).value.deadline >= clock).then_some(grant.mode)
+        };
+        lock.holders().iter().take(HOLDERS_EXAMINED_MAX).filter_map(live_mode).any(|held| {
+            occupancy.add(held);
+            !occupancy.admits(mode)
+        })
+    }
+}

@@ -1,0 +1,383 @@
+//! Keeps the failures of sled away from the node. Its panics become errors, and what has ended the process is not tried
+//! twice.
+
+use std::any::Any;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use leasehold_failpoints::failpoint;
+
+use super::bounded_batch::BoundedBatch;
+use super::compaction::{self, DB_FILE, open_marker_path};
+use super::files::{ignore_not_found, sync_parent};
+use super::temporary_file::remove_if_exists;
+use super::write_buffer::WriteBuffer;
+use super::{CheckpointError, RowBatch, RowScan, RowStore, disk_space};
+
+/// sled's page cache. Its default of 1 GiB would double the memory of a node for tables that are in memory anyway.
+const CACHE_BYTES: u64 = 128 << 20;
+/// A key that is never written, for calls without a purpose of their own.
+const UNUSED_KEY: &[u8] = b"";
+/// A sled handle that was just dropped keeps its lock until its last background write is done. So the lock is tried
+/// again.
+const LOCK_ATTEMPTS: u32 = 100;
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// sled uses free room in its file again, but hardly ever makes the file shorter. So it is written anew when it takes more
+/// than this, and in addition more than so many times what its rows hold. While very many rows come in, it takes up to
+/// twice as much as they hold.
+const COMPACTION_SLACK_BYTES: u64 = 64 << 20;
+const COMPACTION_SIZE_FACTOR: u64 = 4;
+/// So many writes come before the file may be written anew once more.
+const COMPACTION_INTERVAL_WRITES: u32 = 100;
+
+/// A sled folder.
+pub(super) struct SledStore {
+    dir: PathBuf,
+    /// None only while the folder is replaced.
+    db: RwLock<Option<OpenDb>>,
+    write_buffer: Mutex<WriteBuffer>,
+    /// sled has panicked or could not write, so it is not used any more.
+    broken: AtomicBool,
+    /// Writes that come before the file may be written anew.
+    writes_until_compaction: AtomicU32,
+}
+
+struct OpenDb {
+    db: sled::Db,
+    /// The file that sled writes to. It is opened once, because there may be no free file descriptor later.
+    file: File,
+}
+
+impl SledStore {
+    /// Opens or makes the folder.
+    pub(super) fn open(dir: &Path) -> Result<Self, CheckpointError> {
+        failpoint!("checkpoint::open::before").map_err(|e| io_error(dir, e))?;
+        compaction::finish_swap(dir).map_err(|e| io_error(dir, e))?;
+        let db = RwLock::new(Some(Self::open_sled(dir)?));
+        let (write_buffer, broken, writes_until_compaction) = Default::default();
+        Ok(Self { dir: dir.to_owned(), db, write_buffer, broken, writes_until_compaction })
+    }
+
+    fn open_sled(dir: &Path) -> Result<OpenDb, CheckpointError> {
+        std::fs::create_dir_all(dir).map_err(|e| io_error(dir, e))?;
+        let _marker = OpenMarker::create(dir)?;
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            match catch_unwind(|| config(dir).open()) {
+                Ok(Ok(db)) => {
+                    failpoint!("checkpoint::open::after").map_err(|e| io_error(dir, e))?;
+                    let file = File::open(dir.join(DB_FILE)).map_err(|e| io_error(dir, e))?;
+                    return Ok(OpenDb { db, file });
+                }
+                Ok(Err(error)) if is_lock_error(&error) => {
+                    if attempts == LOCK_ATTEMPTS {
+                        return Err(CheckpointError::InUse { path: dir.to_owned() });
+                    }
+                    std::thread::sleep(LOCK_RETRY_INTERVAL);
+                }
+                Ok(Err(source)) => return Err(CheckpointError::Sled { path: dir.to_owned(), source }),
+                Err(panic) => return Err(panic_error(dir, panic.as_ref())),
+            }
+        }
+    }
+
+    /// Removes the folder, whatever is in it.
+    pub(super) fn discard(dir: &Path) -> io::Result<()> {
+        // The mark goes last: a removal that was interrupted is completed by the next one.
+        let marker = open_marker_path(dir);
+        failpoint!("checkpoint::discard::before")?;
+        File::create(&marker)?;
+        ignore_not_found(std::fs::remove_dir_all(dir))?;
+        sync_parent(dir)?;
+        failpoint!("checkpoint::discard::after")?;
+        std::fs::remove_file(&marker)?;
+        sync_parent(dir)
+    }
+
+    /// Removes the mark beside the folder.
+    pub(super) fn remove_open_marker(dir: &Path) -> io::Result<()> {
+        remove_if_exists(&open_marker_path(dir))
+    }
+
+    fn db(&self) -> RwLockReadGuard<'_, Option<OpenDb>> {
+        self.db.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes all rows into another folder, durably.
+    fn copy_to(&self, dir: &Path) -> Result<(), CheckpointError> {
+        compaction::remove_sled_dir(dir).map_err(|e| io_error(dir, e))?;
+        let copy = Self::open(dir)?;
+        let mut batch = BoundedBatch::new(&copy);
+        for row in self.scan(&[])? {
+            let (key, value) = row?;
+            batch.insert(key, value)?;
+        }
+        batch.apply()?;
+        copy.flush()?;
+        let opened = copy.db.write().unwrap_or_else(PoisonError::into_inner).take();
+        opened.map_or(Ok(()), |opened| copy.close(opened)).map_err(|e| io_error(dir, e))
+    }
+
+    /// Closes sled, and waits until it has let go of its folder.
+    fn close(&self, opened: OpenDb) -> io::Result<()> {
+        let OpenDb { db, file } = opened;
+        if self.broken.load(Ordering::Acquire) {
+            // Dropping it would flush, and wait for ever for what a panic or a failed write has left undone. So it is
+            // leaked.
+            std::mem::forget(db);
+            return Ok(());
+        }
+        if catch_unwind(AssertUnwindSafe(|| drop(db))).is_err() {
+            return Err(io::Error::other("sled panicked while closing"));
+        }
+        for _ in 0..LOCK_ATTEMPTS {
+            match file.try_lock() {
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_INTERVAL),
+                Err(TryLockError::Error(error)) => return Err(error),
+                Ok(()) => return Ok(()),
+            }
+        }
+        Err(io::Error::other("timed out waiting for sled to release its file lock"))
+    }
+
+    /// Works on the tree, unless sled has panicked or the disk has failed before.
+    fn with_db<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, CheckpointError> {
+        if self.broken.load(Ordering::Acquire) {
+            return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed earlier".to_owned() });
+        }
+        let opened = self.db();
+        let db = &opened.as_ref().expect("a folder that is not replaced is open").db;
+        match catch_unwind(AssertUnwindSafe(|| work(db))) {
+            Ok(Ok(value)) => Ok(value),
+            Ok(Err(source)) => {
+                if matches!(source, sled::Error::Io(_)) {
+                    self.broken.store(true, Ordering::Release);
+                }
+                Err(CheckpointError::Sled { path: self.dir.clone(), source })
+            }
+            Err(panic) => {
+                self.broken.store(true, Ordering::Release);
+                Err(panic_error(&self.dir, panic.as_ref()))
+            }
+        }
+    }
+
+    fn write_buffer(&self) -> MutexGuard<'_, WriteBuffer> {
+        self.write_buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hands sled all that was applied so far.
+    fn drain_write_buffer(&self) -> Result<(), CheckpointError> {
+        let mut buffer = self.write_buffer();
+        buffer.take().map_or(Ok(()), |batch| self.write(batch))
+    }
+
+    fn write(&self, batch: RowBatch) -> Result<(), CheckpointError> {
+        let rows = batch.len();
+        let mut changes = sled::Batch::default();
+        for (key, value) in batch {
+            match value {
+                Some(value) => changes.insert(key, value),
+                None => changes.remove(key),
+            }
+        }
+        failpoint!("checkpoint::batch::before").map_err(|e| io_error(&self.dir, e))?;
+        self.with_db(|db| {
+            db.apply_batch(changes)?;
+            // A batch leaves some 5 KB of garbage per row, and sled frees a little with each call. With nothing but
+            // batches it grows without end: 700 MB after 400,000 rows of 200 bytes. As many cheap calls as rows keep it
+            // at 60 MB.
+            for _ in 0..rows {
+                db.contains_key(UNUSED_KEY)?;
+            }
+            Ok(())
+        })?;
+        failpoint!("checkpoint::batch::after").map_err(|e| io_error(&self.dir, e))
+    }
+}
+
+impl RowStore for SledStore {
+    fn is_empty(&self) -> Result<bool, CheckpointError> {
+        self.drain_write_buffer()?;
+        self.with_db(|db| Ok(db.is_empty()))
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CheckpointError> {
+        if let Some(change) = self.write_buffer().get(key) {
+            return Ok(change.clone());
+        }
+        Ok(self.with_db(|db| db.get(key))?.map(|value| value.to_vec()))
+    }
+
+    fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), CheckpointError> {
+        self.drain_write_buffer()?;
+        self.with_db(|db| db.insert(key, value)).map(drop)
+    }
+
+    /// A small batch waits for others, so sled may hear of it only with a later call.
+    fn apply(&self, batch: RowBatch) -> Result<(), CheckpointError> {
+        let mut buffer = self.write_buffer();
+        buffer.add(batch).try_for_each(|batch| self.write(batch))
+    }
+
+    fn scan(&self, prefix: &[u8]) -> Result<RowScan<'_>, CheckpointError> {
+        self.drain_write_buffer()?;
+        let rows = self.with_db(|db| Ok(db.scan_prefix(prefix)))?;
+        Ok(Box::new(SledScan { store: self, rows: Some(rows) }))
+    }
+
+    /// sled's own flush ends with `sync_file_range`, which a power cut does not respect: the file is fsynced after it.
+    /// (Closing a second descriptor leaves sled's flock alone.)
+    fn flush(&self) -> Result<(), CheckpointError> {
+        self.drain_write_buffer()?;
+        if failpoint!("checkpoint::flush::before", step).map_err(|e| io_error(&self.dir, e))? {
+            self.with_db(|db| db.flush().map(|_| ()))?;
+            let opened = self.db();
+            opened.iter().try_for_each(|opened| opened.file.sync_all()).map_err(|e| io_error(&self.dir, e))?;
+        }
+        failpoint!("checkpoint::flush::after").map_err(|e| io_error(&self.dir, e))
+    }
+
+    fn create_open_marker(&self) -> Result<Box<dyn Any>, CheckpointError> {
+        Ok(Box::new(OpenMarker::create(&self.dir)?))
+    }
+
+    fn compact(&self, bytes: u64) -> Result<(), CheckpointError> {
+        let writes_left = self.writes_until_compaction.load(Ordering::Relaxed);
+        self.writes_until_compaction.store(writes_left.saturating_sub(1), Ordering::Relaxed);
+        let is_due = |file: &File| {
+            let length = file.metadata().map_or(0, |file| file.len());
+            let is_oversized = length > COMPACTION_SLACK_BYTES + COMPACTION_SIZE_FACTOR * bytes;
+            (is_oversized && disk_space::has_space_for_copy(file, bytes)).then_some(length)
+        };
+        let length = self.db().as_ref().and_then(|opened| is_due(&opened.file));
+        let Some(length) = length.filter(|_| writes_left == 0) else { return Ok(()) };
+        self.writes_until_compaction.store(COMPACTION_INTERVAL_WRITES, Ordering::Relaxed);
+        let new = compaction::new_dir(&self.dir);
+        // What cannot be removed here, the next attempt or the next start removes.
+        let clean_up = || drop(compaction::finish_swap(&self.dir));
+        if let Err(error) = self.copy_to(&new) {
+            tracing::warn!(%error, length, "cannot compact the checkpoint: keeping the uncompacted file");
+            clean_up();
+            return Ok(());
+        }
+        let mut opened = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let replaced = opened.take().map_or(Ok(()), |old| self.close(old)).and_then(|()| compaction::swap(&self.dir));
+        let replaced = replaced.map_err(|e| io_error(&self.dir, e)).and_then(|()| Self::open_sled(&self.dir));
+        *opened = Some(replaced.inspect_err(|_| self.broken.store(true, Ordering::Release))?);
+        drop(opened);
+        clean_up();
+        tracing::info!(length, bytes, "compacted the checkpoint, because most of its file was free space");
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for SledStore {
+    // sled's own Debug prints the whole tree.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+impl Drop for SledStore {
+    fn drop(&mut self) {
+        if !self.broken.load(Ordering::Acquire)
+            && let Err(error) = self.drain_write_buffer()
+        {
+            tracing::warn!(%error, "cannot flush the checkpoint: recent changes remain in the Raft log");
+        }
+        let opened = self.db.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(Err(error)) = opened.map(|opened| self.close(opened)) {
+            tracing::warn!(path = %self.dir.display(), %error, "the checkpoint was not closed cleanly");
+        }
+    }
+}
+
+/// Iterator over rows of a [`Store`]. Ends after its first error.
+struct SledScan<'a> {
+    store: &'a SledStore,
+    rows: Option<sled::Iter>,
+}
+
+impl Iterator for SledScan<'_> {
+    type Item = Result<(Vec<u8>, Vec<u8>), CheckpointError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let rows = self.rows.as_mut()?;
+        let next = self.store.with_db(|_| rows.next().transpose()).transpose();
+        if !matches!(next, Some(Ok(_))) {
+            let rows = self.rows.take();
+            if self.store.broken.load(Ordering::Acquire) {
+                std::mem::forget(rows);
+            }
+        }
+        next.map(|row| row.map(|(key, value)| (key.to_vec(), value.to_vec())))
+    }
+}
+
+/// A mark beside the folder while sled reads it. A damaged folder can make sled abort the process, hang or use up all
+/// memory. With the mark this happens once, not at each start. The mark is locked while its process lives.
+#[derive(Debug)]
+struct OpenMarker {
+    path: PathBuf,
+    _file: File,
+}
+
+impl OpenMarker {
+    fn create(dir: &Path) -> Result<Self, CheckpointError> {
+        let path = open_marker_path(dir);
+        let (file, is_stale) = match File::create_new(&path) {
+            Ok(file) => (file, false),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                (File::open(&path).map_err(|e| io_error(dir, e))?, true)
+            }
+            Err(error) => return Err(io_error(dir, error)),
+        };
+        match file.try_lock() {
+            Ok(()) if is_stale => Err(CheckpointError::Interrupted { path: dir.to_owned() }),
+            Ok(()) => Ok(Self { path, _file: file }),
+            Err(TryLockError::WouldBlock) => Err(CheckpointError::InUse { path: dir.to_owned() }),
+            Err(TryLockError::Error(error)) => Err(io_error(dir, error)),
+        }
+    }
+}
+
+impl Drop for OpenMarker {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_file(&self.path) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the marker file; the checkpoint will \
+                 be rebuilt");
+        }
+    }
+}
+
+fn config(dir: &Path) -> sled::Config {
+    // There is no flusher thread. Each batch pushes the one before it out of the buffer, and a snapshot or a clean stop
+    // flushes. The thread would add fsyncs beside those of the Raft log. If it panicked, closing sled would wait for it
+    // for ever.
+    sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None)
+}
+
+fn is_lock_error(error: &sled::Error) -> bool {
+    // sled has no error of its own for this. Its version is pinned, and a test checks the text.
+    matches!(error, sled::Error::Io(error) if error.to_string().starts_with("could not acquire lock"))
+}
+
+pub(super) fn io_error(dir: &Path, error: io::Error) -> CheckpointError {
+    CheckpointError::Sled { path: dir.to_owned(), source: sled::Error::Io(error) }
+}
+
+fn panic_error(dir: &Path, panic: &(dyn std::any::Any + Send)) -> CheckpointError {
+    let message = panic
+        .downcast_ref::<String>()
+        .cloned()
+        .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+        .unwrap_or_else(|| "a panic without a message".to_owned());
+    CheckpointError::Panicked { path: dir.to_owned(), message }
+}

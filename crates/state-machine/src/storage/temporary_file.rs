@@ -1,0 +1,108 @@
+//! Files that get their name only when they are complete.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use leasehold_failpoints::failpoint;
+
+use super::files::{ignore_not_found, sync_parent};
+
+/// End of the name of a file that is not whole yet.
+const SUFFIX: &str = ".tmp";
+/// Tells temporary files of one process apart.
+static COUNTER: AtomicU64 = AtomicU64::new(0);
+
+/// A file under a temporary name, which is removed on drop unless it got its own name. It is locked while it is
+/// written. This tells the files that ended processes have left from those that are being written.
+#[derive(Debug)]
+pub(super) struct TemporaryFile {
+    path: PathBuf,
+    lock: File,
+    renamed: AtomicBool,
+}
+
+impl TemporaryFile {
+    /// Makes an empty file `PREFIX….tmp` in `dir`, and the directory if need be.
+    pub(super) fn create(dir: &Path, prefix: &str) -> io::Result<(Self, File)> {
+        failpoint!("snapshot::create::before")?;
+        std::fs::create_dir_all(dir)?;
+        loop {
+            let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+            let path = dir.join(format!("{prefix}{}-{number}{SUFFIX}", std::process::id()));
+            let file = match File::options().read(true).write(true).create_new(true).open(&path) {
+                Ok(file) => file,
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
+                Err(error) => return Err(error),
+            };
+            let lock = file.lock().and_then(|()| file.try_clone()).inspect_err(|_| {
+                // This is tried again and again while there is no free file descriptor, so nothing may be left of it.
+                let _ = std::fs::remove_file(&path);
+            })?;
+            failpoint!("snapshot::create::after")?;
+            return Ok((Self { path, lock, renamed: AtomicBool::new(false) }, file));
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Makes the content durable.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        if failpoint!("snapshot::sync::before", step)? {
+            self.lock.sync_all()?;
+        }
+        failpoint!("snapshot::sync::after")
+    }
+
+    /// Gives the file its name, durably, as its content is. After an error it can be tried again.
+    pub(super) fn rename(&self, to: &Path) -> io::Result<()> {
+        failpoint!("snapshot::rename::before")?;
+        if !self.renamed.load(Ordering::Relaxed) {
+            std::fs::rename(&self.path, to)?;
+            self.renamed.store(true, Ordering::Relaxed);
+        }
+        // Readers take a shared lock, and other references to this value may still exist.
+        self.lock.unlock()?;
+        failpoint!("snapshot::rename::after")?;
+        sync_parent(to)
+    }
+
+    /// Removes the files that ended processes have left in `dir`. Files that are being written stay.
+    pub(super) fn remove_stale(dir: &Path, prefix: &str) -> io::Result<()> {
+        for entry in std::fs::read_dir(dir)? {
+            let path = entry?.path();
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if !(name.starts_with(prefix) && name.ends_with(SUFFIX)) {
+                continue;
+            }
+            let Some(file) = ignore_not_found(File::open(&path))? else { continue };
+            match file.try_lock() {
+                Ok(()) => {
+                    failpoint!("snapshot::left_over::before")?;
+                    tracing::info!(path = %path.display(), "removing an unfinished snapshot");
+                    remove_if_exists(&path)?;
+                }
+                Err(TryLockError::WouldBlock) => {}
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if !*self.renamed.get_mut()
+            && let Err(error) = remove_if_exists(&self.path)
+        {
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove a temporary file");
+        }
+    }
+}
+
+pub(super) fn remove_if_exists(path: &Path) -> io::Result<()> {
+    ignore_not_found(std::fs::remove_file(path)).map(drop)
+}

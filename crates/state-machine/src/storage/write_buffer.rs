@@ -1,0 +1,90 @@
+//! Small batches of the checkpoint that wait for each other.
+//!
+//! sled writes and syncs two or three blocks for each batch, however small it is. A quiet node changes a few rows now
+//! and then, mostly the same ones. To write them each time was two thirds of what such a node wrote to its disk.
+
+use std::collections::BTreeMap;
+
+use super::RowBatch;
+
+/// So many batches wait at most. That is some seconds of a quiet node, which it applies again after a crash.
+const BATCHES_MAX: usize = 16;
+/// So many rows wait at most. A larger batch does not wait.
+const ROWS_MAX: usize = 500;
+
+/// Changes that are not written yet. The last change of a row counts.
+#[derive(Debug, Default)]
+pub(super) struct WriteBuffer {
+    rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    batch_count: usize,
+}
+
+impl WriteBuffer {
+    /// Adds a batch. Returns what has to be written now, each as a whole and in this order.
+    pub(super) fn add(&mut self, batch: RowBatch) -> impl Iterator<Item = RowBatch> + use<> {
+        let (mut due, mut large) = (None, None);
+        if batch.len() > ROWS_MAX {
+            (due, large) = (self.take(), Some(batch));
+        } else {
+            self.rows.extend(batch);
+            self.batch_count += 1;
+            if self.batch_count == BATCHES_MAX || self.rows.len() > ROWS_MAX {
+                due = self.take();
+            }
+        }
+        due.into_iter().chain(large)
+    }
+
+    /// All that waits, as one batch.
+    pub(super) fn take(&mut self) -> Option<RowBatch> {
+        let Self { rows, batch_count } = std::mem::take(self);
+        (batch_count > 0).then(|| rows.into_iter().collect())
+    }
+
+    /// The change of this row, if one waits.
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Vec<u8>>> {
+        self.rows.get(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(rows: impl IntoIterator<Item = usize>, value: u8) -> RowBatch {
+        rows.into_iter().map(|row| (row.to_be_bytes().to_vec(), Some(vec![value]))).collect()
+    }
+
+    /// The changes of one batch.
+    type BatchChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+    fn collect_changes(batches: impl Iterator<Item = RowBatch>) -> Vec<BatchChanges> {
+        batches.map(|batch| batch.into_iter().collect()).collect()
+    }
+
+    #[test]
+    fn small_batches_are_merged_and_last_value_wins() {
+        let mut buffer = WriteBuffer::default();
+        for count in 1..BATCHES_MAX {
+            assert_eq!(buffer.add(batch([1], count as u8)).count(), 0, "batch {count}");
+        }
+        assert_eq!(buffer.get(&1_usize.to_be_bytes()), Some(&Some(vec![BATCHES_MAX as u8 - 1])));
+        let all = collect_changes(buffer.add(batch([0, 1], 99)));
+        assert_eq!(all, collect_changes([batch([0, 1], 99)].into_iter()));
+        assert!(buffer.get(&1_usize.to_be_bytes()).is_none() && buffer.take().is_none());
+    }
+
+    #[test]
+    fn exceeding_row_limit_flushes_buffer_in_order() {
+        let mut buffer = WriteBuffer::default();
+        assert_eq!(buffer.add(batch([1], 1)).count(), 0);
+        let many = || batch(0..=ROWS_MAX, 2);
+        assert_eq!(collect_changes(buffer.add(many())), collect_changes([batch([1], 1), many()].into_iter()));
+        let half = ROWS_MAX / 2 + 1;
+        assert_eq!(buffer.add(batch(0..half, 3)).count(), 0);
+        assert_eq!(
+            collect_changes(buffer.add(batch(half..2 * half, 3))),
+            collect_changes([batch(0..2 * half, 3)].into_iter())
+        );
+    }
+}

@@ -1,0 +1,181 @@
+//! All tables, the views of them that the rules get, and the namespaces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::access::AccessTable;
+use super::bitmap::Bitmap;
+use super::change_tracker::ChangeTracker;
+use super::deadlines::DeadlineIndex;
+use super::details::Extras;
+use super::keys::{LockKey, ReleasedTokensKey, WaiterId};
+use super::lease_ends::LeaseEnds;
+use super::limit_overrides::LimitOverridesRow;
+use super::locks::Locks;
+use super::losses::Losses;
+use super::owners::Owners;
+use super::queue::Lock;
+use super::requests::Requests;
+use super::rows::{ClientInstance, Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
+use crate::containers::interner::StringInterner;
+use crate::containers::slots::SlotId;
+use crate::containers::table::Table;
+use crate::{FencingToken, LeaseId, LogTime, RequestId};
+
+/// A namespace with leases or waiters.
+#[derive(Debug, Default)]
+pub(crate) struct Namespace {
+    /// Leases, and waiters that will make one.
+    pub(crate) lease_count: u64,
+    pub(crate) sessions: BTreeSet<LeaseId>,
+}
+
+/// A task of a session. The deadlock search asks which actor waits for which.
+pub(crate) type Actor = (LeaseId, Box<str>);
+
+/// The grants and waits of an actor.
+#[derive(Debug, Default)]
+pub(crate) struct ActorUsage {
+    pub(crate) grant_count: usize,
+    pub(crate) waits: BTreeSet<WaiterId>,
+}
+
+pub(crate) type Leases = Table<LeaseId, Lease>;
+pub(crate) type Namespaces = Table<Arc<str>, Namespace>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Tables {
+    pub(super) header: Header,
+    pub(super) leases: Leases,
+    pub(super) grants: Table<FencingToken, Grant>,
+    pub(super) waiters: Table<WaiterId, Waiter>,
+    pub(super) requests: Requests,
+    /// Part of the rows of requests. Few have it, and a field would cost every lock 8 bytes of memory.
+    pub(super) shared_details: BTreeMap<RequestId, Extras>,
+    pub(super) instances: Table<u64, ClientInstance>,
+    /// The instance of the client whose command runs: see [`Requests::set_current_client`].
+    pub(super) current_instance: SlotId,
+    pub(super) losses: Losses,
+    pub(super) lease_ends: LeaseEnds,
+    pub(super) released_leases: Bitmap<u64>,
+    pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
+    pub(super) delays: Table<LockKey, LockDelay>,
+    pub(super) own_limits: Table<Arc<str>, LimitOverridesRow>,
+    pub(super) origin: Option<RestoreRecord>,
+    pub(super) access: AccessTable,
+    pub(super) owners: Owners,
+
+    // From here on everything is derived from the rows above.
+    pub(super) namespaces: Namespaces,
+    /// The namespace that was used last. The next command mostly names the same.
+    last_namespace: SlotId,
+    pub(super) locks: Locks,
+    pub(super) deadlines: DeadlineIndex,
+    pub(super) delays_by_number: BTreeMap<u64, LockKey>,
+    /// Lock-delays that run, and those that grants and waiters may cause.
+    pub(super) lock_delays: usize,
+    /// Leases that are sessions.
+    pub(super) sessions: usize,
+    pub(super) actors: BTreeMap<Actor, ActorUsage>,
+    pub(super) owner_interner: StringInterner,
+    /// Another one after each change of limits, and in each process and machine.
+    pub(super) limits_in_force: Arc<()>,
+    pub(super) tracker: ChangeTracker,
+}
+
+/// Lets the rules read these fields.
+macro_rules! getters {
+    ($($field:ident: $type:ty,)*) => {$(
+        pub(crate) fn $field(&self) -> &$type {
+            &self.$field
+        }
+    )*};
+}
+
+impl Tables {
+    getters! {
+        header: Header,
+        leases: Leases,
+        grants: Table<FencingToken, Grant>,
+        waiters: Table<WaiterId, Waiter>,
+        requests: Requests,
+        instances: Table<u64, ClientInstance>,
+        losses: Losses,
+        delays: Table<LockKey, LockDelay>,
+        own_limits: Table<Arc<str>, LimitOverridesRow>,
+        origin: Option<RestoreRecord>,
+        access: AccessTable,
+        owners: Owners,
+        namespaces: Namespaces,
+        locks: Locks,
+        deadlines: DeadlineIndex,
+        delays_by_number: BTreeMap<u64, LockKey>,
+        lock_delays: usize,
+        sessions: usize,
+        actors: BTreeMap<Actor, ActorUsage>,
+        limits_in_force: Arc<()>,
+    }
+
+    /// The header is encoded anew for every hash, so it may change without the ledger.
+    pub(crate) fn header_mut(&mut self) -> &mut Header {
+        &mut self.header
+    }
+
+    /// Outside the tables, only what a lock notes about its scans can change through this.
+    pub(crate) fn lock_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
+        self.locks.get_mut(name)
+    }
+
+    /// An owner, in the allocation that it has already if it was used lately.
+    pub(crate) fn intern_owner(&mut self, owner: &str) -> Arc<str> {
+        self.owner_interner.intern(owner)
+    }
+
+    pub(crate) fn now(&self) -> LogTime {
+        self.header.now
+    }
+
+    /// Whether this deadline has passed.
+    pub(crate) fn is_due(&self, deadline: LogTime) -> bool {
+        self.now() > deadline
+    }
+
+    pub(crate) fn namespace(&self, name: &str) -> Option<&Namespace> {
+        self.find_namespace(name).map(|slot| self.namespaces.value_at(slot))
+    }
+
+    pub(super) fn find_namespace(&self, name: &str) -> Option<SlotId> {
+        self.namespaces.find_with_hint(self.last_namespace, name)
+    }
+
+    /// The text of a namespace. All rows of a namespace share one allocation.
+    pub(crate) fn intern_namespace(&self, name: &str) -> Arc<str> {
+        self.find_namespace(name).map_or_else(|| name.into(), |slot| self.namespaces.row(slot).key.clone())
+    }
+
+    /// The slot of a namespace. A new one is added for the lease that follows.
+    pub(crate) fn find_or_insert_namespace(&mut self, name: &Arc<str>) -> SlotId {
+        let slot =
+            self.find_namespace(name).unwrap_or_else(|| self.namespaces.insert_new(name.clone(), Namespace::default()));
+        self.last_namespace = slot;
+        slot
+    }
+
+    /// The namespace of a lease.
+    pub(crate) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {
+        &self.namespaces.row(lease.namespace).key
+    }
+
+    /// The leases of a namespace, with those that its waiters will make.
+    pub(crate) fn lease_count_in(&self, namespace: &str) -> u64 {
+        self.namespace(namespace).map_or(0, |n| n.lease_count)
+    }
+
+    pub(super) fn decrement_lease_count(&mut self, namespace: SlotId) {
+        let found = &mut self.namespaces.row_mut(namespace).value;
+        found.lease_count -= 1;
+        if found.lease_count == 0 {
+            self.namespaces.remove_at(namespace);
+        }
+    }
+}

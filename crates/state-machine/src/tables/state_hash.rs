@@ -1,0 +1,152 @@
+//! Encodes changed rows, and counts them in the state hash.
+//!
+//! Nodes compare this hash every 64 entries, and at most [`DIRTY_ROWS_MAX`] rows wait to be counted. The encoded rows are
+//! kept for the checkpoint. So taking them for it only moves a map, and they are sorted after the lock of the tables is
+//! released. If a checkpoint encoded all of them at once under that lock, it would hold up a thread that heartbeats
+//! need.
+
+use super::change_tracker::{self, ChangedRows, DirtyRow, DirtyState};
+use super::keys::{HEADER_KEY, RowKey};
+use super::schema::Tables;
+use crate::codec;
+use crate::codec::tail;
+
+/// How many changed rows may wait to be encoded. So many take some 10 ms.
+const DIRTY_ROWS_MAX: usize = 8_192;
+
+impl Tables {
+    /// The encoded value of a row. None: there is no such row.
+    pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
+        match key {
+            RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
+                let overrides = &self.own_limits.get(namespace)?.overrides;
+                // The namespace may have the other kind of row by now.
+                (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
+            }
+            RowKey::Lease(lease) => self.leases.get(lease).map(|lease| lease.encode(&self.namespaces)),
+            RowKey::Grant(token) => {
+                let grant = self.grants.get(token);
+                grant.map(|grant| grant.encode(&self.locks, &self.leases, &self.requests))
+            }
+            RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
+            RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),
+            RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
+            RowKey::Loss(sequence) => self.losses.row(*sequence).map(tail::encode),
+            RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),
+            RowKey::Delay(lock) => self.delays.get(lock).map(tail::encode),
+            RowKey::ReleasedLeases(row) => self.released_leases.0.get(row).map(|row| codec::encode(&row.bits)),
+            RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
+            RowKey::RestoreRecord => self.origin.as_ref().map(tail::encode),
+            RowKey::Principal(principal_id) => self.access.get(*principal_id).map(codec::encode),
+            RowKey::AccessSettings => self.access.settings.as_ref().map(codec::encode),
+            RowKey::LeaseOwner(lease) => self.owners.leases.get(lease).map(|owner| codec::encode(&owner.principal_id)),
+            RowKey::WaiterOwner(waiter) => {
+                self.owners.waiters.get(waiter).map(|owner| codec::encode(&owner.principal_id))
+            }
+        }
+    }
+
+    fn dirty_state_mut(&mut self, key: &RowKey) -> Option<&mut DirtyState> {
+        Some(match key {
+            RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
+                let found = self.own_limits.get_mut(namespace)?;
+                if found.overrides.row_key(namespace.clone()) != *key {
+                    return None;
+                }
+                &mut found.dirty_state
+            }
+            RowKey::Lease(lease) => &mut self.leases.get_mut(lease)?.dirty_state,
+            RowKey::Grant(token) => &mut self.grants.get_mut(token)?.dirty_state,
+            RowKey::Waiter(waiter) => &mut self.waiters.get_mut(waiter)?.dirty_state,
+            RowKey::Request(request) => &mut self.requests.get_mut(request)?.dirty_state,
+            RowKey::Instance(client) => &mut self.instances.get_mut(client)?.dirty_state,
+            RowKey::Loss(sequence) => &mut self.losses.row_mut(*sequence)?.1.dirty_state,
+            RowKey::LeaseEnds(chunk) => &mut self.lease_ends.chunk_mut(*chunk)?.dirty_state,
+            RowKey::Delay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
+            RowKey::ReleasedLeases(row) => &mut self.released_leases.0.get_mut(row)?.dirty_state,
+            RowKey::ReleasedTokens(row) => &mut self.released_tokens.0.get_mut(row)?.dirty_state,
+            RowKey::RestoreRecord => &mut self.origin.as_mut()?.dirty_state,
+            RowKey::Principal(principal_id) => &mut self.access.entries.get_mut(principal_id)?.dirty_state,
+            RowKey::AccessSettings => &mut self.access.settings.as_mut()?.dirty_state,
+            RowKey::LeaseOwner(lease) => &mut self.owners.leases.get_mut(lease)?.dirty_state,
+            RowKey::WaiterOwner(waiter) => &mut self.owners.waiters.get_mut(waiter)?.dirty_state,
+        })
+    }
+
+    fn resolve_dirty_row(&mut self, key: &RowKey, clean_state: DirtyState) -> DirtyRow {
+        let Some(dirty_state) = self.dirty_state_mut(key) else { return DirtyRow::Removed };
+        if !dirty_state.is_dirty() {
+            return DirtyRow::AlreadyHashed;
+        }
+        *dirty_state = clean_state;
+        self.encode_row(key).map_or(DirtyRow::Removed, DirtyRow::Changed)
+    }
+
+    /// Hash of all rows, header included.
+    pub(crate) fn state_hash(&mut self) -> u128 {
+        let sum = self.hash_dirty_rows();
+        sum.wrapping_add(change_tracker::row_hash(HEADER_KEY, &tail::encode(&self.header)))
+    }
+
+    /// The same without keeping what it computes.
+    pub(crate) fn peek_state_hash(&self) -> u128 {
+        let sum = self.tracker.peek_hash(|key| self.encode_row(key));
+        sum.wrapping_add(change_tracker::row_hash(HEADER_KEY, &tail::encode(&self.header)))
+    }
+
+    /// Updates the hash if many rows wait for it.
+    pub(crate) fn hash_dirty_rows_if_needed(&mut self) {
+        if self.tracker.dirty_row_count() > DIRTY_ROWS_MAX {
+            self.hash_dirty_rows();
+        }
+    }
+
+    fn hash_dirty_rows(&mut self) -> u128 {
+        let mut tracker = std::mem::take(&mut self.tracker);
+        let sum = tracker.hash_dirty_rows(|key, clean_state| self.resolve_dirty_row(key, clean_state));
+        self.tracker = tracker;
+        sum
+    }
+
+    /// The rows that changed since the last call, without the header.
+    pub(crate) fn take_changed_rows(&mut self) -> ChangedRows {
+        self.hash_dirty_rows();
+        self.tracker.take_changes()
+    }
+
+    /// See [`super::ledger::ChangeTracker::changed_rows`].
+    pub(crate) fn changed_row_count(&self) -> usize {
+        self.tracker.changed_row_count()
+    }
+
+    /// See [`super::ledger::ChangeTracker::bytes`].
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.tracker.total_bytes()
+    }
+
+    fn limit_override_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
+        self.own_limits.iter().map(|(namespace, found)| found.overrides.row_key(namespace.clone()))
+    }
+
+    /// All keys except that of the header, in order.
+    pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
+        self.limit_override_keys()
+            .filter(|key| matches!(key, RowKey::AllLimits(_)))
+            .chain(self.leases.keys().copied().map(RowKey::Lease))
+            .chain(self.grants.keys().copied().map(RowKey::Grant))
+            .chain(self.waiters.keys().copied().map(RowKey::Waiter))
+            .chain(self.requests.iter().map(|(id, _)| RowKey::Request(*id)))
+            .chain(self.instances.keys().copied().map(RowKey::Instance))
+            .chain(self.losses.sequences().map(RowKey::Loss))
+            .chain(self.lease_ends.chunks().map(RowKey::LeaseEnds))
+            .chain(self.delays.keys().cloned().map(RowKey::Delay))
+            .chain(self.released_leases.0.keys().copied().map(RowKey::ReleasedLeases))
+            .chain(self.limit_override_keys().filter(|key| matches!(key, RowKey::LimitOverrides(_))))
+            .chain(self.released_tokens.0.keys().copied().map(RowKey::ReleasedTokens))
+            .chain(self.origin.iter().map(|_| RowKey::RestoreRecord))
+            .chain(self.access.iter().map(|(principal_id, _)| RowKey::Principal(principal_id)))
+            .chain(self.access.settings.iter().map(|_| RowKey::AccessSettings))
+            .chain(self.owners.leases.keys().copied().map(RowKey::LeaseOwner))
+            .chain(self.owners.waiters.keys().copied().map(RowKey::WaiterOwner))
+    }
+}

@@ -1,0 +1,282 @@
+//! The entries that hold up everybody longest: as full as the leader makes them, of commands that any client may send.
+//!
+//! An operation is an entry, and every node applies nothing else meanwhile. 100 million instructions are about 30 ms.
+
+use bytes::Bytes;
+use leasehold_state_machine::{
+    Acquire, CancelAcquire, CloseLease, EventKind, FencingToken, HeldLock, LeaseId, LeaseRequest, LockRequest, Mode,
+    Operation, Outcome, Release, Renew, RenewLease, RequestId, Wait,
+};
+
+use super::counted;
+use super::log::{AppliedLog, encode_operation, open_session, session_id};
+
+/// As in the leader's proposer: bytes and commands of an entry, at most, and grants that the leases end which it
+/// closes.
+const ENTRY_BYTES_MAX: usize = 128 << 10;
+const ENTRY_COMMANDS_MAX: usize = 4_096;
+const ENDED_GRANTS_MAX: usize = 1_000;
+
+/// Locks of one acquire, at most.
+const LOCKS_PER_ACQUIRE_MAX: u64 = 64;
+const TTL_MS: u64 = 300_000;
+const WAIT_MS: u64 = 30_000;
+
+/// As many as fit into one entry.
+fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
+    let mut bytes = 0;
+    let fits = |operation: &Operation| {
+        bytes += encode_operation(operation.clone()).len();
+        bytes <= ENTRY_BYTES_MAX
+    };
+    operations.take(ENTRY_COMMANDS_MAX).take_while(fits).collect()
+}
+
+/// Applies them as one entry, 1 ms after the last one, and is counted at it.
+fn apply_counted(log: &mut AppliedLog, operations: Vec<Operation>) -> leasehold_state_machine::Effects {
+    let (entry, batch) = log.next_entry(1, operations);
+    counted(|| log.machine.apply(entry, &batch))
+}
+
+fn acquire(client_id: u64, locks: Vec<LockRequest>, lease: LeaseRequest, wait: Wait) -> Acquire {
+    Acquire {
+        request: RequestId { client: client_id, counter: 1 },
+        attempt: 1,
+        lowest_unanswered: 1,
+        namespace: "a".to_owned(),
+        locks,
+        owner: "a".to_owned(),
+        metadata: String::new(),
+        lease,
+        wait,
+        actor: None,
+        lock_delay_ms: 0,
+        value: Bytes::new(),
+    }
+}
+
+fn own_lease() -> LeaseRequest {
+    LeaseRequest::Own { ttl_ms: TTL_MS }
+}
+
+/// So many locks from a number on, by the shortest names.
+fn lock_requests(first: u64, count: u64, mode: Mode) -> Vec<LockRequest> {
+    (first..first + count).map(|number| LockRequest { name: format!("{number:x}"), mode }).collect()
+}
+
+fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
+    let tokens = |outcome: &Outcome| match outcome {
+        Outcome::Granted(granted) => granted.grants.iter().map(|grant| grant.token).collect::<Vec<_>>(),
+        other => panic!("granted was expected, not {other:?}"),
+    };
+    outcomes.iter().flat_map(tokens).collect()
+}
+
+fn largest_acquires() -> Vec<Operation> {
+    let make = |client_id| {
+        Operation::Acquire(acquire(
+            client_id,
+            lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
+            own_lease(),
+            Wait::Try,
+        ))
+    };
+    fill_entry((1..).map(make))
+}
+
+/// Each command takes 64 locks.
+pub(super) fn acquire_many() -> u64 {
+    let outcomes = apply_counted(&mut AppliedLog::new(), largest_acquires()).outcomes;
+    assert!(granted_tokens(&outcomes).len() > 5_000);
+    1
+}
+
+/// Each command gives back 1,024 locks, for which nobody waits.
+pub(super) fn release_many() -> u64 {
+    let mut log = AppliedLog::new();
+    let mut held = Vec::new();
+    for first in 0..2 {
+        let make = |client_id: u64| {
+            let client_id = first * 10_000 + client_id;
+            acquire(
+                client_id,
+                lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
+                own_lease(),
+                Wait::Try,
+            )
+        };
+        let operations: Vec<_> = fill_entry((1..).map(|client_id| Operation::Acquire(make(client_id))));
+        let names: Vec<_> = (1..=operations.len() as u64).flat_map(|client_id| make(client_id).locks).collect();
+        let tokens = granted_tokens(&log.apply(operations).outcomes);
+        held.extend(names.into_iter().zip(tokens).map(|(lock, token)| HeldLock { name: lock.name, token }));
+    }
+    let release = |locks: &[HeldLock]| {
+        Operation::Release(Release { namespace: "a".to_owned(), locks: locks.to_vec(), all_or_nothing: false })
+    };
+    let operations = fill_entry(held.chunks(1_024).map(release));
+    assert!(operations.len() > 5);
+    apply_counted(&mut log, operations);
+    1
+}
+
+/// Each command renews 10,000 leases.
+pub(super) fn renew_many() -> u64 {
+    let mut log = AppliedLog::new();
+    let make = |client_id: u64| {
+        Operation::Acquire(acquire(client_id, lock_requests(client_id, 1, Mode::Exclusive), own_lease(), Wait::Try))
+    };
+    let mut leases = Vec::new();
+    while leases.len() < 30_000 {
+        let first = 1 + leases.len() as u64;
+        for outcome in log.apply((first..first + 3_000).map(make).collect()).outcomes {
+            let Outcome::Granted(granted) = outcome else { panic!("granted was expected, not {outcome:?}") };
+            leases.push(granted.lease);
+        }
+    }
+    let renew = |leases: &[LeaseId]| {
+        let make = |lease: &LeaseId| RenewLease { lease: *lease, ttl_ms: None, exact: None };
+        Operation::Renew(Renew { leases: leases.iter().map(make).collect(), all_or_nothing: false })
+    };
+    let operations = fill_entry(leases.chunks(1_000).map(renew));
+    assert!(operations.len() > 5);
+    apply_counted(&mut log, operations);
+    1
+}
+
+/// Sessions are closed that have 1,000 locks together.
+pub(super) fn close_session() -> u64 {
+    let mut log = AppliedLog::new();
+    log.apply(vec![open_session(1)]);
+    let lease = LeaseRequest::Session { session: session_id(1) };
+    for first in (0..ENDED_GRANTS_MAX as u64).step_by(50) {
+        let mut acquire = acquire(1 + first, lock_requests(first, 50, Mode::Exclusive), lease, Wait::Try);
+        "default".clone_into(&mut acquire.namespace);
+        granted_tokens(&log.apply(vec![Operation::Acquire(acquire)]).outcomes);
+    }
+    let events = apply_counted(&mut log, vec![Operation::CloseLease(CloseLease { lease: session_id(1) })]).events;
+    assert!(events.len() > ENDED_GRANTS_MAX);
+    1
+}
+
+/// Each command queues for 64 locks that are held.
+fn enqueue_waiters(log: &mut AppliedLog, apply_entry: impl Fn(&mut AppliedLog, Vec<Operation>)) -> u64 {
+    let held = acquire(1, lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive), own_lease(), Wait::Try);
+    log.apply(vec![Operation::Acquire(held)]);
+    let wait = Wait::For { wait_ms: WAIT_MS };
+    let make = |client_id| {
+        Operation::Acquire(acquire(
+            client_id,
+            lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive),
+            own_lease(),
+            wait,
+        ))
+    };
+    let operations = fill_entry((2..).map(make));
+    let waiters = operations.len() as u64;
+    assert!(waiters > 200);
+    apply_entry(log, operations);
+    waiters
+}
+
+/// Each command queues for 64 locks.
+pub(super) fn enqueue_many() -> u64 {
+    enqueue_waiters(&mut AppliedLog::new(), |log, operations| drop(apply_counted(log, operations)));
+    1
+}
+
+/// Each command gives up a wait for 64 locks.
+pub(super) fn cancel_many() -> u64 {
+    let mut log = AppliedLog::new();
+    let waiters = enqueue_waiters(&mut log, |log, operations| drop(log.apply(operations)));
+    let cancel = |client_id| {
+        let request = RequestId { client: client_id, counter: 1 };
+        Operation::CancelAcquire(CancelAcquire { request, attempt: 1, unless_renewed: false })
+    };
+    apply_counted(&mut log, (2..2 + waiters).map(cancel).collect());
+    1
+}
+
+/// One release lets in very many who share.
+pub(super) fn grant_shared_waiters() -> u64 {
+    const WAITERS: u64 = 20_000;
+    let mut log = AppliedLog::new();
+    let lock = |mode| lock_requests(0, 1, mode);
+    let held = log.apply(vec![Operation::Acquire(acquire(1, lock(Mode::Exclusive), own_lease(), Wait::Try))]).outcomes;
+    let wait = Wait::For { wait_ms: WAIT_MS };
+    for first in (0..WAITERS).step_by(1_000) {
+        let make = |client_id| Operation::Acquire(acquire(client_id, lock(Mode::Shared), own_lease(), wait));
+        log.apply((2 + first..1_002 + first).map(make).collect());
+    }
+    let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
+    let release = Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false });
+    let events = apply_counted(&mut log, vec![release]).events;
+    assert!(events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count() > 1_000);
+    1
+}
+
+/// Tries of a lock that many share, with as much to say of each as may be.
+pub(super) fn deny_many() -> u64 {
+    let mut log = AppliedLog::new();
+    let shared_acquire = |client_id| {
+        let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), own_lease(), Wait::Try);
+        acquire.owner = "o".repeat(256);
+        acquire.metadata = "m".repeat(1_024);
+        Operation::Acquire(acquire)
+    };
+    log.apply((1..=16).map(shared_acquire).collect());
+    let make = |client_id| {
+        Operation::Acquire(acquire(client_id, lock_requests(0, 1, Mode::Exclusive), own_lease(), Wait::Try))
+    };
+    let outcomes = apply_counted(&mut log, fill_entry((100..).map(make))).outcomes;
+    assert!(outcomes.len() > 1_000 && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Held(_))));
+    1
+}
+
+/// Sessions whose actors hold a lock each queue for one more, which all of them want: each looks for a cycle of waits.
+pub(super) fn detect_deadlocks() -> u64 {
+    const CLIENTS: u64 = 3_000;
+    let mut log = AppliedLog::new();
+    log.apply((0..CLIENTS).map(open_session).collect());
+    let make = |client_id: u64, counter, lock, wait| {
+        let lease = LeaseRequest::Session { session: session_id(client_id) };
+        let mut acquire = acquire(client_id, lock_requests(lock, 1, Mode::Exclusive), lease, wait);
+        "default".clone_into(&mut acquire.namespace);
+        acquire.actor = Some("a".to_owned());
+        acquire.request.counter = counter;
+        Operation::Acquire(acquire)
+    };
+    log.apply((0..CLIENTS).map(|client_id| make(client_id, 1, 1 + client_id, Wait::Try)).collect());
+    let wait = Wait::For { wait_ms: WAIT_MS };
+    let outcomes =
+        apply_counted(&mut log, fill_entry((0..CLIENTS).map(|client_id| make(client_id, 2, 0, wait)))).outcomes;
+    assert!(outcomes.len() > 1_000 && matches!(outcomes[1_000], Outcome::Queued(_)), "{:?}", outcomes[1_000]);
+    1
+}
+
+/// While more has run out than an entry ends, commands ask for locks that very many share.
+pub(super) fn scan_shared_holders() -> u64 {
+    const LOCKS: u64 = 8;
+    const SHARED_HOLDERS: u64 = 1_100;
+    const EXPIRED_LEASES: u64 = 60_000;
+    let mut log = AppliedLog::new();
+    let shared_acquire = |client_id| {
+        Operation::Acquire(acquire(client_id, lock_requests(0, LOCKS, Mode::Shared), own_lease(), Wait::Try))
+    };
+    log.apply((1..=SHARED_HOLDERS).map(shared_acquire).collect());
+    for first in (0..EXPIRED_LEASES).step_by(3_000) {
+        let short_lived_acquire = |client_id| {
+            let lease = LeaseRequest::Own { ttl_ms: 1_000 };
+            Operation::Acquire(acquire(client_id, lock_requests(client_id, 1, Mode::Exclusive), lease, Wait::Try))
+        };
+        log.apply((10_000 + first..13_000 + first).map(short_lived_acquire).collect());
+    }
+    let (entry, batch) = log.next_entry(1_100, Vec::new());
+    log.machine.apply(entry, &batch);
+    let make = |client_id| {
+        Operation::Acquire(acquire(client_id, lock_requests(0, LOCKS, Mode::Exclusive), own_lease(), Wait::Try))
+    };
+    let operations = fill_entry((1_000_000..).map(make));
+    assert!(operations.len() > 500);
+    apply_counted(&mut log, operations);
+    1
+}

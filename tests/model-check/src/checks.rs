@@ -1,0 +1,346 @@
+//! What must hold after every step. Every rule is said anew here, over what readers see and what clients were told.
+
+use std::sync::Arc;
+
+use leasehold_state_machine::{Event, EventKind, LossReason};
+
+use super::client::{Client, Response, Task};
+use super::deadlocks;
+use super::events::request_of_token;
+use super::invariant::Invariant;
+use super::message::{RequestKey, request_key, session_id};
+use super::modes::{is_at_least_as_strong, is_compatible};
+use super::run::CheckRun;
+use super::scenario::{LOCK_NAMES, Scenario};
+use super::state::State;
+use super::view::{LockState, MachineView, RequestStatus, Waiter};
+
+/// A lock that a client may be using at this moment.
+#[derive(Debug, Clone, Copy)]
+struct AssumedGrant {
+    /// Its client's task's request, which may be converting what it holds.
+    request: RequestKey,
+    lease: u128,
+    lock: u8,
+    mode: leasehold_state_machine::Mode,
+    token: u64,
+}
+
+/// Rules over what clients count on.
+pub(super) fn check_client_invariants(scenario: &Scenario, state: &mut State) {
+    let clients = (0..).zip(&state.clients);
+    let assumed_grants: Vec<AssumedGrant> =
+        clients.flat_map(|(client_index, client)| assumed_grants_of(client_index, client, state.now)).collect();
+    // If lock-delays outlast every lease, no lock is granted too early even after a forced release.
+    let all_have_lock_delay =
+        scenario.clients.iter().flat_map(|plan| &plan.tasks).flat_map(|task| &task.acquires).all(|a| a.lock_delay > 0);
+    for assumed in &assumed_grants {
+        let is_force_released = was_force_released(state, assumed);
+        if !is_force_released && !is_actually_held(&state.machine_state.view, assumed) {
+            return state.record_violation(Invariant::AssumedGrantsAreHeld, || format!("not so: {assumed:?}"));
+        }
+        if is_force_released && !all_have_lock_delay {
+            continue;
+        }
+        let others = assumed_grants.iter().filter(|other| other.lock == assumed.lock && other.token != assumed.token);
+        let others =
+            others.filter(|other| all_have_lock_delay || !was_force_released(state, other)).map(|other| other.mode);
+        if !is_compatible(assumed.mode, others) {
+            let all: Vec<&AssumedGrant> = assumed_grants.iter().filter(|other| other.lock == assumed.lock).collect();
+            return state.record_violation(Invariant::AssumedGrantsAreCompatible, || format!("at once: {all:?}"));
+        }
+    }
+    check_rejection_is_final(state);
+}
+
+fn assumed_grants_of(client_index: u8, client: &Client, now: u8) -> Vec<AssumedGrant> {
+    let session = session_id(client_index).0;
+    let mut assumed_grants = Vec::new();
+    for task in &client.tasks {
+        for held in &task.held_grants {
+            if client.local_deadline_for(held.lease, session, held.local_deadline) >= Some(now) {
+                assumed_grants.push(AssumedGrant {
+                    request: (client_index, task.counter),
+                    lease: held.lease,
+                    lock: held.lock,
+                    mode: held.mode,
+                    token: held.token,
+                });
+            }
+        }
+    }
+    assumed_grants
+}
+
+/// It is held under the token that the client knows, or under the one for which the client's request converted that.
+fn is_actually_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
+    view.locks[usize::from(assumed.lock)].holders.iter().any(|holder| {
+        let is_same_grant =
+            holder.token == assumed.token || request_of_token(view, holder.token) == Some(assumed.request);
+        is_same_grant && holder.lease == assumed.lease && is_at_least_as_strong(holder.mode, assumed.mode)
+    })
+}
+
+fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
+    let converted = match state.machine_state.view.request_status(assumed.request) {
+        Some(RequestStatus::Ended { reason, .. }) => *reason == leasehold_state_machine::LossReason::Forced,
+        _ => false,
+    };
+    converted || state.ghost.force_released_tokens.contains(&assumed.token)
+}
+
+/// A node has cancelled on its own. No client may hold what that ended, no answer that is still awaited may tell of it,
+/// and no other call may wait for it.
+pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Event]) {
+    let knows_token = |task: &Task, token: u64| {
+        let reports_token = |response: &Response| matches!(response, Response::Granted { grants, .. } if grants.iter().any(|grant| grant.2 == token));
+        task.held_grants.iter().any(|held| held.token == token)
+            || task.phase.calls().filter_map(|call| call.response.as_ref()).any(reports_token)
+    };
+    for event in events {
+        let mut tasks = state.clients.iter().flat_map(|client| &client.tasks);
+        let message = match &event.kind {
+            EventKind::Lost { token, reason: LossReason::Cancelled, .. }
+                if tasks.any(|task| knows_token(task, token.0)) =>
+            {
+                format!("a node cancelled token {token}, which a client was told that it holds")
+            }
+            EventKind::WaitEnded { request, attempt, reason: LossReason::Cancelled, .. }
+                if has_waiting_call(state, request_key(*request), *attempt) =>
+            {
+                format!("a node cancelled attempt {attempt} of {request}, for which another call waits")
+            }
+            _ => continue,
+        };
+        return state.record_violation(Invariant::AbandonSparesOtherCalls, || message);
+    }
+}
+
+/// Whether a client listens to a call of this attempt that was queued.
+fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
+    let Some(history) = state.ghost.requests.get(&key) else { return false };
+    let tasks = state.clients[usize::from(key.0)].tasks.iter().filter(|task| task.counter == key.1);
+    let mut calls = tasks.flat_map(|task| task.phase.calls()).map(|call| call.id);
+    calls.any(|call| u32::from(call.attempt) == attempt && history.abandonable_calls.contains(&call))
+}
+
+/// Rules over the machine, after an entry. `old`: what readers saw before it.
+pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_view: &MachineView, events: &[Event]) {
+    let scenario = &run.scenario;
+    let machine_state = Arc::clone(&state.machine_state);
+    let view = &machine_state.view;
+    for (name, lock) in LOCK_NAMES.iter().zip(&view.locks) {
+        if !are_holders_compatible(lock) {
+            state.record_violation(Invariant::HoldersAreCompatible, || format!("{name} is held by {:?}", lock.holders));
+        }
+    }
+    let now = state.now;
+    let delays = state.ghost.lock_delay_deadlines.map(|delay| delay >= Some(now));
+    if let Some(request) = find_unblocked_waiter(view, &delays) {
+        state
+            .record_violation(Invariant::UnblockedWaitersAreGranted, || format!("{request:?} waits: {:?}", view.locks));
+    }
+    let changes = QueueChanges::from_events(events);
+    for request in &changes.granted {
+        if let Some(waiter) = find_overtaken_waiter(*request, old_view, view, &changes) {
+            let message = || format!("{request:?} overtook {waiter:?}: {:?}", view.locks);
+            state.record_violation(Invariant::QueueOrderIsPreserved, message);
+        }
+    }
+    if let Some(message) = find_expiry_violation(scenario, view) {
+        state.record_violation(Invariant::NothingOutlivesItsLease, || message);
+    }
+    if scenario.all_tasks_have_actors()
+        && let Some(node) = deadlocks::find_cycle(&deadlocks::wait_edges(state, view))
+    {
+        state.record_violation(Invariant::NoUndetectedDeadlocks, || {
+            format!("{node:?} waits for itself: {:?}", view.locks)
+        });
+    }
+}
+
+/// Whether the holders of a lock may hold it together.
+fn are_holders_compatible(lock: &LockState) -> bool {
+    lock.holders.iter().enumerate().all(|(position, holder)| {
+        let others = lock.holders.iter().enumerate().filter(|(other, _)| *other != position);
+        is_compatible(holder.mode, others.map(|(_, other)| other.mode))
+    })
+}
+
+/// A request that waits although nothing blocks it in any of its queues: no lock-delay, no holder, and no waiter ahead.
+fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestKey> {
+    let all = view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request);
+    all.into_iter().find(|request| {
+        view.locks.iter().zip(delays).all(|(lock, delayed)| {
+            let Some(position) = lock.waiters.iter().position(|waiter| waiter.request == *request) else { return true };
+            !delayed && is_grantable_to(lock, &lock.waiters[position], &lock.waiters[..position])
+        })
+    })
+}
+
+fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool {
+    let holders = lock.holders.iter().filter(|holder| waiter.converted_token != Some(holder.token));
+    is_compatible(waiter.mode, holders.map(|holder| holder.mode).chain(ahead.iter().map(|other| other.mode)))
+}
+
+/// What moved in the queues in one entry.
+#[derive(Default)]
+struct QueueChanges {
+    granted: Vec<RequestKey>,
+    /// Waits that ended without a grant. Those that wait again stand at the end.
+    dequeued: Vec<RequestKey>,
+    /// Tokens that took the place of others.
+    converted_tokens: Vec<u64>,
+}
+
+impl QueueChanges {
+    fn from_events(events: &[Event]) -> Self {
+        let mut changes = Self::default();
+        for event in events {
+            match &event.kind {
+                EventKind::Granted { request, .. } => changes.granted.push(request_key(*request)),
+                EventKind::WaitEnded { request, .. } => changes.dequeued.push(request_key(*request)),
+                EventKind::Converted { token, .. } => changes.converted_tokens.push(token.0),
+                _ => {}
+            }
+        }
+        changes
+    }
+}
+
+/// The request that overtook a waiter: it was granted a lock for which this one still waits ahead. Converts go ahead of
+/// all.
+fn find_overtaken_waiter(
+    request: RequestKey,
+    old_view: &MachineView,
+    view: &MachineView,
+    changes: &QueueChanges,
+) -> Option<RequestKey> {
+    let Some(RequestStatus::Granted { tokens, .. }) = view.request_status(request) else { return None };
+    for (lock, before) in view.locks.iter().zip(&old_view.locks) {
+        let is_new_token = |token: u64| tokens.contains(&token) && !changes.converted_tokens.contains(&token);
+        let Some(holder) = lock.holders.iter().find(|holder| is_new_token(holder.token)) else { continue };
+        let position = before.waiters.iter().position(|waiter| waiter.request == request);
+        let ahead = &before.waiters[..position.unwrap_or(before.waiters.len())];
+        let is_still_ahead = |waiter: &&Waiter| {
+            !changes.dequeued.contains(&waiter.request) && ahead.iter().any(|other| other.request == waiter.request)
+        };
+        let waiting: Vec<&Waiter> = lock.waiters.iter().filter(is_still_ahead).collect();
+        let others = lock.holders.iter().filter(|other| other.token != holder.token).map(|other| other.mode);
+        if !is_compatible(holder.mode, others.chain(waiting.iter().map(|waiter| waiter.mode))) {
+            return waiting.first().map(|waiter| waiter.request);
+        }
+    }
+    None
+}
+
+fn find_expiry_violation(scenario: &Scenario, view: &MachineView) -> Option<String> {
+    if view.has_overdue_item && !scenario.defers_expiries() {
+        return Some("something that is due is left".into());
+    }
+    let holders = view.locks.iter().flat_map(|lock| &lock.holders).map(|holder| holder.lease);
+    let waiters = view.locks.iter().flat_map(|lock| &lock.waiters).filter_map(|waiter| waiter.lease);
+    let orphan = holders.chain(waiters).find(|lease| !view.leases.contains(lease))?;
+    Some(format!("lease {orphan:x} has ended: {:?}", view.locks))
+}
+
+/// What a client was told to be over holds and awaits nothing.
+fn check_rejection_is_final(state: &mut State) {
+    let violation =
+        state.ghost.requests.iter().find_map(|(key, history)| match state.machine_state.view.request_status(*key) {
+            Some(RequestStatus::Waiting { attempt } | RequestStatus::Granted { attempt, .. })
+                if *attempt <= history.rejected_attempt =>
+            {
+                Some((*key, *attempt, history.rejected_attempt))
+            }
+            _ => None,
+        });
+    if let Some((key, attempt, rejected_attempt)) = violation {
+        let message =
+            || format!("attempt {attempt} of {key:?} holds or waits, and {rejected_attempt} was told that it does not");
+        state.record_violation(Invariant::RejectionIsFinal, message);
+    }
+}
+
+/// The rules over the machine alone can fail: shown on pictures that the machine must never give.
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::Mode;
+
+    use super::super::view::Holder;
+    use super::*;
+
+    fn holder(token: u64, mode: Mode) -> Holder {
+        Holder { token, lease: u128::from(token), mode, actor: String::new() }
+    }
+
+    fn waiter(client: u8, mode: Mode) -> Waiter {
+        Waiter { request: (client, 1), mode, lease: None, actor: String::new(), converted_token: None }
+    }
+
+    fn view_with(holders: Vec<Holder>, waiters: Vec<Waiter>) -> MachineView {
+        let leases = holders.iter().map(|holder| holder.lease).collect();
+        let locks = [LockState { holders, waiters }, LockState::default()];
+        MachineView { locks, leases, ..MachineView::default() }
+    }
+
+    #[test]
+    fn two_exclusive_holders_are_detected() {
+        let two = view_with(vec![holder(1, Mode::Exclusive), holder(2, Mode::Exclusive)], vec![]);
+        assert!(!are_holders_compatible(&two.locks[0]));
+        assert!(are_holders_compatible(
+            &view_with(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![]).locks[0]
+        ));
+    }
+
+    #[test]
+    fn unblocked_waiter_is_detected() {
+        let free = view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Shared)]);
+        assert_eq!(find_unblocked_waiter(&free, &[false, false]), Some((2, 1)));
+        assert_eq!(find_unblocked_waiter(&free, &[true, false]), None, "a lock-delay runs");
+        let behind =
+            view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
+        assert_eq!(find_unblocked_waiter(&behind, &[false, false]), None);
+    }
+
+    #[test]
+    fn unblocked_upgrade_is_detected() {
+        let mut upgrader = waiter(1, Mode::Exclusive);
+        upgrader.converted_token = Some(1);
+        let alone = view_with(vec![holder(1, Mode::Shared)], vec![upgrader.clone()]);
+        assert_eq!(find_unblocked_waiter(&alone, &[false, false]), Some((1, 1)));
+        let with_other_holder = view_with(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![upgrader]);
+        assert_eq!(find_unblocked_waiter(&with_other_holder, &[false, false]), None);
+    }
+
+    #[test]
+    fn overtaken_waiter_is_detected() {
+        let before =
+            view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
+        let mut after =
+            view_with(vec![holder(1, Mode::Shared), holder(9, Mode::Shared)], vec![waiter(2, Mode::Exclusive)]);
+        after.requests = vec![((3, 1), RequestStatus::Granted { attempt: 1, tokens: vec![9] })];
+        let mut changes = QueueChanges::default();
+        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), Some((2, 1)));
+        changes.dequeued.push((2, 1));
+        assert_eq!(
+            find_overtaken_waiter((3, 1), &before, &after, &changes),
+            None,
+            "the writer has left, and waits again"
+        );
+        changes.dequeued.clear();
+        changes.converted_tokens.push(9);
+        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a convert goes ahead");
+    }
+
+    #[test]
+    fn overdue_item_or_holder_without_lease_is_detected() {
+        let scenario = Scenario::new("nothing", 0, Vec::new());
+        let mut dead = view_with(vec![holder(1, Mode::Exclusive)], vec![]);
+        assert_eq!(find_expiry_violation(&scenario, &dead), None);
+        dead.has_overdue_item = true;
+        assert!(find_expiry_violation(&scenario, &dead).is_some());
+        (dead.has_overdue_item, dead.leases) = (false, Vec::new());
+        assert!(find_expiry_violation(&scenario, &dead).is_some());
+    }
+}

@@ -1,0 +1,47 @@
+//! An entry is applied: a message arrives, or time passes.
+
+use std::sync::Arc;
+
+use super::coverage::CoveragePoint;
+use super::invariant::Invariant;
+use super::message::{Message, MessageKind};
+use super::run::CheckRun;
+use super::state::State;
+use super::{checks, events, outcomes};
+
+/// A message that arrives, in an entry that moves time by so many steps.
+#[derive(Clone, Copy)]
+pub(super) struct Delivery<'a> {
+    pub(super) message: &'a Message,
+    pub(super) time_steps: u8,
+}
+
+/// Applies an entry that moves time by so many steps and carries this message, or nothing.
+pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Message>, time_steps: u8) {
+    let before = Arc::clone(&state.machine_state);
+    let applied = before.after_entry(run, message, time_steps);
+    let (machine_state, effects) = match &*applied {
+        Ok(applied) => applied,
+        Err(panic) => return state.record_violation(Invariant::StateMachineDoesNotPanic, || panic.clone()),
+    };
+    state.machine_state = Arc::clone(machine_state);
+    let time_advanced = time_steps > 0;
+    state.now += time_steps;
+    events::handle_events(run, state, &before.view, &effects.events);
+    if let (Some(message), Some(outcome)) = (message, effects.outcomes.first()) {
+        outcomes::handle_outcome(run, state, &before, Delivery { message, time_steps }, outcome);
+    }
+    if matches!(message, Some(Message { kind: MessageKind::Abandon { .. }, .. })) {
+        checks::check_abandon_spares_other_calls(state, &effects.events);
+    }
+    if state.machine_state.view.has_overdue_item {
+        run.coverage.record(CoveragePoint::ExpiryDeferred);
+    }
+    if time_advanced {
+        let now = state.now;
+        for client in &mut state.clients {
+            Arc::make_mut(client).clear_expired_deadlines(now);
+        }
+    }
+    checks::check_machine_invariants(run, state, &before.view, &effects.events);
+}

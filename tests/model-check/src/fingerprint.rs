@@ -1,0 +1,176 @@
+//! What of a machine decides how it goes on.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use leasehold_state_machine::{HEADER_KEY, LeaseId, LossReason, codec};
+
+use super::machine_state::{EPOCH_MS, log_time};
+use super::scenario::Scenario;
+
+/// A hash of 128 bits.
+#[derive(Default)]
+pub(super) struct Hasher128(DefaultHasher, DefaultHasher);
+
+impl Hasher128 {
+    pub(super) fn update(&mut self, value: &impl Hash) {
+        value.hash(&mut self.0);
+        (1_u8, value).hash(&mut self.1);
+    }
+
+    pub(super) fn finish(&self) -> u128 {
+        u128::from(self.0.finish()) << 64 | u128::from(self.1.finish())
+    }
+}
+
+const LEASE_TAG: u8 = 2;
+/// Tag bytes of the rows that say how locks and leases were lost.
+const LOSS_TAG: u8 = 7;
+const LEASE_END_TAG: u8 = 8;
+const RELEASED_TOKENS_TAG: u8 = 12;
+
+/// Hash of all that decides how the machine goes on within the world, and of nothing else, so that more states are
+/// equal:
+///
+/// - Of the header it contains log time. The other counters only name what is new.
+/// - It leaves out why locks and leases were lost, which is only told, except that an ended session stays ended.
+/// - It leaves out how often a lease was renewed, except whether it was. This decides only about exact renewals, and
+///   nobody here sends any.
+/// - All points of log time that have passed are equal, and so are those beyond the end of the world.
+pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step: u8) -> u128 {
+    let mut hash = Hasher128::default();
+    hash.update(&step);
+    for (key, value) in rows {
+        match key.as_slice() {
+            HEADER_KEY | [LOSS_TAG | RELEASED_TOKENS_TAG, ..] => {}
+            [LEASE_TAG, ..] => hash.update(&(key, zero_irrelevant_times(scenario, &cap_renewal_count(value), step))),
+            [LEASE_END_TAG, ..] => hash.update(&decode_ended_leases(value)),
+            _ => hash.update(&(key, zero_irrelevant_times(scenario, value, step))),
+        }
+    }
+    hash.finish()
+}
+
+/// The leases whose ends share a row.
+fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
+    let ends: Vec<(LeaseId, (u64, LossReason))> = codec::decode(row).expect("a row of ends, as the machine writes it");
+    let mut leases: Vec<LeaseId> = ends.into_iter().map(|(lease, _)| lease).collect();
+    leases.sort_unstable();
+    leases
+}
+
+/// An encoded lease that was renewed once if it was renewed more often.
+fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
+    /// Namespace, time to live, deadline, contact, how many grants were ended by force, and the session.
+    type LeaseRow = (String, u64, u64, u32, u32, Option<(String, String, u64, u64)>);
+    const RENEWED_ONCE: u32 = 2;
+    let mut lease: LeaseRow = codec::decode(row).expect("a lease, as the machine writes it");
+    lease.3 = lease.3.min(RENEWED_ONCE);
+    codec::encode(&lease)
+}
+
+/// An encoded row in which the points of log time that decide nothing are zero. A u64 of that size is encoded as one
+/// byte that says so, and four more, little endian.
+fn zero_irrelevant_times(scenario: &Scenario, row: &[u8], step: u8) -> Vec<u8> {
+    const U32_VARINT_MARKER: u8 = 252;
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let mut row = row.to_vec();
+    let (now, end) = (log_time(scenario, step).0, log_time(scenario, scenario.steps_max).0);
+    for offset in 0..row.len().saturating_sub(4) {
+        let &[U32_VARINT_MARKER, a, b, c, d] = &row[offset..offset + 5] else { continue };
+        let time = u64::from(u32::from_le_bytes([a, b, c, d]));
+        // Where due items are left for later entries, it matters in which order they are due.
+        let is_past = (EPOCH_MS..now).contains(&time) && !scenario.defers_expiries();
+        if is_past || (end + 1..EPOCH_MS + DAY_MS).contains(&time) {
+            row[offset + 1..offset + 5].fill(0);
+        }
+    }
+    row
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{CloseLease, Command, Operation, Renew, RenewLease, StateMachine};
+
+    use super::super::client::CallId;
+    use super::super::machine_state::{apply, initial_state};
+    use super::super::message::{Message, MessageKind, session_id};
+    use super::super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A};
+    use super::super::view::MachineView;
+    use super::*;
+    use crate::run::CheckRun;
+
+    /// One who holds under a session, and one who was refused.
+    fn test_run() -> CheckRun {
+        let holder = ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0)]);
+        let denied = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0)]);
+        CheckRun::new(Scenario::new("essence", 5, vec![holder, denied]))
+    }
+
+    fn acquire(client: u8) -> Message {
+        let call = CallId { attempt: 1, duplicate_index: 0 };
+        let kind = MessageKind::Acquire {
+            client,
+            task: 0,
+            acquire_index: 0,
+            counter: 1,
+            call,
+            lowest_unanswered: 0,
+            converted_token: None,
+        };
+        Message { sent_at: 0, kind }
+    }
+
+    /// The machine after these messages, each at its step.
+    fn machine_after(run: &CheckRun, messages: &[(u8, Message)]) -> StateMachine {
+        let mut machine = initial_state(run).to_machine(&run.scenario);
+        for (step, message) in messages {
+            let command = message.to_command(&run.scenario, &MachineView::default());
+            apply(&mut machine, log_time(&run.scenario, *step), vec![command]);
+        }
+        machine
+    }
+
+    fn apply_operation(run: &CheckRun, machine: &mut StateMachine, step: u8, operation: Operation) {
+        let command = Command { principal: None, not_after: None, operation };
+        apply(machine, log_time(&run.scenario, step), vec![command]);
+    }
+
+    fn row_tags(machine: &mut StateMachine) -> Vec<u8> {
+        machine.rows().iter().map(|(key, _)| key[0]).collect()
+    }
+
+    /// The tag bytes are those of the rows that they are taken for.
+    #[test]
+    fn excluded_tags_match_loss_and_lease_end_rows() {
+        let run = test_run();
+        let mut machine = machine_after(&run, &[(0, acquire(0))]);
+        let held = row_tags(&mut machine);
+        assert!(!held.contains(&LOSS_TAG) && !held.contains(&LEASE_END_TAG), "{held:?}");
+        apply_operation(&run, &mut machine, 0, Operation::CloseLease(CloseLease { lease: session_id(0) }));
+        let rows = machine.rows();
+        let lost: Vec<_> = rows.iter().filter(|(key, _)| key[0] >= LOSS_TAG).collect();
+        let [(loss, loss_value), (end, ends)] = lost.as_slice() else { panic!("{lost:?}") };
+        assert_eq!((loss.as_slice(), end[0]), (b"\x07\0\0\0\0\0\0\0\x01".as_slice(), LEASE_END_TAG));
+        assert!(loss_value.windows(7).any(|text| text == b"model\0a"), "{loss_value:?}");
+        assert_eq!(decode_ended_leases(ends), [session_id(0)]);
+    }
+
+    /// A tombstone that is remembered for longer makes no difference before the end of the world; a deadline does.
+    #[test]
+    fn fingerprint_ignores_times_beyond_end_of_scenario() {
+        let run = test_run();
+        let fingerprint_of = |machine: &mut StateMachine| {
+            apply_operation(&run, machine, 2, Operation::Tick);
+            fingerprint(&run.scenario, &machine.rows(), 2)
+        };
+        let mut once = machine_after(&run, &[(0, acquire(0)), (0, acquire(1))]);
+        let mut twice = machine_after(&run, &[(0, acquire(0)), (0, acquire(1)), (1, acquire(1))]);
+        let (first, again) = (fingerprint_of(&mut once), fingerprint_of(&mut twice));
+        assert_ne!(once.rows(), twice.rows());
+        assert_eq!(first, again);
+
+        let renew = RenewLease { lease: session_id(0), ttl_ms: None, exact: None };
+        apply_operation(&run, &mut twice, 2, Operation::Renew(Renew { leases: vec![renew], all_or_nothing: false }));
+        assert_ne!(fingerprint_of(&mut twice), first, "the session ends with the world, and not before it");
+    }
+}

@@ -1,0 +1,175 @@
+//! The real machine as a part of a state: its rows, and a picture of what they say.
+//!
+//! A state keeps the rows, and every step builds the machine from them, applies one entry and takes the rows again. So
+//! every reachable state is also written and restored once, as a snapshot would.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use leasehold_state_machine::{
+    Batch, BootstrapCluster, ClusterId, Command, Effects, EntryId, EventKind, HEADER_KEY, LeaderStamp, LogTime,
+    Operation, StateMachine,
+};
+
+use super::fingerprint::{Hasher128, fingerprint};
+use super::liveness;
+use super::message::{self, Message};
+use super::run::{CheckRun, lock_ignoring_poison};
+use super::scenario::Scenario;
+use super::seeded::SeededBug;
+use super::view::{MachineView, read_view};
+
+/// The namespace of all locks.
+pub(super) const NAMESPACE: &str = "model";
+/// Log time of the first step. So great that its encoded form is recognised in the bytes of a row.
+pub(super) const EPOCH_MS: u64 = 0x5a5b_0000;
+const COUNTER_START: u64 = 1_000;
+const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
+
+/// Log time at a step.
+pub(super) fn log_time(scenario: &Scenario, step: u8) -> LogTime {
+    LogTime(EPOCH_MS + scenario.steps_to_ms(step))
+}
+
+/// The rows of a machine, with what was read from it.
+#[derive(Debug)]
+pub(super) struct MachineState {
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The step that log time is at.
+    step: u8,
+    /// The last token and the last lease that were made.
+    last_issued_ids: (u64, u128),
+    /// Hash of all rows, of the step, and of the last token and lease. The header is left out, because it contains the
+    /// number of the last entry. Its other counters are greater than those of all rows, and are known to nothing else.
+    pub(super) exact_hash: u128,
+    /// Hash of what decides how it goes on.
+    fingerprint: u128,
+    /// What readers see.
+    pub(super) view: MachineView,
+    /// What entries were found to do to it.
+    after_entry: Mutex<TransitionCache>,
+    /// What was found to be left of it after a long time with nothing arriving.
+    liveness_violation: OnceLock<Option<String>>,
+}
+
+/// By the message of an entry, and by the steps of time that it brings.
+type TransitionCache = HashMap<(Option<Message>, u8), Arc<ApplyResult>>;
+
+/// What one entry does to a machine; an error is the text of a panic.
+pub(super) type ApplyResult = Result<(Arc<MachineState>, Effects), String>;
+
+impl PartialEq for MachineState {
+    fn eq(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint
+    }
+}
+
+impl Hash for MachineState {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.fingerprint.hash(hasher);
+    }
+}
+
+/// Founds the world.
+pub(super) fn initial_state(run: &CheckRun) -> Arc<MachineState> {
+    run.intern(MachineState::from_machine(&run.scenario, bootstrapped_machine(&run.scenario), 0, (0, 0)))
+}
+
+/// A machine in which the sessions that are open from the start were opened in the first entry.
+fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
+    let mut machine = StateMachine::new().with_bounds(scenario.bounds);
+    let bootstrap = Operation::Found(BootstrapCluster {
+        cluster: ClusterId(1),
+        counter_start: COUNTER_START,
+        limits: scenario.limits.clone(),
+        level: scenario.level,
+    });
+    let opened =
+        (0..).zip(&scenario.clients).filter(|(_, plan)| plan.session.is_some_and(|session| session.initially_open));
+    let operations =
+        std::iter::once(bootstrap).chain(opened.map(|(client, _)| message::open_session_operation(scenario, client)));
+    let commands = operations.map(|operation| Command { principal: None, not_after: None, operation }).collect();
+    apply(&mut machine, log_time(scenario, 0), commands);
+    machine
+}
+
+/// Applies one entry to a machine.
+pub(super) fn apply(machine: &mut StateMachine, at: LogTime, commands: Vec<Command>) -> Effects {
+    let index = machine.applied().map_or(1, |entry| entry.index + 1);
+    machine.apply(EntryId { leader: LEADER, index }, &Batch { at, stamped_by: LEADER, commands })
+}
+
+impl MachineState {
+    /// The machine that these rows are.
+    pub(super) fn to_machine(&self, scenario: &Scenario) -> StateMachine {
+        StateMachine::from_rows(self.rows.iter().cloned())
+            .expect("its own rows make a machine")
+            .with_bounds(scenario.bounds)
+    }
+
+    /// See [`liveness::stuck`].
+    pub(super) fn liveness_violation(&self, scenario: &Scenario) -> Option<&str> {
+        let compute = || match catch_unwind(AssertUnwindSafe(|| liveness::find_violation(scenario, self))) {
+            Ok(stuck) => stuck,
+            Err(panic) => Some(panic_message(panic.as_ref())),
+        };
+        self.liveness_violation.get_or_init(compute).as_deref()
+    }
+
+    /// What an entry does that moves time by so many steps and carries this message, or nothing.
+    pub(super) fn after_entry(&self, run: &CheckRun, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
+        let key = (message.cloned(), steps);
+        if let Some(cached) = lock_ignoring_poison(&self.after_entry).get(&key) {
+            return Arc::clone(cached);
+        }
+        let applied = catch_unwind(AssertUnwindSafe(|| self.apply(&run.scenario, message, steps)));
+        let applied = Arc::new(match applied {
+            Ok((next_state, effects)) => Ok((run.intern(next_state), effects)),
+            Err(panic) => Err(panic_message(panic.as_ref())),
+        });
+        lock_ignoring_poison(&self.after_entry).insert(key, Arc::clone(&applied));
+        applied
+    }
+
+    fn apply(&self, scenario: &Scenario, message: Option<&Message>, steps: u8) -> (Self, Effects) {
+        let step = self.step + steps;
+        let rolls_back = scenario.seeded_bug == Some(SeededBug::RollsBackState) && steps > 0;
+        let mut machine = if rolls_back { bootstrapped_machine(scenario) } else { self.to_machine(scenario) };
+        let at = if scenario.seeded_bug == Some(SeededBug::FreezesLogTime) { 0 } else { step };
+        let commands = message.map(|message| message.to_command(scenario, &self.view)).into_iter().collect();
+        let effects = apply(&mut machine, log_time(scenario, at), commands);
+        let mut last_issued_ids = self.last_issued_ids;
+        for event in &effects.events {
+            if let EventKind::Granted { granted, .. } = &event.kind {
+                let token = granted.grants.iter().map(|grant| grant.token.0).max().unwrap_or(0);
+                let lease = if granted.lease.is_session() { 0 } else { granted.lease.0 };
+                last_issued_ids = (last_issued_ids.0.max(token), last_issued_ids.1.max(lease));
+            }
+        }
+        (Self::from_machine(scenario, machine, step, last_issued_ids), effects)
+    }
+
+    fn from_machine(scenario: &Scenario, mut machine: StateMachine, step: u8, last_issued_ids: (u64, u128)) -> Self {
+        let rows = machine.rows();
+        let mut exact_hash = Hasher128::default();
+        exact_hash.update(&(step, last_issued_ids));
+        rows.iter().filter(|(key, _)| key != HEADER_KEY).for_each(|row| exact_hash.update(row));
+        Self {
+            step,
+            last_issued_ids,
+            exact_hash: exact_hash.finish(),
+            fingerprint: fingerprint(scenario, &rows, step),
+            view: read_view(scenario, &machine),
+            rows,
+            after_entry: Mutex::default(),
+            liveness_violation: OnceLock::new(),
+        }
+    }
+}
+
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    format!("the machine panics: {}", text.unwrap_or("without a text"))
+}

@@ -1,0 +1,317 @@
+//! What the outcome of a command tells its sender and the rules.
+
+use leasehold_state_machine::{CancelOutcome, LEVEL_RESEND_TRACKING, Outcome, Rejection, RenewOutcome};
+
+use super::client::{AcquirePhase, CallId, Response, SessionState};
+use super::coverage::CoveragePoint;
+use super::deadlocks;
+use super::delivery::Delivery;
+use super::events::{grant_response, plan_position_of, respond_to_calls};
+use super::invariant::Invariant;
+use super::machine_state::MachineState;
+use super::message::{Message, MessageKind, RequestKey, last_sent_call, session_id};
+use super::run::CheckRun;
+use super::scenario::Scenario;
+use super::seeded::SeededBug;
+use super::state::{RequestHistory, State};
+use super::transition::task_mut;
+
+/// Handles the outcome of a message that arrived. `old`: the machine before.
+pub(super) fn handle_outcome(
+    run: &CheckRun,
+    state: &mut State,
+    before: &MachineState,
+    arrival: Delivery<'_>,
+    outcome: &Outcome,
+) {
+    let message = arrival.message;
+    match (&message.kind, outcome) {
+        (_, Outcome::Refused(rejection)) => handle_rejection(run, state, message, rejection),
+        (MessageKind::Acquire { client, counter, call, .. }, _) => {
+            handle_acquire_outcome(run, state, before, arrival, (*client, *counter), *call, outcome);
+        }
+        (MessageKind::OpenSession { client }, Outcome::Opened(opened)) => {
+            match state.clients[usize::from(*client)].session {
+                SessionState::Opening { sent_at } => {
+                    let local_deadline = state.last_valid_step(&run.scenario, sent_at, opened.left_ms);
+                    state.client_mut(*client).session = SessionState::Open { local_deadline };
+                }
+                _ => run.coverage.record(CoveragePoint::DuplicateSessionOpen),
+            }
+        }
+        (MessageKind::Cancel { client, task, counter, attempt }, Outcome::Cancelled(cancelled)) => {
+            record_cancel_outcome(run, state, (*client, *counter), u32::from(*attempt), cancelled);
+            handle_cancel_response(run, state, *client, *task, *counter, *attempt, cancelled);
+        }
+        (MessageKind::Abandon { client, counter, call }, Outcome::Cancelled(cancelled)) => {
+            record_cancel_outcome(run, state, (*client, *counter), u32::from(call.attempt), cancelled);
+        }
+        (MessageKind::Release { .. }, Outcome::Released(released)) => {
+            let any = released.iter().any(|release| release.released);
+            run.coverage.record(if any { CoveragePoint::Released } else { CoveragePoint::ReleasedTooLate });
+        }
+        (MessageKind::Renew { client, lease, sent_at }, Outcome::Renewed(renewed)) => {
+            handle_renew_response(run, state, *client, *lease, *sent_at, &renewed[0]);
+        }
+        (MessageKind::CloseLease { .. }, Outcome::Closed(closed)) => {
+            if closed.closed {
+                run.coverage.record(CoveragePoint::SessionClosed);
+            }
+        }
+        (MessageKind::ForceRelease { .. }, Outcome::ForceReleased(released)) => {
+            run.coverage.record(if released.released {
+                CoveragePoint::ForceReleased
+            } else {
+                CoveragePoint::ForceReleasedTooLate
+            });
+        }
+        (kind, outcome) => {
+            state.record_violation(Invariant::ValidCommandsAreAccepted, || format!("{kind:?} is answered {outcome:?}"));
+        }
+    }
+}
+
+fn handle_rejection(run: &CheckRun, state: &mut State, message: &Message, rejection: &Rejection) {
+    let is_client_error = matches!(
+        rejection,
+        Rejection::Invalid { .. }
+            | Rejection::BodyMismatch
+            | Rejection::WrongToken { .. }
+            | Rejection::Level { .. }
+            | Rejection::NotFounded
+            | Rejection::Quiet { .. }
+            | Rejection::Denied(_)
+    );
+    if is_client_error {
+        return state.record_violation(Invariant::ValidCommandsAreAccepted, || {
+            format!("{:?} is refused: {rejection}", message.kind)
+        });
+    }
+    match message.kind {
+        MessageKind::Acquire { client, counter, call, .. } => {
+            handle_acquire_rejection(run, state, (client, counter), call, rejection)
+        }
+        MessageKind::OpenSession { client } => {
+            let opening = matches!(state.clients[usize::from(client)].session, SessionState::Opening { .. });
+            if opening && matches!(rejection, Rejection::NoSession { .. }) {
+                state.client_mut(client).session = SessionState::Ended;
+            }
+            if matches!(rejection, Rejection::NoSession { .. }) {
+                run.coverage.record(CoveragePoint::EndedSessionNotReopened);
+            }
+        }
+        _ if matches!(rejection, Rejection::TooLate { .. }) => run.coverage.record(CoveragePoint::AttemptTooLate),
+        _ => {
+            state.record_violation(Invariant::ValidCommandsAreAccepted, || {
+                format!("{:?} is refused: {rejection}", message.kind)
+            });
+        }
+    }
+}
+
+fn handle_acquire_rejection(run: &CheckRun, state: &mut State, key: RequestKey, call: CallId, rejection: &Rejection) {
+    let attempt = u32::from(call.attempt);
+    let current = is_current_attempt(state, key, attempt);
+    match rejection {
+        Rejection::TooLate { .. } => return run.coverage.record(CoveragePoint::AttemptTooLate),
+        Rejection::Superseded { .. } if !current => return run.coverage.record(CoveragePoint::AttemptSuperseded),
+        Rejection::AlreadyAnswered { .. } if !current => {
+            return run.coverage.record(CoveragePoint::AttemptBelowLowWaterMark);
+        }
+        Rejection::Superseded { .. } | Rejection::AlreadyAnswered { .. } => {
+            let message = || format!("attempt {attempt} of {key:?}, which its client awaits, is refused: {rejection}");
+            return state.record_violation(Invariant::ValidCommandsAreAccepted, message);
+        }
+        Rejection::LimitConflict { .. } => run.coverage.record(CoveragePoint::LimitConflict),
+        Rejection::LimitReached { .. } => run.coverage.record(CoveragePoint::LimitReached),
+        Rejection::NotHeld { .. } => run.coverage.record(CoveragePoint::ConversionOfLostGrant),
+        _ => {}
+    }
+    record_applied_attempt(state, key, attempt);
+    let grant_lost = matches!(rejection, Rejection::NotHeld { .. });
+    respond_to_calls(state, key, |candidate| candidate == call, &Response::NotGranted { grant_lost });
+}
+
+/// Whether a task of the client waits for an answer to this attempt, and has sent no later one.
+fn is_current_attempt(state: &State, (client, counter): RequestKey, attempt_number: u32) -> bool {
+    let is_awaiting = |phase: &AcquirePhase| match phase {
+        AcquirePhase::InFlight { last, .. } => {
+            u32::from(last.id.attempt) == attempt_number
+                && last_sent_call(&state.sent_messages, (client, counter)).attempt <= last.id.attempt
+        }
+        AcquirePhase::Cancelling { attempt } => u32::from(*attempt) == attempt_number,
+        AcquirePhase::Ready | AcquirePhase::Finished { .. } => false,
+    };
+    let client_state = &state.clients[usize::from(client)];
+    !client_state.crashed && client_state.tasks.iter().any(|task| task.counter == counter && is_awaiting(&task.phase))
+}
+
+fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
+    if state.ghost.requests.get(&key).is_none_or(|history| history.applied_attempt < attempt) {
+        state.request_history_mut(key).applied_attempt = attempt;
+    }
+}
+
+/// Notes what the node of a call knows of its outcome. Below [`LEVEL_RESEND_TRACKING`] the node gives up no grant, because
+/// another call may have told of it.
+fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestKey, call: CallId, outcome: &Outcome) {
+    let is_abandonable = match outcome {
+        Outcome::Queued(_) => true,
+        Outcome::Granted(_) => scenario.level >= LEVEL_RESEND_TRACKING,
+        _ => false,
+    };
+    let is_recorded = |history: &RequestHistory| history.abandonable_calls.contains(&call);
+    if is_abandonable
+        && plan_position_of(state, key)
+            .is_some_and(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index).is_abortable())
+        && !state.ghost.requests.get(&key).is_some_and(is_recorded)
+    {
+        state.request_history_mut(key).abandonable_calls.insert(call);
+    }
+}
+
+fn handle_acquire_outcome(
+    run: &CheckRun,
+    state: &mut State,
+    before: &MachineState,
+    arrival: Delivery<'_>,
+    key: RequestKey,
+    call: CallId,
+    outcome: &Outcome,
+) {
+    let attempt = u32::from(call.attempt);
+    let is_new_attempt = state.ghost.requests.get(&key).is_none_or(|history| history.applied_attempt < attempt);
+    record_applied_attempt(state, key, attempt);
+    record_abandonable_call(&run.scenario, state, key, call, outcome);
+    let response = match outcome {
+        Outcome::Queued(_) => return,
+        Outcome::Granted(granted) => {
+            if !is_new_attempt {
+                run.coverage.record(CoveragePoint::GrantReturnedToResend);
+            }
+            grant_response(&run.scenario, state, key, granted)
+        }
+        Outcome::Held(live_tokens) => {
+            run.coverage.record(if live_tokens.delay_left_ms > 0 {
+                CoveragePoint::BlockedByLockDelay
+            } else {
+                CoveragePoint::TryLockDenied
+            });
+            Response::NotGranted { grant_lost: false }
+        }
+        Outcome::Ended(ended) => {
+            let cancelled = ended.reason == leasehold_state_machine::LossReason::Cancelled;
+            run.coverage.record(if cancelled {
+                CoveragePoint::AttemptAlreadyCancelled
+            } else {
+                CoveragePoint::AttemptAlreadyEnded
+            });
+            Response::NotGranted { grant_lost: ended.token.is_some() }
+        }
+        Outcome::Deadlock(deadlock) => {
+            if is_new_attempt {
+                deadlocks::check_reported_deadlock(run, state, before, arrival, deadlock);
+            }
+            Response::NotGranted { grant_lost: false }
+        }
+        outcome => {
+            return state
+                .record_violation(Invariant::ValidCommandsAreAccepted, || format!("{key:?} is answered {outcome:?}"));
+        }
+    };
+    respond_to_calls(state, key, |candidate| candidate == call, &response);
+}
+
+/// Notes the effect of a cancel, whether a client or a node has sent it.
+fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, attempt: u32, cancelled: &CancelOutcome) {
+    run.coverage.record(match cancelled {
+        CancelOutcome::LeftQueue => CoveragePoint::CancelLeftQueue,
+        CancelOutcome::UndidGrant => CoveragePoint::CancelReleasedGrant,
+        CancelOutcome::Kept { .. } => CoveragePoint::CancelKeptConversion,
+        CancelOutcome::Superseded => CoveragePoint::CancelSuperseded,
+        CancelOutcome::NotFound => CoveragePoint::CancelNotFound,
+    });
+    let is_final = matches!(cancelled, CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound);
+    if is_final {
+        record_applied_attempt(state, key, attempt);
+        let history = state.request_history_mut(key);
+        history.rejected_attempt = history.rejected_attempt.max(attempt);
+    }
+}
+
+/// Tells the client the answer to its cancel.
+fn handle_cancel_response(
+    run: &CheckRun,
+    state: &mut State,
+    client: u8,
+    task: u8,
+    counter: u8,
+    attempt: u8,
+    cancelled: &CancelOutcome,
+) {
+    let client_state = &state.clients[usize::from(client)];
+    let task_state = &client_state.tasks[usize::from(task)];
+    if client_state.crashed
+        || task_state.counter != counter
+        || task_state.phase != (AcquirePhase::Cancelling { attempt })
+    {
+        return;
+    }
+    match cancelled {
+        CancelOutcome::Superseded => {
+            return state.record_violation(Invariant::ValidCommandsAreAccepted, || {
+                format!("the last cancel of {:?} came late", (client, counter))
+            });
+        }
+        CancelOutcome::Kept { token, mode } => {
+            let lock = run.scenario.acquire_plan(client, task, task_state.acquire_index).locks[0].0;
+            for held_grant in
+                task_mut(state, client, task).held_grants.iter_mut().filter(|held_grant| held_grant.lock == lock)
+            {
+                (held_grant.token, held_grant.mode) = (token.0, *mode);
+            }
+        }
+        CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound => {}
+    }
+    // A client that gave up asks under a new id the next time.
+    task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: u8::MAX, granted: false };
+}
+
+fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u128, sent: u8, renewed: &RenewOutcome) {
+    let session = session_id(client).0;
+    if let RenewOutcome::Alive { left_ms, .. } = renewed
+        && lease == session
+        && let Some(until) = state.last_valid_step(&run.scenario, state.now, *left_ms)
+    {
+        state.ghost_mut().session_deadlines.insert(client, until);
+    }
+    if state.clients[usize::from(client)].crashed {
+        return;
+    }
+    match renewed {
+        RenewOutcome::Alive { left_ms, forced } => {
+            run.coverage.record(CoveragePoint::RenewedInTime);
+            if *forced > 0 {
+                run.coverage.record(CoveragePoint::RenewalReportsForceRelease);
+            }
+            let local_deadline = state.last_valid_step(&run.scenario, sent, *left_ms);
+            let live_tokens = state.live_tokens();
+            let client_state = state.client_mut(client);
+            if run.scenario.seeded_bug != Some(SeededBug::IgnoresForceRelease) {
+                client_state.reconcile_force_releases(lease, *forced, &live_tokens);
+            }
+            client_state.record_renewal(lease, session, local_deadline);
+        }
+        RenewOutcome::Gone { .. } => {
+            run.coverage.record(CoveragePoint::RenewedTooLate);
+            let client_state = state.client_mut(client);
+            if lease == session {
+                client_state.session = SessionState::Ended;
+            }
+            client_state.remove_grants_of_lease(lease);
+        }
+        renewed => {
+            state.record_violation(Invariant::ValidCommandsAreAccepted, || format!("a renewal is answered {renewed:?}"))
+        }
+    }
+}

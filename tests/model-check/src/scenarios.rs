@@ -1,0 +1,508 @@
+//! The worlds. Together they go through the whole lock model; each is small enough to be searched to its end.
+
+use leasehold_state_machine::LEVEL_MAX;
+
+use super::coverage::CoveragePoint::{self, *};
+use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, SHARED, Scenario, permits};
+
+/// How much of a world is searched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScenarioSize {
+    /// Up to some hundred thousand states each: for every run of the tests.
+    Small,
+    /// Up to some million: by command.
+    Large,
+}
+
+impl ScenarioSize {
+    fn pick<T>(self, small: T, large: T) -> T {
+        match self {
+            Self::Small => small,
+            Self::Large => large,
+        }
+    }
+}
+
+/// All worlds.
+#[must_use]
+pub fn all(size: ScenarioSize) -> Vec<Scenario> {
+    vec![
+        dedicated_leases(size),
+        duplicate_sends(size),
+        hedged_attempts(size),
+        hedged_attempts_at_old_level(size),
+        three_client_queue(size),
+        sessions(size),
+        expiring_sessions(size),
+        readers_and_writer(size),
+        two_permit_semaphore(size),
+        multi_lock_requests(size),
+        upgrades(size),
+        downgrades(size),
+        dedicated_lease_conversions(size),
+        deadlocks(size),
+        upgrade_cycles(size),
+        actors_in_one_session(size),
+        lock_delays(size),
+        force_releases(size),
+        full_queue(size),
+        deferred_expiry(size),
+        low_water_marks(size),
+        request_id_expiry(size),
+    ]
+}
+
+/// Exclusive locks under leases of their own: a try and a wait, retries on other nodes, calls that break, cancels that
+/// race grants.
+#[must_use]
+pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
+    let trying = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 0).attempts_max(2).allow_cancel().allow_release(),
+    ]);
+    let waiting = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 2)
+        .attempts_max(size.pick(2, 3))
+        .allow_abort()
+        .allow_release();
+    let waiting = ClientPlan::without_session(vec![waiting]).with_renewals(1);
+    Scenario::new("own leases", size.pick(3, 4), vec![trying, waiting]).must_cover(&[
+        ImmediateGrant,
+        GrantAfterWait,
+        GrantReturnedToResend,
+        TryLockDenied,
+        AttemptSuperseded,
+        AttemptAlreadyCancelled,
+        AttemptAlreadyEnded,
+        CancelLeftQueue,
+        CancelReleasedGrant,
+        CancelSuperseded,
+        CancelNotFound,
+        GrantAfterCancel,
+        LeaseExpired,
+        WaitTimedOut,
+        WaitRearmed,
+        RenewedInTime,
+        Released,
+        ReleasedTooLate,
+    ])
+}
+
+/// An acquire goes through two nodes at once, unchanged, as proxies repeat it. One of the calls is dropped, or both.
+#[must_use]
+pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
+    let scenario = Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).at_level(LEVEL_MAX);
+    scenario.must_cover(&[
+        ImmediateGrant,
+        GrantAfterWait,
+        GrantReturnedToResend,
+        CancelReleasedGrant,
+        CancelLeftQueue,
+        CancelSuperseded,
+    ])
+}
+
+/// A client that sends the next attempt of its acquire before it has an answer to the first, and listens to both calls.
+#[must_use]
+pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
+    let scenario = Scenario::new("second sends", size.pick(2, 3), resending_clients(2, 1)).at_level(LEVEL_MAX);
+    scenario.must_cover(&[
+        ImmediateGrant,
+        GrantAfterWait,
+        GrantReturnedToResend,
+        AttemptSuperseded,
+        CancelReleasedGrant,
+        CancelSuperseded,
+    ])
+}
+
+/// The same while some nodes are of an older build: the tables do not tell then that a request was sent several times.
+#[must_use]
+pub fn hedged_attempts_at_old_level(size: ScenarioSize) -> Scenario {
+    let scenario = Scenario::new("second sends to old nodes", size.pick(2, 3), resending_clients(2, 1)).at_level(2);
+    scenario.must_cover(&[GrantReturnedToResend, AttemptSuperseded, CancelReleasedGrant, CancelLeftQueue])
+}
+
+/// One client that sends each of its attempts so many times, and one that waits for the same lock.
+fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
+    let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 1)
+        .attempts_max(attempts)
+        .with_sends_per_attempt(sends)
+        .allow_release();
+    let second = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1);
+    vec![ClientPlan::without_session(vec![first]).with_renewals(1), ClientPlan::without_session(vec![second])]
+}
+
+/// Three in one queue; one of them stops for ever, holding or waiting.
+#[must_use]
+pub fn three_client_queue(size: ScenarioSize) -> Scenario {
+    let acquire = |ttl, wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], ttl, wait);
+    let first =
+        ClientPlan::without_session(vec![acquire(1, 1).allow_abort().attempts_max(size.pick(1, 2))]).allow_crash();
+    let second = ClientPlan::without_session(vec![acquire(1, 2).allow_cancel()]).with_renewals(size.pick(0, 1));
+    let third = ClientPlan::without_session(vec![acquire(2, 2).allow_release()]).with_renewals(1);
+    Scenario::new("queue", size.pick(3, 4), vec![first, second, third]).must_cover(&[
+        GrantAfterWait,
+        CancelLeftQueue,
+        CancelReleasedGrant,
+        CrashedClientLeaseExpired,
+        WaitTimedOut,
+        RenewedInTime,
+    ])
+}
+
+/// Sessions that are opened, kept alive and closed, with a lock that goes from one to the other.
+#[must_use]
+pub fn sessions(size: ScenarioSize) -> Scenario {
+    let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
+    let first = ClientPlan::with_session(1, vec![acquire(1).allow_release()])
+        .with_unopened_session()
+        .with_renewals(1)
+        .allow_close();
+    let second = acquire(2).attempts_max(size.pick(1, 2)).allow_release();
+    let second = ClientPlan::with_session(1, vec![second]).with_renewals(1).allow_crash();
+    Scenario::new("sessions", size.pick(2, 4), vec![first, second]).must_cover(&[
+        SessionOpened,
+        DuplicateSessionOpen,
+        EndedSessionNotReopened,
+        SessionClosed,
+        SessionExpiredWithWaiter,
+        RenewedInTime,
+        RenewedTooLate,
+        GrantAfterWait,
+        CrashedClientLeaseExpired,
+    ])
+}
+
+/// Three sessions on one lock, of which two may die. No dead session is granted anything.
+#[must_use]
+pub fn expiring_sessions(size: ScenarioSize) -> Scenario {
+    let acquire = |wait| AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], wait);
+    let first =
+        ClientPlan::with_session(1, vec![acquire(0).allow_release()]).with_renewals(size.pick(0, 1)).allow_crash();
+    let second = ClientPlan::with_session(2, vec![acquire(3)]).allow_crash();
+    let third = ClientPlan::with_session(2, vec![acquire(2)]).with_renewals(size.pick(0, 1)).allow_close();
+    Scenario::new("dying sessions", 3, vec![first, second, third]).must_cover(&[
+        SessionExpiredWithWaiter,
+        CrashedClientLeaseExpired,
+        SessionClosed,
+        GrantAfterWait,
+    ])
+}
+
+/// Two readers and a writer.
+#[must_use]
+pub fn readers_and_writer(size: ScenarioSize) -> Scenario {
+    let reader = |releases| {
+        let acquire = AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 2, 2);
+        if releases { acquire.allow_release() } else { acquire.attempts_max(2) }
+    };
+    let writer = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 2).allow_cancel().allow_release();
+    let clients = [reader(true), reader(false), writer].map(|acquire| ClientPlan::without_session(vec![acquire]));
+    Scenario::new("readers and writer", size.pick(3, 5), clients.into()).must_cover(&[
+        MultipleGrantsInOneEntry,
+        GrantAfterWait,
+        CancelLeftQueue,
+        LeaseExpired,
+    ])
+}
+
+/// A semaphore of two permits. One request wants one of them, one wants both, and one names another limit.
+#[must_use]
+pub fn two_permit_semaphore(size: ScenarioSize) -> Scenario {
+    let other = leasehold_state_machine::Mode::Permits { permits: 1, limit: 3 };
+    let one = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(1))], 2, 2).allow_release(),
+    ])
+    .with_renewals(1);
+    let both = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(2))], 1, 2).allow_cancel(),
+    ]);
+    let follow_up = AcquirePlan::with_dedicated_lease(&[(LOCK_A, permits(1))], 1, 1).allow_release();
+    let conflicting = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, other)], 1, 0).attempts_max(size.pick(1, 2)),
+        follow_up,
+    ]);
+    Scenario::new("permits", size.pick(3, 4), vec![one, both, conflicting]).must_cover(&[
+        LimitConflict,
+        MultipleGrantsInOneEntry,
+        GrantAfterWait,
+        WaitTimedOut,
+    ])
+}
+
+/// Several locks at once, in mixed modes, beside requests for each.
+#[must_use]
+pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
+    let both = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 2, 2)
+        .allow_release()
+        .allow_cancel();
+    let first = ClientPlan::without_session(vec![both]);
+    let second = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_B, EXCLUSIVE)], 1, 1),
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 1).only_while_holding(),
+    ]);
+    let third =
+        AcquirePlan::with_dedicated_lease(&[(LOCK_B, SHARED), (LOCK_A, SHARED)], 2, size.pick(0, 2)).allow_release();
+    let third = ClientPlan::without_session(vec![third]);
+    Scenario::new("several locks", size.pick(3, 4), vec![first, second, third]).must_cover(&[
+        ImmediateGrant,
+        GrantAfterWait,
+        CancelLeftQueue,
+        CancelReleasedGrant,
+        Released,
+        WaitTimedOut,
+    ])
+}
+
+/// Two holders share a lock and both want it alone, and a third request waits.
+#[must_use]
+pub fn upgrades(size: ScenarioSize) -> Scenario {
+    let upgrader = |wait, attempts| {
+        let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, wait).attempts_max(attempts).allow_cancel();
+        ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, SHARED)], 0).allow_release(), upgrade])
+    };
+    let writer = AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2);
+    let third = ClientPlan::with_session(2, vec![writer]);
+    let first = upgrader(2, size.pick(1, 2)).allow_crash();
+    Scenario::new("upgrades", size.pick(3, 4), vec![first, upgrader(2, 1), third]).must_cover(&[
+        Upgraded,
+        SecondUpgradeRejected,
+        CancelLeftQueue,
+        CancelKeptConversion,
+        GrantAfterWait,
+        Released,
+    ])
+}
+
+/// A holder that converts from exclusive to shared and back, beside a reader.
+#[must_use]
+pub fn downgrades(size: ScenarioSize) -> Scenario {
+    let downgrade = AcquirePlan::convert(LOCK_A, SHARED, 0).attempts_max(2);
+    let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).allow_cancel();
+    let first = vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).allow_release(), downgrade, upgrade];
+    let first = ClientPlan::with_session(3, first).allow_close();
+    let reader = ClientPlan::with_session(2, vec![AcquirePlan::in_session(&[(LOCK_A, SHARED)], 2).allow_release()])
+        .with_renewals(1);
+    Scenario::new("downgrades", size.pick(3, 4), vec![first, reader]).must_cover(&[
+        Downgraded,
+        Upgraded,
+        UpgradedAfterWait,
+        GrantReturnedToResend,
+        GrantAfterWait,
+        CancelKeptConversion,
+        ConversionOfLostGrant,
+    ])
+}
+
+/// Converts of grants under leases of their own, with calls that break.
+#[must_use]
+pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
+    let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).attempts_max(2).allow_abort();
+    let first = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 2, 0).allow_release(),
+        upgrade,
+    ])
+    .with_renewals(1);
+    let second =
+        ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 1).allow_release()]);
+    let third = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1)]);
+    let clients = size.pick(vec![first.clone(), second.clone()], vec![first, second, third]);
+    Scenario::new("own converts", size.pick(3, 3), clients).must_cover(&[
+        Upgraded,
+        UpgradedAfterWait,
+        CancelKeptConversion,
+        CancelLeftQueue,
+        CancelSuperseded,
+        ConversionOfLostGrant,
+        RenewedInTime,
+    ])
+}
+
+/// Two clients each hold what the other one wants. They could share one of the locks, so only the wait of a third
+/// client between them closes the cycle.
+#[must_use]
+pub fn deadlocks(size: ScenarioSize) -> Scenario {
+    let nested_acquire = |lock, mode| {
+        AcquirePlan::in_session(&[(lock, mode)], 2)
+            .only_while_holding()
+            .attempts_max(size.pick(1, 2))
+            .allow_cancel()
+            .allow_release()
+    };
+    let first =
+        vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).allow_release(), nested_acquire(LOCK_B, SHARED)];
+    let second =
+        vec![AcquirePlan::in_session(&[(LOCK_B, SHARED)], 1).allow_release(), nested_acquire(LOCK_A, EXCLUSIVE)];
+    let third = vec![AcquirePlan::in_session(&[(LOCK_B, EXCLUSIVE)], 2)];
+    let clients = vec![
+        ClientPlan::with_actors(3, vec![("x", first)]),
+        ClientPlan::with_actors(3, vec![("y", second)]),
+        ClientPlan::with_actors(2, vec![("z", third)]),
+    ];
+    Scenario::new("deadlocks", size.pick(1, 2), clients).must_cover(&[ThreeWayDeadlock, GrantAfterWait, Released])
+}
+
+/// An upgrade waits for a reader, and the reader waits for what the upgrader holds. The upgrade goes ahead of a writer.
+#[must_use]
+pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
+    let first = vec![
+        AcquirePlan::in_session(&[(LOCK_A, SHARED)], 0).allow_release(),
+        AcquirePlan::in_session(&[(LOCK_B, EXCLUSIVE)], 1).only_while_holding().allow_release(),
+        AcquirePlan::convert(LOCK_A, EXCLUSIVE, 2).attempts_max(size.pick(1, 2)).allow_cancel(),
+    ];
+    let second = vec![
+        AcquirePlan::in_session(&[(LOCK_A, SHARED)], 1).allow_release(),
+        AcquirePlan::in_session(&[(LOCK_B, SHARED)], 2)
+            .only_while_holding()
+            .attempts_max(size.pick(1, 2))
+            .allow_cancel(),
+    ];
+    let third = vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2)];
+    let clients = vec![
+        ClientPlan::with_actors(3, vec![("x", first)]),
+        ClientPlan::with_actors(3, vec![("y", second)]),
+        ClientPlan::with_actors(2, vec![("z", third)]),
+    ];
+    Scenario::new("upgrade cycles", size.pick(1, 2), clients).must_cover(&[
+        Deadlock,
+        Upgraded,
+        UpgradedAfterWait,
+        GrantAfterWait,
+    ])
+}
+
+/// Two tasks of one session, and one of another: tasks wait for each other without a deadlock, until they really do.
+#[must_use]
+pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
+    let outer_acquire = |lock| AcquirePlan::in_session(&[(lock, EXCLUSIVE)], 2).allow_release();
+    let nested_acquire = |lock| AcquirePlan::in_session(&[(lock, EXCLUSIVE)], 2).only_while_holding().allow_release();
+    let both = vec![
+        ("x", vec![outer_acquire(LOCK_A), nested_acquire(LOCK_B)]),
+        ("y", vec![outer_acquire(LOCK_B), nested_acquire(LOCK_A)]),
+    ];
+    let first = ClientPlan::with_actors(3, both);
+    let second = ClientPlan::with_actors(2, vec![("z", vec![outer_acquire(LOCK_A)])]);
+    Scenario::new("tasks of one session", size.pick(2, 4), vec![first, second]).must_cover(&[Deadlock, GrantAfterWait])
+}
+
+/// A lock-delay after an expiry.
+#[must_use]
+pub fn lock_delays(size: ScenarioSize) -> Scenario {
+    let first = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0).with_lock_delay(2).allow_release(),
+    ])
+    .allow_crash();
+    let second = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 3)
+            .with_lock_delay(1)
+            .attempts_max(size.pick(1, 2)),
+    ]);
+    let third = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 0).with_lock_delay(1),
+    ]);
+    Scenario::new("lock-delays", size.pick(5, 6), vec![first, second, third]).must_cover(&[
+        BlockedByLockDelay,
+        LeaseExpired,
+        GrantAfterWait,
+        Released,
+    ])
+}
+
+/// Grants that are ended by force, with lock-delays that outlast the leases. No lock gets a second holder before the
+/// first one has heard of its loss by a renewal. One grant is of a session, the other one of two locks under one lease.
+#[must_use]
+pub fn force_releases(size: ScenarioSize) -> Scenario {
+    let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 1, 0).with_lock_delay(2);
+    let first = ClientPlan::without_session(vec![first]).with_renewals(1);
+    let second = AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 1).with_lock_delay(2).attempts_max(size.pick(1, 2));
+    let second = ClientPlan::with_session(2, vec![second]).with_renewals(1);
+    let third = AcquirePlan::with_dedicated_lease(&[(LOCK_A, SHARED)], 1, 0).with_lock_delay(1);
+    let third = ClientPlan::without_session(vec![third]).allow_force_release(LOCK_A);
+    let clients = size.pick(vec![second.clone(), third.clone()], vec![first, second, third]);
+    Scenario::new("force", 4, clients).must_cover(&[
+        ForceReleased,
+        ForceReleasedTooLate,
+        RenewalReportsForceRelease,
+        BlockedByLockDelay,
+        GrantAfterWait,
+    ])
+}
+
+/// A queue with room for one.
+#[must_use]
+pub fn full_queue(size: ScenarioSize) -> Scenario {
+    let acquire = |wait| AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait).attempts_max(2);
+    let first = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 2, 0).allow_release(),
+    ]);
+    let clients = vec![
+        first,
+        ClientPlan::without_session(vec![acquire(1).allow_cancel()]),
+        ClientPlan::without_session(vec![acquire(2)]),
+    ];
+    Scenario::new("full queue", size.pick(3, 5), clients)
+        .with_queue_limit(1)
+        .must_cover(&[LimitReached, GrantAfterWait])
+}
+
+/// Entries that expire one item each.
+#[must_use]
+pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
+    let first = ClientPlan::with_session(1, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0).allow_release()]);
+    let second = ClientPlan::with_session(2, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 2).allow_cancel()])
+        .with_renewals(1);
+    let third = ClientPlan::without_session(vec![
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 1).attempts_max(size.pick(1, 2)),
+    ]);
+    Scenario::new("late expiry", size.pick(3, 4), vec![first, second, third]).with_expiry_limit(1).must_cover(&[
+        ExpiryDeferred,
+        GrantAfterWait,
+        WaitTimedOut,
+        SessionExpiredWithWaiter,
+    ])
+}
+
+/// Clients that tell what they have been answered, so that tombstones go early.
+#[must_use]
+pub fn low_water_marks(size: ScenarioSize) -> Scenario {
+    let acquires = |wait, attempts| {
+        let acquire = |attempts| {
+            AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait)
+                .attempts_max(attempts)
+                .allow_cancel()
+                .allow_release()
+        };
+        vec![acquire(attempts), acquire(1)]
+    };
+    let clients =
+        vec![ClientPlan::without_session(acquires(0, 2)), ClientPlan::without_session(acquires(1, size.pick(1, 2)))];
+    Scenario::new("marks", size.pick(1, 3), clients).with_low_water_marks().must_cover(&[
+        AttemptBelowLowWaterMark,
+        GrantReturnedToResend,
+        CancelReleasedGrant,
+        Released,
+    ])
+}
+
+/// Time enough that what is remembered of requests is forgotten, while copies of them are still under way.
+#[must_use]
+pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
+    let acquire = |wait| {
+        AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, wait)
+            .attempts_max(size.pick(1, 2))
+            .allow_cancel()
+            .allow_release()
+    };
+    let clients = vec![ClientPlan::without_session(vec![acquire(0)]), ClientPlan::without_session(vec![acquire(1)])];
+    let scenario = Scenario::new("forgetting", 5, clients).with_request_id_expiry();
+    scenario.must_cover(&[AttemptTooLate, AttemptAlreadyEnded, CancelNotFound])
+}
+
+/// What worlds show at least.
+#[must_use]
+pub fn required_coverage(scenarios: &[Scenario]) -> Vec<CoveragePoint> {
+    let mut all: Vec<CoveragePoint> =
+        scenarios.iter().flat_map(|scenario| scenario.required_coverage.iter().copied()).collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}

@@ -1,0 +1,239 @@
+//! One step of a world.
+
+use std::sync::Arc;
+
+use super::action::Action;
+use super::checks;
+use super::client::{AcquirePhase, Call, CallId, Response, SessionState, Task};
+use super::delivery;
+use super::message::{Message, MessageKind, last_sent_call, session_id};
+use super::run::CheckRun;
+use super::scenario::{AcquirePlan, LeasePlan, SHARED, Scenario};
+use super::seeded::SeededBug;
+use super::state::State;
+
+/// The state after a step; None where it changes nothing.
+pub(super) fn apply_action(run: &CheckRun, before: &State, action: &Action) -> Option<State> {
+    let scenario = &run.scenario;
+    let mut state = before.clone();
+    match action {
+        Action::Deliver { message, time_steps } => delivery::apply_entry(run, &mut state, Some(message), *time_steps),
+        Action::Tick { time_steps } => delivery::apply_entry(run, &mut state, None, *time_steps),
+        client_action => apply_client_action(scenario, &mut state, client_action),
+    }
+    checks::check_client_invariants(scenario, &mut state);
+    (state != *before).then_some(state)
+}
+
+fn apply_client_action(scenario: &Scenario, state: &mut State, action: &Action) {
+    match *action {
+        Action::OpenSession { client } => {
+            let sent_at = state.now;
+            state.client_mut(client).session = SessionState::Opening { sent_at };
+            send(scenario, state, MessageKind::OpenSession { client });
+        }
+        Action::CloseLease { client, lease } => {
+            let target = state.client_mut(client);
+            if lease == session_id(client).0 {
+                target.session = SessionState::Ended;
+            }
+            target.remove_grants_of_lease(lease);
+            send(scenario, state, MessageKind::CloseLease { client, lease });
+        }
+        Action::Crash { client } => crash(scenario, state, client),
+        Action::Acquire { client, task } => start_acquire(scenario, state, client, task),
+        Action::Retry { client, task, after_abort } => send_next_attempt(scenario, state, client, task, after_abort),
+        Action::Cancel { client, task } => {
+            let target = task_mut(state, client, task);
+            let counter = target.counter;
+            let attempt = last_sent_call(&state.sent_messages, (client, counter)).attempt;
+            task_mut(state, client, task).phase = AcquirePhase::Cancelling { attempt };
+            send(scenario, state, MessageKind::Cancel { client, task, counter, attempt });
+        }
+        Action::Resend { client, task, call } => {
+            let new = Call::new(call, state.now);
+            if let AcquirePhase::InFlight { last, earlier } = &mut task_mut(state, client, task).phase {
+                earlier.push(std::mem::replace(last, new));
+                send_acquire(scenario, state, client, task, call);
+            }
+        }
+        Action::AbortCall { client, task, call } => abort_call(scenario, state, client, task, call),
+        Action::ReceiveResponse { client, task, call } => receive_response(scenario, state, client, task, call),
+        Action::Release { client, task, ref tokens } => {
+            let target = task_mut(state, client, task);
+            let locks = target.held_grants.iter().filter(|held_grant| tokens.contains(&held_grant.token));
+            let locks = locks.map(|held_grant| (held_grant.lock, held_grant.token)).collect();
+            target.held_grants.retain(|held_grant| !tokens.contains(&held_grant.token));
+            send(scenario, state, MessageKind::Release { client, locks });
+        }
+        Action::Renew { client, lease } => {
+            state.client_mut(client).renewals_sent += 1;
+            let sent_at = state.now;
+            send(scenario, state, MessageKind::Renew { client, lease, sent_at });
+        }
+        Action::ForceRelease { client, lock, token } => {
+            state.client_mut(client).has_force_released = true;
+            send(scenario, state, MessageKind::ForceRelease { client, lock, token });
+        }
+        Action::Deliver { .. } | Action::Tick { .. } => {}
+    }
+}
+
+pub(super) fn task_mut(state: &mut State, client: u8, task: u8) -> &mut Task {
+    &mut state.client_mut(client).tasks[usize::from(task)]
+}
+
+fn send(scenario: &Scenario, state: &mut State, kind: MessageKind) {
+    let sent_at = if scenario.may_expire_request_ids() { state.now } else { 0 };
+    Arc::make_mut(&mut state.sent_messages).insert(Message { sent_at, kind });
+}
+
+/// A client stops for ever. The nodes of its waiting calls notice that.
+fn crash(scenario: &Scenario, state: &mut State, client: u8) {
+    for task in 0..scenario.clients[usize::from(client)].tasks.len() as u8 {
+        let Task { acquire_index, counter, ref phase, .. } = *task_mut(state, client, task);
+        let plan = scenario.acquire_plan(client, task, acquire_index);
+        let open_calls: Vec<CallId> = phase.calls().map(|call| call.id).filter(|_| plan.is_abortable()).collect();
+        for call in open_calls {
+            send(scenario, state, MessageKind::Abandon { client, counter, call });
+        }
+    }
+    state.client_mut(client).crash(session_id(client).0);
+}
+
+/// A call is not listened to any more. Its node notices that, sooner or later.
+fn abort_call(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
+    let counter = task_mut(state, client, task).counter;
+    let attempts = last_sent_call(&state.sent_messages, (client, counter)).attempt;
+    task_mut(state, client, task).phase.remove_call(call, attempts);
+    send(scenario, state, MessageKind::Abandon { client, counter, call });
+}
+
+/// The task's next ask, or its first.
+fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
+    let client_state = state.client_mut(client);
+    let counter = client_state.next_counter;
+    if scenario.seeded_bug != Some(SeededBug::ReusesRequestIds) {
+        client_state.next_counter += 1;
+    }
+    let task_state = &mut client_state.tasks[usize::from(task)];
+    if task_state.phase != AcquirePhase::Ready {
+        task_state.acquire_index += 1;
+    }
+    task_state.counter = counter;
+    task_state.phase = AcquirePhase::Finished { attempt: 0, granted: false };
+    let plan = scenario.acquire_plan(client, task, task_state.acquire_index);
+    // From its send on a downgrade may be done at any moment.
+    if plan.lease == LeasePlan::Convert && scenario.seeded_bug != Some(SeededBug::AppliesDowngradeLate) {
+        let (lock, mode) = plan.locks[0];
+        let is_downgrade = mode == SHARED;
+        task_state
+            .held_grants
+            .iter_mut()
+            .filter(|held_grant| is_downgrade && held_grant.lock == lock)
+            .for_each(|held_grant| held_grant.mode = mode);
+    }
+    send_next_attempt(scenario, state, client, task, false);
+}
+
+/// The next attempt of the task's ask; what the earlier one is answered is not heard any more.
+fn send_next_attempt(scenario: &Scenario, state: &mut State, client: u8, task: u8, after_abort: bool) {
+    let sent = state.now;
+    let task_state = task_mut(state, client, task);
+    let counter = task_state.counter;
+    let last = match task_state.phase {
+        AcquirePhase::InFlight { ref last, .. } => last.id,
+        AcquirePhase::Finished { attempt, .. } => CallId { attempt, duplicate_index: 0 },
+        AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => return,
+    };
+    let call = CallId { attempt: last.attempt + 1, duplicate_index: 0 };
+    task_state.phase = AcquirePhase::InFlight { last: Call::new(call, sent), earlier: Vec::new() };
+    if after_abort {
+        send(scenario, state, MessageKind::Abandon { client, counter, call: last });
+    }
+    send_acquire(scenario, state, client, task, call);
+}
+
+fn send_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
+    let task_state = task_mut(state, client, task);
+    let (acquire_index, counter) = (task_state.acquire_index, task_state.counter);
+    let lock = scenario.acquire_plan(client, task, acquire_index).locks[0].0;
+    let converted_token =
+        task_state.held_grants.iter().find(|held_grant| held_grant.lock == lock).map(|held_grant| held_grant.token);
+    let converted_token =
+        converted_token.filter(|_| scenario.acquire_plan(client, task, acquire_index).lease == LeasePlan::Convert);
+    let lowest_unanswered =
+        if scenario.sends_low_water_mark { state.clients[usize::from(client)].lowest_unanswered() } else { 0 };
+    send(
+        scenario,
+        state,
+        MessageKind::Acquire { client, task, acquire_index, counter, call, lowest_unanswered, converted_token },
+    );
+}
+
+/// A task hears the answer to a call. With a grant it drops the others; without one it goes on listening to them.
+fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
+    let task_state = task_mut(state, client, task);
+    let (counter, plan) = (task_state.counter, scenario.acquire_plan(client, task, task_state.acquire_index));
+    let Some(response) =
+        task_state.phase.calls().find(|pending| pending.id == call).and_then(|pending| pending.response.clone())
+    else {
+        return;
+    };
+    let attempts = if plan.sends_per_attempt > 0 {
+        last_sent_call(&state.sent_messages, (client, counter)).attempt
+    } else {
+        call.attempt
+    };
+    let task_state = task_mut(state, client, task);
+    task_state.phase.remove_call(call, attempts);
+    if matches!(response, Response::Granted { .. }) {
+        let others: Vec<CallId> = task_state.phase.calls().map(|other| other.id).collect();
+        others.into_iter().for_each(|other| abort_call(scenario, state, client, task, other));
+        task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: attempts, granted: true };
+    }
+    let task_state = task_mut(state, client, task);
+    match response {
+        Response::NotGranted { grant_lost } => {
+            let converted = plan.locks[0].0;
+            let is_grant_lost = grant_lost && plan.lease == LeasePlan::Convert;
+            task_state.held_grants.retain(|held_grant| !is_grant_lost || held_grant.lock != converted);
+            let history = state.request_history_mut((client, counter));
+            history.rejected_attempt = history.rejected_attempt.max(u32::from(call.attempt));
+        }
+        Response::Granted { lease, grants, local_deadline, forced_releases } => {
+            let local_deadline = deadline_with_seeded_bug(scenario, plan, state.now, local_deadline);
+            let live_tokens = state.live_tokens();
+            let client_state = state.client_mut(client);
+            let must_recheck = client_state.reconcile_force_releases(lease, forced_releases, &live_tokens)
+                && scenario.seeded_bug != Some(SeededBug::IgnoresForceRelease);
+            let grants: Vec<_> =
+                grants.into_iter().filter(|grant| !must_recheck || live_tokens.contains(&grant.2)).collect();
+            let has_session_ended = plan.lease == LeasePlan::Session && !client_state.has_session();
+            let task_state = &mut client_state.tasks[usize::from(task)];
+            match plan.lease {
+                // By all that it knows its session has ended: so has this grant.
+                LeasePlan::Session if has_session_ended => {}
+                LeasePlan::Session | LeasePlan::Dedicated(_) => task_state.add_grants(lease, &grants, local_deadline),
+                LeasePlan::Convert => {
+                    task_state.apply_conversion(lease, plan.locks[0].0, grants.first().copied(), local_deadline)
+                }
+            }
+        }
+    }
+}
+
+/// What mistakes that are planted make of the step through which a grant can be counted on.
+fn deadline_with_seeded_bug(
+    scenario: &Scenario,
+    plan: &AcquirePlan,
+    now: u8,
+    local_deadline: Option<u8>,
+) -> Option<u8> {
+    let LeasePlan::Dedicated(ttl) = plan.lease else { return local_deadline };
+    match scenario.seeded_bug {
+        Some(SeededBug::MeasuresLeaseFromResponse) if local_deadline.is_some() => Some(now + ttl),
+        Some(SeededBug::SkipsGrantConfirmation) if local_deadline.is_none() => Some(now + ttl),
+        _ => local_deadline,
+    }
+}

@@ -1,0 +1,99 @@
+//! What is remembered of requests: a record for each, and a mark for each client instance.
+
+use leasehold_state_machine::{
+    Acquire, Attempt, Bounds, LEVEL_HOLD_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome, REQUEST_RETENTION_MS,
+    RequestId, Wait,
+};
+
+use crate::rows::{LowWaterMark, RequestBody, RequestRecord, RequestState};
+use crate::{Model, limit_reached};
+
+impl Model {
+    pub(crate) fn request_body(&self, acquire: &Acquire) -> RequestBody {
+        let mut asked = Acquire { attempt: 0, lowest_unanswered: 0, wait: Wait::Try, ..acquire.clone() };
+        if let LeaseRequest::Hold { ttl_ms } = &mut asked.lease {
+            *ttl_ms = 0;
+            asked.owner.clear();
+            asked.metadata.clear();
+            if self.level >= LEVEL_HOLD_ORDER {
+                asked.locks.sort();
+            }
+        }
+        RequestBody { acquire: asked, principal_id: self.principal_id() }
+    }
+
+    /// Whether a record is that of another request. A hold from below [`LEVEL_HOLD_ORDER`] has its locks unsorted.
+    pub(crate) fn is_body_mismatch(&self, record: &RequestRecord, acquire: &Acquire) -> bool {
+        let body = self.request_body(acquire);
+        let unsorted =
+            RequestBody { acquire: Acquire { locks: acquire.locks.clone(), ..body.acquire.clone() }, ..body };
+        record.body.as_ref().is_some_and(|existing| *existing != body && *existing != unsorted)
+    }
+
+    pub(crate) fn retention_deadline(&self) -> u64 {
+        self.now + REQUEST_RETENTION_MS
+    }
+
+    /// The mark of its instance, if that refuses the id.
+    pub(crate) fn covering_low_water_mark(&self, id: RequestId) -> Option<u64> {
+        let mark = self.tables.low_water_marks.get(&id.client).filter(|mark| mark.retention_deadline >= self.now)?;
+        (id.counter < mark.lowest_unanswered).then_some(mark.lowest_unanswered)
+    }
+
+    pub(crate) fn upsert_request(
+        &mut self,
+        id: RequestId,
+        attempt: Attempt,
+        body: Option<RequestBody>,
+        state: RequestState,
+    ) {
+        self.tables.set_request(id, RequestRecord { attempt, resent: false, body, state });
+    }
+
+    /// Notes another send of a request that waits or holds.
+    pub(crate) fn record_resend(&mut self, id: RequestId) {
+        if self.level >= LEVEL_RESEND_TRACKING
+            && let Some(record) = self.tables.requests.get_mut(&id)
+        {
+            record.resent = true;
+        }
+    }
+
+    /// Keeps the mark of an instance for longer, and raises it. Records of ended requests below it are no longer
+    /// needed.
+    pub(crate) fn update_low_water_mark(&mut self, client: u64, lowest_unanswered: u64) {
+        let existing = self.tables.low_water_marks.get(&client).copied();
+        if existing.is_none() && self.tables.low_water_marks.len() >= self.bounds.instances_max {
+            return;
+        }
+        let before = existing.map_or(0, |mark| mark.lowest_unanswered);
+        let lowest_unanswered = before.max(lowest_unanswered);
+        self.tables.set_low_water_mark(
+            client,
+            LowWaterMark { lowest_unanswered, retention_deadline: self.retention_deadline() },
+        );
+        let below = RequestId { client, counter: before }..RequestId { client, counter: lowest_unanswered };
+        let has_ended =
+            |record: &RequestRecord| !matches!(record.state, RequestState::Waiting(_) | RequestState::Granted { .. });
+        let candidates = self.tables.requests.range(below).take(self.bounds.pruned_requests_per_command_max);
+        for id in candidates.filter(|(_, record)| has_ended(record)).map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.tables.remove_request(id);
+        }
+    }
+
+    /// Refuses a new id if there is no room to remember it.
+    pub(crate) fn check_request_capacity(&self, id: RequestId) -> Option<Outcome> {
+        let Bounds { instances_max, requests_max, .. } = self.bounds;
+        if self.tables.requests.contains_key(&id) {
+            None
+        } else if !self.tables.low_water_marks.contains_key(&id.client)
+            && self.tables.low_water_marks.len() >= instances_max
+        {
+            Some(limit_reached("instances_max", instances_max as u64))
+        } else if self.tables.requests.len() >= requests_max {
+            Some(limit_reached("requests_max", requests_max as u64))
+        } else {
+            None
+        }
+    }
+}

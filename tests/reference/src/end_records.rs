@@ -1,0 +1,84 @@
+//! Why locks and leases were last lost. Only so many of each are remembered, and the oldest is forgotten first.
+
+use std::collections::BTreeMap;
+
+use leasehold_state_machine::{LeaseId, LossReason};
+
+use crate::rows::LockKey;
+
+/// How locks were last lost, the oldest first.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Losses {
+    by_lock: BTreeMap<LockKey, (u64, LossRecord)>,
+    by_token: BTreeMap<u64, LockKey>,
+    by_sequence: BTreeMap<u64, LockKey>,
+    last_sequence: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct LossRecord {
+    pub(crate) token: u64,
+    pub(crate) reason: LossReason,
+    pub(crate) note: String,
+    pub(crate) at: u64,
+}
+
+impl Losses {
+    pub(crate) fn record(&mut self, lock: &LockKey, loss: LossRecord, max: usize) {
+        self.remove(lock);
+        self.last_sequence += 1;
+        self.by_token.insert(loss.token, lock.clone());
+        self.by_sequence.insert(self.last_sequence, lock.clone());
+        self.by_lock.insert(lock.clone(), (self.last_sequence, loss));
+        while self.by_lock.len() > max {
+            let oldest = self.by_sequence.values().next().expect("a loss has an age").clone();
+            self.remove(&oldest);
+        }
+    }
+
+    fn remove(&mut self, lock: &LockKey) {
+        if let Some((sequence, loss)) = self.by_lock.remove(lock) {
+            self.by_sequence.remove(&sequence);
+            self.by_token.remove(&loss.token);
+        }
+    }
+
+    pub(crate) fn get_by_lock(&self, lock: &LockKey) -> Option<&LossRecord> {
+        self.by_lock.get(lock).map(|(_, loss)| loss)
+    }
+
+    pub(crate) fn lock_of_token(&self, token: u64) -> Option<&LockKey> {
+        self.by_token.get(&token)
+    }
+}
+
+/// Why leases ended, the oldest first.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LeaseEnds {
+    by_lease: BTreeMap<LeaseId, (u64, LossReason)>,
+    by_sequence: BTreeMap<u64, LeaseId>,
+    last_sequence: u64,
+}
+
+impl LeaseEnds {
+    pub(crate) fn record(&mut self, lease: LeaseId, reason: LossReason, max: usize) {
+        self.remove(lease);
+        self.last_sequence += 1;
+        self.by_lease.insert(lease, (self.last_sequence, reason));
+        self.by_sequence.insert(self.last_sequence, lease);
+        while self.by_lease.len() > max {
+            let oldest = *self.by_sequence.values().next().expect("an end has an age");
+            self.remove(oldest);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, lease: LeaseId) {
+        if let Some((sequence, _)) = self.by_lease.remove(&lease) {
+            self.by_sequence.remove(&sequence);
+        }
+    }
+
+    pub(crate) fn reason(&self, lease: LeaseId) -> Option<LossReason> {
+        self.by_lease.get(&lease).map(|(_, reason)| *reason)
+    }
+}

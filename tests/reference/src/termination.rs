@@ -1,0 +1,152 @@
+//! How grants, waits and leases end.
+
+use leasehold_state_machine::{
+    EndedOutcome, EventKind, FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS, RequestId,
+};
+
+use crate::Model;
+use crate::end_records::LossRecord;
+use crate::rows::{Grant, RequestState, Waiter};
+
+impl Model {
+    /// Ends a lease with its grants in token order, then its waits in log order.
+    pub(crate) fn end_lease(&mut self, id: LeaseId, reason: LossReason) {
+        let Some(lease) = self.tables.leases.get(&id) else { return };
+        for token in lease.grants.clone() {
+            self.end_grant(token, reason, "");
+        }
+        // A lease of an acquire's own has ended with its last grant.
+        let Some(lease) = self.tables.leases.get(&id) else { return };
+        for waiter_id in lease.waiters.clone() {
+            self.end_wait(waiter_id, reason, false);
+        }
+        self.finish_lease(id, reason);
+    }
+
+    fn finish_lease(&mut self, id: LeaseId, reason: LossReason) {
+        let Some(lease) = self.tables.remove_lease(id) else { return };
+        if id.is_session() {
+            self.emit(&lease.namespace, EventKind::SessionEnded { lease: id, owner: lease.owner.into(), reason });
+        }
+        let max = self.bounds.end_records_max;
+        if reason == LossReason::Released && self.is_release_retained(id) {
+            self.tables.released_leases.insert(id);
+            return;
+        }
+        self.tables.lease_ends.record(id, reason, max);
+    }
+
+    /// Whether the release of this lease is remembered. 1,024 leases share a group by their numbers. A group is
+    /// remembered until `end_records_max` more leases were made after it.
+    pub(crate) fn is_release_retained(&self, id: LeaseId) -> bool {
+        let Ok(waiter_id) = u64::try_from(id.0) else { return false };
+        let group_end = (waiter_id / 1_024 + 1) * 1_024;
+        self.next_lease < group_end + self.bounds.end_records_max as u64
+    }
+
+    /// A lease of an acquire's own ends with its last grant, and that of a hold with the first one that ends.
+    pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
+        let Some(grant) = self.tables.remove_grant(token) else { return };
+        let (namespace, name) = grant.lock.clone();
+        self.emit(
+            &namespace,
+            EventKind::Lost {
+                name,
+                token: FencingToken(token),
+                mode: grant.mode,
+                lease: grant.lease,
+                owner: grant.owner.as_str().into(),
+                reason,
+                note: note.to_owned(),
+            },
+        );
+        let loss = LossRecord { token, reason, note: note.to_owned(), at: self.now };
+        self.tables.losses.record(&grant.lock, loss, self.bounds.end_records_max);
+        if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
+            self.tables.start_or_extend_delay(&grant.lock, self.now + grant.lock_delay_ms);
+        }
+        if reason == LossReason::Forced {
+            self.tables.leases.get_mut(&grant.lease).expect("a grant hangs on a lease").forced_releases += 1;
+        }
+        self.end_request_if_last_grant(&grant, reason);
+        self.end_pending_upgrade(token, grant.lease, reason);
+        let Some(lease) = self.tables.leases.get(&grant.lease) else { return };
+        if lease.session.is_none() && lease.grants.is_empty() {
+            self.finish_lease(grant.lease, reason);
+        } else if lease.is_hold {
+            self.end_lease(grant.lease, reason);
+        }
+    }
+
+    /// A request ends with its last grant.
+    pub(crate) fn end_request_if_last_grant(&mut self, grant: &Grant, reason: LossReason) {
+        let request = grant.request;
+        let Some(RequestState::Granted { first_token }) =
+            self.tables.requests.get(&request).map(|record| record.state.clone())
+        else {
+            return;
+        };
+        if self.tokens_of(request).is_empty() {
+            self.record_request_end(request, EndedOutcome { reason, token: Some(FencingToken(first_token)) });
+        }
+    }
+
+    fn end_pending_upgrade(&mut self, token: u64, lease: LeaseId, reason: LossReason) {
+        let waiters = self.tables.leases[&lease].waiters.clone();
+        for waiter_id in waiters {
+            if self.tables.waiters[&waiter_id].claim.converted_token() == Some(token) {
+                self.end_wait(waiter_id, reason, false);
+            }
+        }
+    }
+
+    pub(crate) fn end_wait(&mut self, waiter_id: u64, reason: LossReason, timed_out: bool) {
+        let Some(Waiter { claim, .. }) = self.tables.remove_waiter(waiter_id) else { return };
+        let attempt = self.tables.requests[&claim.request].attempt;
+        let names = claim.locks.iter().map(|lock| lock.name.clone()).collect();
+        let lease = claim.lease();
+        self.emit(
+            &claim.namespace,
+            EventKind::WaitEnded {
+                request: claim.request,
+                attempt,
+                reason,
+                timed_out,
+                names,
+                owner: claim.owner.into(),
+                lease,
+            },
+        );
+        self.record_request_end(claim.request, EndedOutcome { reason, token: None });
+    }
+
+    /// Records that the request has ended, unless the mark of its instance refuses the id.
+    fn record_request_end(&mut self, id: RequestId, ended: EndedOutcome) {
+        if self.covering_low_water_mark(id).is_some() {
+            self.tables.remove_request(id);
+        } else {
+            self.tables.set_request_state(
+                id,
+                RequestState::Ended { ended, retention_deadline: self.now + REQUEST_RETENTION_MS },
+            );
+        }
+    }
+
+    /// The tokens that a request holds now. They all hang on one lease.
+    pub(crate) fn tokens_of(&self, request: RequestId) -> Vec<u64> {
+        let Some(RequestState::Granted { first_token }) =
+            self.tables.requests.get(&request).map(|record| record.state.clone())
+        else {
+            return Vec::new();
+        };
+        let grants = self.tables.grants.range(first_token..);
+        // A request's tokens follow one another from the first on.
+        let locks = self.tables.requests[&request].body.as_ref().map_or(0, |body| body.acquire.locks.len());
+        let belongs_to_request = |(_, grant): &(&u64, &Grant)| grant.request == request;
+        grants
+            .take_while(|(token, _)| **token < first_token + locks as u64)
+            .filter(belongs_to_request)
+            .map(|(token, _)| *token)
+            .collect()
+    }
+}

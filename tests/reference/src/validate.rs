@@ -1,0 +1,96 @@
+//! What is malformed whatever the tables hold. Which of several bad fields an answer names is left open.
+
+use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, NAMESPACE_BYTES_MAX, Outcome, Rejection, Wait};
+
+use crate::{Model, invalid};
+
+/// Empty, too long, or with control characters.
+pub(crate) fn is_invalid_text(text: &str, bytes_max: usize) -> bool {
+    text.is_empty() || text.len() > bytes_max || text.chars().any(char::is_control)
+}
+
+pub(crate) fn is_invalid_wait(wait_ms: u64, limits: &Limits) -> bool {
+    wait_ms == 0 || wait_ms > limits.wait_ms_max
+}
+
+/// Names of fields that are bad.
+#[derive(Default)]
+pub(crate) struct InvalidFields(Vec<String>);
+
+impl InvalidFields {
+    pub(crate) fn add_if(&mut self, is_invalid: bool, field: impl Into<String>) {
+        if is_invalid {
+            self.0.push(field.into());
+        }
+    }
+}
+
+impl Model {
+    /// The refusal of a command with bad fields: names the one that the log names, or the first.
+    pub(crate) fn reject_invalid_fields(&self, invalid_fields: &InvalidFields) -> Option<Outcome> {
+        let observed = match &self.observed_outcome {
+            Some(Outcome::Refused(Rejection::Invalid { field, .. })) => {
+                invalid_fields.0.iter().find(|invalid_fields| *invalid_fields == field)
+            }
+            _ => None,
+        };
+        observed.or(invalid_fields.0.first()).map(|field| invalid(field.as_str()))
+    }
+
+    /// Everything that can be wrong with an acquire by itself.
+    pub(crate) fn validate_acquire(&self, acquire: &Acquire) -> InvalidFields {
+        let limits = self.limits_of(&acquire.namespace);
+        let mut invalid_fields = InvalidFields::default();
+        validate_locks(acquire, limits, &mut invalid_fields);
+        if is_conversion(acquire) {
+            // A convert keeps what its grant has, and says nothing about it.
+            invalid_fields.add_if(!acquire.owner.is_empty(), "owner");
+            invalid_fields.add_if(!acquire.metadata.is_empty(), "metadata");
+            invalid_fields.add_if(acquire.lock_delay_ms != 0, "lock_delay_ms");
+            invalid_fields.add_if(!acquire.value.is_empty(), "value");
+        } else {
+            let inherits_owner = matches!(acquire.lease, LeaseRequest::Session { .. }) && acquire.owner.is_empty();
+            invalid_fields
+                .add_if(!inherits_owner && is_invalid_text(&acquire.owner, limits.owner_bytes_max as usize), "owner");
+            invalid_fields.add_if(acquire.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
+            invalid_fields.add_if(acquire.lock_delay_ms > limits.lock_delay_ms_max, "lock_delay_ms");
+            invalid_fields.add_if(acquire.value.len() > limits.value_bytes_max as usize, "value");
+        }
+        if let LeaseRequest::Own { ttl_ms } = acquire.lease {
+            invalid_fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
+            invalid_fields.add_if(acquire.actor.is_some(), "actor");
+        }
+        if let LeaseRequest::Hold { ttl_ms } = acquire.lease {
+            invalid_fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
+        }
+        let is_invalid_actor = |actor: &String| is_invalid_text(actor, limits.actor_bytes_max as usize);
+        invalid_fields.add_if(acquire.actor.as_ref().is_some_and(is_invalid_actor), "actor");
+        if let Wait::For { wait_ms } = acquire.wait {
+            invalid_fields.add_if(is_invalid_wait(wait_ms, limits), "wait_ms");
+        }
+        invalid_fields
+    }
+}
+
+fn is_conversion(acquire: &Acquire) -> bool {
+    matches!(acquire.lease, LeaseRequest::Convert { .. })
+}
+
+fn validate_locks(acquire: &Acquire, limits: &Limits, invalid_fields: &mut InvalidFields) {
+    invalid_fields.add_if(is_invalid_text(&acquire.namespace, NAMESPACE_BYTES_MAX), "namespace");
+    let locks = &acquire.locks;
+    let locks_max = limits.locks_per_acquire_max.min(limits.locks_per_lease_max) as usize;
+    let locks_max = if is_conversion(acquire) { 1 } else { locks_max };
+    invalid_fields.add_if(locks.is_empty() || locks.len() > locks_max, "locks");
+    for (index, lock) in locks.iter().enumerate() {
+        let is_duplicate = locks[..index].iter().any(|other| other.name == lock.name);
+        invalid_fields.add_if(
+            is_duplicate || is_invalid_text(&lock.name, limits.name_bytes_max as usize),
+            format!("locks[{index}].name"),
+        );
+        if let Mode::Permits { permits, limit } = lock.mode {
+            invalid_fields.add_if(permits == 0 || permits > limit, format!("locks[{index}].permits"));
+            invalid_fields.add_if(is_conversion(acquire), format!("locks[{index}].mode"));
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Logs written by hand, through both: the rules that people ask about first, and cases that random logs seldom meet.
+
+use bytes::Bytes;
+use leasehold_reference::Model;
+use leasehold_state_machine::{
+    AbandonAcquire, Acquire, Batch, Bounds, CancelAcquire, CancelOutcome, Command, Deadlock, DeadlockStep, EntryId,
+    Event, EventKind, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId,
+    LeaseRequest, Limits, LockRequest, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, Rejection, Release,
+    Renew, RenewLease, RenewOutcome, RequestId, SetLimits, StateMachine, Wait,
+};
+
+use crate::run::bootstrap_command;
+
+const X: Mode = Mode::Exclusive;
+const S: Mode = Mode::Shared;
+const WAIT: Wait = Wait::For { wait_ms: 10_000 };
+
+/// Both, in step.
+struct MachineAndModel {
+    machine: StateMachine,
+    model: Model,
+    index: u64,
+    request_counter: u64,
+    events: Vec<Event>,
+}
+
+fn session_id(number: u128) -> LeaseId {
+    LeaseId((1 << 64) + number)
+}
+
+impl MachineAndModel {
+    fn bootstrapped() -> Self {
+        let (machine, model) = (StateMachine::new(), Model::new(Bounds::default()));
+        let mut pair = Self { machine, model, index: 0, request_counter: 0, events: Vec::new() };
+        assert_eq!(pair.apply(0, Operation::Found(bootstrap_command(LEVEL_MAX, Limits::default()))), Outcome::Founded);
+        pair
+    }
+
+    fn apply(&mut self, at: u64, operation: Operation) -> Outcome {
+        self.index += 1;
+        let leader = LeaderStamp { term: 1, node: 1 };
+        let id = EntryId { leader, index: self.index };
+        let commands = vec![Command { principal: None, not_after: None, operation }];
+        let batch = Batch { at: LogTime(at), stamped_by: leader, commands };
+        let effects = self.machine.apply(id, &batch);
+        let expected = self.model.apply(id, &batch, &effects.outcomes);
+        assert_eq!((&effects.outcomes, &effects.events), (&expected.outcomes, &expected.events));
+        self.events = effects.events;
+        effects.outcomes.into_iter().next().unwrap()
+    }
+
+    fn open_session(&mut self, at: u64, number: u128, ttl_ms: u64) {
+        let open = OpenSession {
+            session: session_id(number),
+            namespace: "app".into(),
+            ttl_ms,
+            owner: format!("opener {number}"),
+            metadata: String::new(),
+        };
+        assert!(matches!(self.apply(at, Operation::OpenSession(open)), Outcome::Opened(_)));
+    }
+
+    /// An acquire of the next request id.
+    fn next_acquire(
+        &mut self,
+        locks: &[(&str, Mode)],
+        lease: LeaseRequest,
+        actor: Option<&str>,
+        wait: Wait,
+    ) -> Acquire {
+        self.request_counter += 1;
+        let is_conversion = matches!(lease, LeaseRequest::Convert { .. });
+        Acquire {
+            request: RequestId { client: 1, counter: self.request_counter },
+            attempt: 1,
+            lowest_unanswered: 0,
+            namespace: "app".into(),
+            locks: locks.iter().map(|(name, mode)| LockRequest { name: (*name).into(), mode: *mode }).collect(),
+            owner: if is_conversion { String::new() } else { "owner".into() },
+            metadata: String::new(),
+            lease,
+            wait,
+            actor: actor.map(Into::into),
+            lock_delay_ms: 0,
+            value: Bytes::new(),
+        }
+    }
+
+    fn acquire_in_session(
+        &mut self,
+        at: u64,
+        number: u128,
+        actor: Option<&str>,
+        name: &str,
+        mode: Mode,
+        wait: Wait,
+    ) -> Outcome {
+        let acquire =
+            self.next_acquire(&[(name, mode)], LeaseRequest::Session { session: session_id(number) }, actor, wait);
+        self.apply(at, Operation::Acquire(acquire))
+    }
+
+    fn acquire_dedicated(&mut self, at: u64, name: &str, mode: Mode, wait: Wait) -> Outcome {
+        let acquire = self.next_acquire(&[(name, mode)], LeaseRequest::Own { ttl_ms: 60_000 }, None, wait);
+        self.apply(at, Operation::Acquire(acquire))
+    }
+
+    fn convert(&mut self, at: u64, token: FencingToken, name: &str, mode: Mode, wait: Wait) -> Outcome {
+        let acquire = self.next_acquire(&[(name, mode)], LeaseRequest::Convert { token }, None, wait);
+        self.apply(at, Operation::Acquire(acquire))
+    }
+
+    fn release(&mut self, at: u64, name: &str, token: FencingToken) -> Outcome {
+        let locks = vec![HeldLock { name: name.into(), token }];
+        self.apply(at, Operation::Release(Release { namespace: "app".into(), locks, all_or_nothing: false }))
+    }
+
+    fn granted_counters(&self) -> Vec<u64> {
+        let counter = |event: &Event| match &event.kind {
+            EventKind::Granted { request, .. } => Some(request.counter),
+            _ => None,
+        };
+        self.events.iter().filter_map(counter).collect()
+    }
+}
+
+#[track_caller]
+fn expect_token(outcome: &Outcome) -> FencingToken {
+    let Outcome::Granted(GrantOutcome { grants, .. }) = outcome else { panic!("not granted: {outcome:?}") };
+    grants[0].token
+}
+
+/// Readers hold together, and readers behind a writer do not starve it.
+#[test]
+fn adjacent_readers_are_granted_together_without_overtaking_writer() {
+    let mut pair = MachineAndModel::bootstrapped();
+    let first = expect_token(&pair.acquire_dedicated(0, "a", X, Wait::Try));
+    for mode in [S, S, X, S] {
+        assert!(matches!(pair.acquire_dedicated(1, "a", mode, WAIT), Outcome::Queued(_)));
+    }
+    pair.release(2, "a", first);
+    assert_eq!(pair.granted_counters(), [2, 3], "both readers at the head, and not the one behind the writer");
+}
+
+/// Permits are summed. A request that does not fit waits, and is not overtaken.
+#[test]
+fn permits_are_summed_and_granted_in_queue_order() {
+    let permits = |permits| Mode::Permits { permits, limit: 3 };
+    let mut pair = MachineAndModel::bootstrapped();
+    let two = expect_token(&pair.acquire_dedicated(0, "a", permits(2), Wait::Try));
+    assert!(matches!(pair.acquire_dedicated(0, "a", permits(2), WAIT), Outcome::Queued(_)));
+    assert!(
+        matches!(pair.acquire_dedicated(0, "a", permits(1), Wait::Try), Outcome::Held(_)),
+        "it would fit, but it is behind"
+    );
+    let other = pair.acquire_dedicated(0, "a", Mode::Permits { permits: 1, limit: 4 }, Wait::Try);
+    assert_eq!(other, Outcome::Refused(Rejection::LimitConflict { name: "a".into(), limit: 3, asked: 4 }));
+    pair.release(1, "a", two);
+    assert_eq!(pair.granted_counters(), [2]);
+}
+
+/// An upgrade goes ahead of the queue. A second one is refused at once. A cancel keeps what was converted.
+#[test]
+fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
+    let mut pair = MachineAndModel::bootstrapped();
+    let (one, two) = (
+        expect_token(&pair.acquire_dedicated(0, "a", S, Wait::Try)),
+        expect_token(&pair.acquire_dedicated(0, "a", S, Wait::Try)),
+    );
+    pair.acquire_dedicated(0, "a", X, WAIT);
+    assert!(matches!(pair.convert(1, one, "a", X, WAIT), Outcome::Queued(queued) if queued.ahead == 0));
+    assert!(matches!(pair.convert(1, two, "a", X, WAIT), Outcome::Deadlock(deadlock) if deadlock.cycle.len() == 2));
+    pair.release(2, "a", two);
+    assert_eq!(pair.granted_counters(), [4]);
+    let cancel = CancelAcquire { request: RequestId { client: 1, counter: 4 }, attempt: 1, unless_renewed: false };
+    let Outcome::Cancelled(CancelOutcome::Kept { mode: X, .. }) = pair.apply(3, Operation::CancelAcquire(cancel))
+    else {
+        panic!("a granted convert is kept")
+    };
+}
+
+/// A node must not give up a grant that its client was told of by another node.
+#[test]
+fn abandon_takes_effect_only_if_request_was_sent_once() {
+    let lease = LeaseRequest::Own { ttl_ms: 60_000 };
+    for (name, wait) in [("a", Wait::Try), ("b", WAIT)] {
+        let mut pair = MachineAndModel::bootstrapped();
+        let before = (wait == WAIT).then(|| expect_token(&pair.acquire_dedicated(0, name, X, Wait::Try)));
+        let first = pair.next_acquire(&[(name, X)], lease, None, wait);
+        let abandon = |attempt| Operation::AbandonAcquire(AbandonAcquire { request: first.request, attempt });
+        let next = Acquire { attempt: 2, ..first.clone() };
+        pair.apply(1, Operation::Acquire(first.clone()));
+        pair.apply(1, Operation::Acquire(first.clone()));
+        assert_eq!(pair.apply(2, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "sent twice");
+        if let Some(before) = before {
+            pair.release(3, name, before);
+            assert_eq!(pair.apply(3, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "granted since");
+        }
+        expect_token(&pair.apply(4, Operation::Acquire(next)));
+        for attempt in [1, 2] {
+            assert_eq!(pair.apply(5, abandon(attempt)), Outcome::Cancelled(CancelOutcome::Superseded), "sent again");
+        }
+
+        let alone = pair.next_acquire(&[("c", X)], lease, None, wait);
+        expect_token(&pair.apply(6, Operation::Acquire(alone.clone())));
+        let abandon = AbandonAcquire { request: alone.request, attempt: 1 };
+        assert_eq!(pair.apply(7, Operation::AbandonAcquire(abandon)), Outcome::Cancelled(CancelOutcome::UndidGrant));
+    }
+}
+
+/// The end of a session names its opener, not the owner of a grant.
+#[test]
+fn session_ended_event_reports_session_owner() {
+    let mut pair = MachineAndModel::bootstrapped();
+    pair.open_session(0, 1, 100);
+    expect_token(&pair.acquire_in_session(0, 1, None, "a", X, Wait::Try));
+    pair.apply(101, Operation::Tick);
+    let last = pair.events.last().map(|event| event.kind.clone());
+    let (lease, owner, reason) = (session_id(1), "opener 1".to_owned(), LossReason::Expired);
+    assert_eq!(last, Some(EventKind::SessionEnded { lease, owner: owner.as_str().into(), reason }));
+}
+
+/// A lease of an acquire's own is no session, although its id is visible to others.
+#[test]
+fn dedicated_lease_cannot_be_used_as_session() {
+    let mut pair = MachineAndModel::bootstrapped();
+    let Outcome::Granted(granted) = pair.acquire_dedicated(0, "a", X, Wait::Try) else { panic!("granted") };
+    let acquire = pair.next_acquire(&[("b", X)], LeaseRequest::Session { session: granted.lease }, None, Wait::Try);
+    let rejection = pair.apply(0, Operation::Acquire(acquire));
+    assert_eq!(rejection, Outcome::Refused(Rejection::NoSession { session: granted.lease, reason: None }));
+}
+
+/// If a lease is named twice, an all-or-nothing renewal must not do half of it.
+#[test]
+fn all_or_nothing_renewal_applies_fully_with_duplicate_lease() {
+    let mut pair = MachineAndModel::bootstrapped();
+    pair.open_session(0, 1, 80_000);
+    let limits = Limits { ttl_ms_max: 2_000, ..Limits::default() };
+    pair.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits }));
+    let one = |ttl_ms| RenewLease { lease: session_id(1), ttl_ms: Some(ttl_ms), exact: None };
+    let renew = Renew { leases: vec![one(100), one(80_000)], all_or_nothing: true };
+    let alive = RenewOutcome::Alive { left_ms: 80_000, forced: 0 };
+    assert_eq!(pair.apply(0, Operation::Renew(renew)), Outcome::Renewed(vec![alive, alive]));
+}
+
+/// A lock-delay still blocks in its last millisecond.
+#[test]
+fn lock_delay_blocks_through_its_last_millisecond() {
+    let mut pair = MachineAndModel::bootstrapped();
+    let mut acquire = pair.next_acquire(&[("a", X)], LeaseRequest::Own { ttl_ms: 60_000 }, None, Wait::Try);
+    acquire.lock_delay_ms = 500;
+    let held = expect_token(&pair.apply(0, Operation::Acquire(acquire)));
+    let force = ForceRelease { namespace: "app".into(), name: "a".into(), token: held, reason: "why".into() };
+    pair.apply(10, Operation::ForceRelease(force));
+    let Outcome::Held(held) = pair.acquire_dedicated(510, "a", X, Wait::Try) else {
+        panic!("the delay runs until 510")
+    };
+    assert_eq!((held.holders.len(), held.delay_left_ms), (0, 1));
+    expect_token(&pair.acquire_dedicated(511, "a", X, Wait::Try));
+}
+
+/// An upgrade can close a cycle by going ahead of a waiter.
+#[test]
+fn upgrade_that_overtakes_waiter_can_cause_deadlock() {
+    let mut pair = MachineAndModel::bootstrapped();
+    (1..=2).for_each(|number| pair.open_session(0, number, 60_000));
+    let first = expect_token(&pair.acquire_in_session(0, 1, Some("x"), "a", S, Wait::Try));
+    expect_token(&pair.acquire_in_session(0, 2, Some("y"), "a", S, Wait::Try));
+    pair.acquire_dedicated(0, "a", X, WAIT);
+    assert!(matches!(pair.acquire_in_session(0, 2, Some("y"), "a", S, WAIT), Outcome::Queued(_)));
+    let step = |number, actor: &str| DeadlockStep {
+        lease: session_id(number),
+        actor: actor.into(),
+        owner: "owner".into(),
+        name: "a".into(),
+    };
+    let cycle = vec![step(1, "x"), step(2, "y")];
+    assert_eq!(pair.convert(1, first, "a", X, WAIT), Outcome::Deadlock(Deadlock { cycle, more: 0 }));
+}
+
+/// Four actors wait for each other in a circle. Without actors none of them is told.
+#[test]
+fn four_way_deadlock_is_reported_only_with_actors() {
+    for with_actors in [true, false] {
+        let mut pair = MachineAndModel::bootstrapped();
+        let names = ["a", "b", "c", "d"];
+        let actor = Some("task").filter(|_| with_actors);
+        for (number, name) in names.iter().enumerate() {
+            pair.open_session(0, number as u128, 60_000);
+            expect_token(&pair.acquire_in_session(0, number as u128, actor, name, X, Wait::Try));
+        }
+        for number in 0..3 {
+            assert!(matches!(
+                pair.acquire_in_session(1, number as u128, actor, names[number + 1], X, WAIT),
+                Outcome::Queued(_)
+            ));
+        }
+        match pair.acquire_in_session(2, 3, actor, "a", X, WAIT) {
+            Outcome::Deadlock(deadlock) if with_actors => {
+                let reported: Vec<&str> = deadlock.cycle.iter().map(|step| step.name.as_str()).collect();
+                assert_eq!(reported, ["a", "b", "c", "d"]);
+            }
+            Outcome::Queued(_) if !with_actors => {}
+            other => panic!("named {with_actors}: {other:?}"),
+        }
+    }
+}
+
+/// An actor that asks for several things at once can come into a cycle unseen. Its upgrade is granted at once, and
+/// another request of the cycle waits for it from then on. Its next upgrade that has to wait is told of the cycle.
+#[test]
+fn upgrade_reports_existing_cycle_through_its_actor() {
+    let mut pair = MachineAndModel::bootstrapped();
+    pair.open_session(0, 1, 60_000);
+    let (x, z) = (Some("x"), Some("z"));
+    let shared = expect_token(&pair.acquire_in_session(0, 1, x, "dd", S, Wait::Try));
+    expect_token(&pair.acquire_in_session(0, 1, z, "c", X, Wait::Try));
+    let other = expect_token(&pair.acquire_in_session(0, 1, z, "a", S, Wait::Try));
+    expect_token(&pair.acquire_dedicated(0, "a", S, Wait::Try));
+    for queued in [
+        // This waiter has no actor, and z stands behind it. So z does not wait for x.
+        pair.acquire_dedicated(0, "dd", X, WAIT),
+        pair.acquire_in_session(0, 1, z, "dd", S, WAIT),
+        pair.acquire_in_session(0, 1, x, "c", X, WAIT),
+    ] {
+        assert!(matches!(queued, Outcome::Queued(_)), "{queued:?}");
+    }
+    // x is the only holder, so it does not wait. From now on z waits for x, and x waits for z.
+    expect_token(&pair.convert(1, shared, "dd", X, WAIT));
+    let Outcome::Deadlock(deadlock) = pair.convert(2, other, "a", X, WAIT) else { panic!("z is in a cycle") };
+    let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.actor.as_str(), step.name.as_str())).collect();
+    assert_eq!(steps, [("z", "dd"), ("x", "c")]);
+}

@@ -1,0 +1,346 @@
+//! Draws random logs.
+
+use leasehold_state_machine::Limits;
+use proptest::prelude::*;
+use proptest::sample::Index;
+
+use crate::access::{anonymous_steps, authenticated_steps};
+use crate::steps::{
+    ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactRenewal, FollowUp, LOCK_NAMES, LeaseRequestSpec, LeaseSelector,
+    LogSpec, ModeSpec, NAMESPACES, RenewalSpec, SESSION_COUNT, Sender, StampedBy, Step, TimeSpec, TokenSelector,
+};
+
+/// Entries of one log.
+const ENTRIES_PER_LOG_MAX: usize = 100;
+
+pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
+    let time_divisor = prop_oneof![Just(1u64), Just(4), Just(20)];
+    prop_oneof![
+        6 => log_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
+        // A crowd needs time to gather.
+        4 => log_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
+        3 => log_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
+    ]
+}
+
+fn grace_period_ms(weight: f64) -> impl Strategy<Value = Option<u64>> {
+    prop::option::weighted(weight, 0..600u64)
+}
+
+fn log_with(
+    tight_bounds: impl Strategy<Value = bool>,
+    time_divisor: impl Strategy<Value = u64>,
+    high_contention: impl Strategy<Value = bool>,
+    grace_period_ms: impl Strategy<Value = Option<u64>>,
+    step: impl Strategy<Value = (Sender, Step)>,
+) -> impl Strategy<Value = LogSpec> {
+    let level = prop_oneof![24 => Just(4u32), 4 => Just(3u32), 4 => Just(2u32), 2 => Just(1u32)];
+    (
+        tight_bounds,
+        time_divisor,
+        level,
+        high_contention,
+        grace_period_ms,
+        any::<bool>(),
+        prop::collection::vec(entry_strategy(step), 1..ENTRIES_PER_LOG_MAX),
+    )
+        .prop_map(
+            |(tight_bounds, time_divisor, level, high_contention, grace_period_ms, restores_access, entries)| LogSpec {
+                tight_bounds,
+                time_divisor,
+                level,
+                high_contention,
+                grace_period_ms,
+                restores_access,
+                entries,
+            },
+        )
+}
+
+/// One lock, a session, an actor, a long wait: what circles of waits are made of.
+fn deadlock_step() -> impl Strategy<Value = Step> {
+    let mode = prop_oneof![3 => Just(ModeSpec::Exclusive), 1 => Just(ModeSpec::Shared)];
+    (client(), 0..LOCK_NAMES.len(), mode, any::<Index>(), 0..ACTORS.len(), 1_000..2_000u64).prop_map(
+        |(client, name, mode, open_session_index, actor, wait_ms)| {
+            Step::Acquire(AcquireSpec {
+                client,
+                namespace: 0,
+                locks: vec![(name, mode)],
+                lease: LeaseRequestSpec::Session { open_session_index, session: SESSION_COUNT, sets_owner: false },
+                wait_ms: Some(wait_ms),
+                low_water_mark_distance: 0,
+                actor: Some(actor),
+                lock_delay_ms: 0,
+                value: 0,
+                mutation: None,
+            })
+        },
+    )
+}
+
+fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<Value = EntrySpec> {
+    let time = prop_oneof![
+        12 => (0..200i64).prop_map(TimeSpec::Advance),
+        4 => (200..1_500i64).prop_map(TimeSpec::Advance),
+        2 => (-500..0i64).prop_map(TimeSpec::Advance),
+        1 => (10_000..70_000i64).prop_map(TimeSpec::Advance),
+        4 => (-1..=1i64).prop_map(TimeSpec::NearDeadline),
+    ];
+    let stamped_by = prop_oneof![30 => Just(StampedBy::Leader), 1 => Just(StampedBy::NewLeader), 2 => Just(StampedBy::DeposedLeader)];
+    let not_after = prop_oneof![5 => Just(None), 1 => (-500..62_000i64).prop_map(Some)];
+    let follow_up = prop_oneof![
+        400 => Just(FollowUp::Nothing),
+        50 => Just(FollowUp::Checkpoint),
+        20 => Just(FollowUp::Replay),
+        20 => Just(FollowUp::Restore),
+        1 => Just(FollowUp::Snapshot),
+    ];
+    (time, stamped_by, not_after, prop::collection::vec(step, 0..7), follow_up).prop_map(
+        |(time, stamped_by, not_after, steps, follow_up)| EntrySpec { time, stamped_by, not_after, steps, follow_up },
+    )
+}
+
+fn step_strategy() -> impl Strategy<Value = Step> {
+    let mutation = || prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
+    let convert =
+        (client(), token(), invalid_conversion_mode(), wait_ms(), low_water_mark_distance(), actor(), mutation())
+            .prop_map(|(client, token, invalid_mode, wait_ms, lowest, actor, mutation)| Step::Convert {
+                client,
+                token,
+                invalid_mode,
+                wait_ms,
+                low_water_mark_distance: lowest,
+                actor,
+                mutation,
+            });
+    let later_wait = prop_oneof![Just(None), wait_ms().prop_map(Some)];
+    let later_attempt = (
+        0..10usize,
+        prop_oneof![1 => Just(-1i32), 10 => 0..3i32],
+        later_wait,
+        low_water_mark_distance(),
+        prop::bool::weighted(0.05),
+    )
+        .prop_map(|(nth_last, attempt_delta, wait_ms, lowest, change_body)| Step::OtherAttempt {
+            nth_last,
+            attempt_delta,
+            wait_ms,
+            low_water_mark_distance: lowest,
+            change_body,
+        });
+    let release = (
+        prop_oneof![8 => prop::collection::vec(token(), 1), 2 => prop::collection::vec(token(), 1..4)],
+        any::<bool>(),
+        mutation(),
+    )
+        .prop_map(|(tokens, all_or_nothing, mutation)| Step::Release { tokens, all_or_nothing, mutation });
+    let renewal_count_lag = prop_oneof![2 => Just(None), 2 => Just(Some(0u32)), 1 => Just(Some(1u32))];
+    let renew = (prop::collection::vec(renew_lease(), 0..4), prop::bool::weighted(0.3), renewal_count_lag).prop_map(
+        |(leases, all_or_nothing, renewal_count_lag)| Step::Renew { leases, all_or_nothing, renewal_count_lag },
+    );
+    let open = (0..SESSION_COUNT, namespace(), ttl_ms(), 0..8u64, mutation()).prop_map(
+        |(session, namespace, ttl_ms, owner, mutation)| Step::OpenSession {
+            session,
+            namespace,
+            ttl_ms,
+            owner: owner / 7,
+            mutation,
+        },
+    );
+    let set_value = (token(), prop_oneof![6 => Just(0i64), 1 => -1..3i64], 0..3u8, mutation())
+        .prop_map(|(token, version, value, mutation)| Step::SetValue { token, version, value, mutation });
+    let hold = (
+        prop::option::weighted(0.65, 0..5usize),
+        acquire_strategy(),
+        prop_oneof![3 => Just(0u32), 3 => 1..5u32],
+        prop::option::weighted(0.15, token()),
+        0..7u8,
+    )
+        .prop_map(|(nth_last, new_acquire, send_number, token, variation)| Step::Hold {
+            nth_last,
+            new_acquire,
+            send_number,
+            token,
+            variation,
+        });
+    prop_oneof![
+        30 => acquire_strategy().prop_map(Step::Acquire),
+        9 => convert,
+        5 => (0..12usize).prop_map(|nth_last| Step::Resend { nth_last }),
+        7 => later_attempt,
+        6 => (0..8usize, prop_oneof![99 => 1..4u32, 1 => Just(0u32)], any::<bool>())
+            .prop_map(|(nth_last, attempt, unless_renewed)| Step::Cancel { nth_last, attempt, unless_renewed }),
+        4 => (0..8usize).prop_map(|nth_last| Step::AbortCall { nth_last }),
+        1 => (client(), 0..4u64, 1..4u32)
+            .prop_map(|(client, counter_offset, attempt)| Step::CancelUnknown { client, counter_offset, attempt }),
+        9 => hold,
+        3 => prop::option::weighted(0.8, 0..6usize).prop_map(|nth_last| Step::EndHold { nth_last }),
+        11 => release,
+        6 => renew,
+        2 => lease().prop_map(|lease| Step::CloseLease { lease }),
+        5 => open,
+        3 => set_value,
+        3 => (token(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
+        1 => (prop::option::of(0..NAMESPACES.len()), limits(), mutation())
+            .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),
+        2 => (prop::option::weighted(0.8, 0..NAMESPACES.len()), limit_changes(), mutation())
+            .prop_map(|(namespace, changes, mutation)| Step::ChangeLimits { namespace, changes, mutation }),
+        1 => (1..5u32).prop_map(|level| Step::SetLevel { level }),
+        1 => (-10..2_000i64).prop_map(|delta| Step::RaiseCounters { delta }),
+        1 => (-40_000..1_000i64).prop_map(|delta_ms| Step::ShortenGracePeriod { delta_ms }),
+        1 => Just(Step::Bootstrap),
+        2 => Just(Step::EndGracePeriod),
+        1 => Just(Step::Tick),
+    ]
+}
+
+fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
+    let lock_request = || (0..LOCK_NAMES.len(), mode());
+    let locks = prop_oneof![
+        5 => prop::collection::vec(lock_request(), 1),
+        2 => prop::collection::vec(lock_request(), 2..4),
+        1 => mode().prop_map(|mode| vec![(0, mode), (1, mode), (2, mode)]),
+        1 => mode().prop_map(|mode| vec![(3, mode), (1, mode)]),
+    ];
+    let lease = prop_oneof![
+        3 => ttl_ms().prop_map(|ttl_ms| LeaseRequestSpec::Dedicated { ttl_ms }),
+        5 => (any::<Index>(), 0..SESSION_COUNT * 8, prop::bool::weighted(0.9))
+            .prop_map(|(open_session_index, session, sets_owner)| LeaseRequestSpec::Session { open_session_index, session, sets_owner }),
+    ];
+    let lock_delay_ms = prop_oneof![5 => Just(0u64), 1 => 1..400u64];
+    let value = prop_oneof![8 => Just(0u8), 1 => 1..3u8];
+    let mutation = prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
+    (
+        (client(), namespace(), locks, lease, wait_ms()),
+        (low_water_mark_distance(), actor(), lock_delay_ms, value, mutation),
+    )
+        .prop_map(
+            |((client, namespace, locks, lease, wait_ms), (lowest, actor, lock_delay_ms, value, mutation))| {
+                AcquireSpec {
+                    client,
+                    namespace,
+                    locks,
+                    lease,
+                    wait_ms,
+                    low_water_mark_distance: lowest,
+                    actor,
+                    lock_delay_ms,
+                    value,
+                    mutation,
+                }
+            },
+        )
+}
+
+/// The last one is rare: tight bounds have no room for it.
+fn client() -> impl Strategy<Value = u64> {
+    prop_oneof![20 => 0..CLIENT_COUNT - 1, 1 => Just(CLIENT_COUNT - 1)]
+}
+
+fn mode() -> impl Strategy<Value = ModeSpec> {
+    prop_oneof![
+        4 => Just(ModeSpec::Exclusive),
+        5 => Just(ModeSpec::Shared),
+        3 => (1..=3u32, Just(3u32)).prop_map(|(permits, limit)| ModeSpec::Permits(permits, limit)),
+        1 => (1..=2u32, Just(2u32)).prop_map(|(permits, limit)| ModeSpec::Permits(permits, limit)),
+    ]
+}
+
+fn invalid_conversion_mode() -> impl Strategy<Value = Option<ModeSpec>> {
+    prop_oneof![20 => Just(None), 1 => mode().prop_map(Some)]
+}
+
+/// None: a try.
+fn wait_ms() -> impl Strategy<Value = Option<u64>> {
+    prop_oneof![6 => Just(None), 24 => (1..2_000u64).prop_map(Some)]
+}
+
+fn ttl_ms() -> impl Strategy<Value = u64> {
+    prop_oneof![50 => 100..3_000u64, 2 => Just(80_000u64)]
+}
+
+fn namespace() -> impl Strategy<Value = usize> {
+    prop_oneof![12 => Just(0usize), 1 => Just(1usize)]
+}
+
+fn actor() -> impl Strategy<Value = Option<usize>> {
+    prop::option::weighted(0.7, 0..ACTORS.len())
+}
+
+/// How far the lowest unanswered counter is behind the request's own; 0: the client says nothing.
+fn low_water_mark_distance() -> impl Strategy<Value = u64> {
+    prop_oneof![40 => Just(0u64), 40 => 1..6u64]
+}
+
+fn token() -> impl Strategy<Value = TokenSelector> {
+    prop_oneof![
+        30 => any::<Index>().prop_map(TokenSelector::Held),
+        4 => (0..8u64).prop_map(TokenSelector::Recent),
+        1 => any::<Index>().prop_map(TokenSelector::WrongLock),
+    ]
+}
+
+fn lease() -> impl Strategy<Value = LeaseSelector> {
+    prop_oneof![
+        4 => any::<Index>().prop_map(LeaseSelector::Live),
+        1 => (0..6u64).prop_map(LeaseSelector::Recent),
+        2 => (0..SESSION_COUNT).prop_map(LeaseSelector::Session),
+    ]
+}
+
+fn renew_lease() -> impl Strategy<Value = RenewalSpec> {
+    let ttl_ms = prop_oneof![3 => Just(None), 3 => ttl_ms().prop_map(Some), 1 => (1..150u64).prop_map(Some)];
+    let exact = prop_oneof![
+        4 => Just(ExactRenewal::Disabled),
+        2 => any::<Index>().prop_map(ExactRenewal::LeaseToken),
+        1 => token().prop_map(ExactRenewal::AnyToken),
+    ];
+    (lease(), ttl_ms, exact).prop_map(|(lease, ttl_ms, exact)| RenewalSpec { lease, ttl_ms, exact })
+}
+
+/// What the cluster is founded with.
+pub fn bootstrap_limits() -> Limits {
+    Limits {
+        leases_max: 7,
+        waiters_per_lock_max: 3,
+        locks_per_lease_max: 4,
+        locks_per_acquire_max: 3,
+        name_bytes_max: 2,
+        owner_bytes_max: 10,
+        metadata_bytes_max: 5,
+        wait_ms_max: 2_000,
+        actor_bytes_max: 3,
+        lock_delay_ms_max: 400,
+        value_bytes_max: 3,
+        reason_bytes_max: 8,
+        ..Limits::default()
+    }
+}
+
+/// The same with room for a crowd.
+pub fn high_contention_limits() -> Limits {
+    Limits { leases_max: 30, waiters_per_lock_max: 10, locks_per_lease_max: 12, ..bootstrap_limits() }
+}
+
+fn limit_changes() -> impl Strategy<Value = Vec<(Index, Option<Index>)>> {
+    prop::collection::vec((any::<Index>(), prop::option::weighted(0.7, any::<Index>())), 1..4)
+}
+
+fn limits() -> impl Strategy<Value = Limits> {
+    let leases_max_range = 2..10u64;
+    (50..200u64, 2_000..90_000u64, leases_max_range, 1..5u32, (2..5u32, 2..7u32), (1..4u32, 300..500u64)).prop_map(
+        |(ttl_ms_min, ttl_ms_max, leases_max, waiters_per_lock_max, locks, (name_bytes_max, lock_delay_ms_max))| {
+            Limits {
+                ttl_ms_min,
+                ttl_ms_max,
+                leases_max,
+                waiters_per_lock_max,
+                locks_per_acquire_max: locks.0,
+                locks_per_lease_max: locks.1,
+                name_bytes_max,
+                lock_delay_ms_max,
+                ..bootstrap_limits()
+            }
+        },
+    )
+}

@@ -1,0 +1,42 @@
+//! The fenced blocks of a page, which tests run as they stand.
+
+/// A block.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CodeBlock {
+    /// The heading above it.
+    pub heading: String,
+    /// The last line of text before it.
+    pub preceding_line: String,
+    /// Its language.
+    pub language: String,
+    /// Its lines.
+    pub text: String,
+}
+
+/// All blocks of a page.
+#[must_use]
+pub fn code_blocks(page: &str) -> Vec<CodeBlock> {
+    let (mut blocks, mut heading, mut preceding_line) = (Vec::new(), "", "");
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        if let Some(language) = line.strip_prefix("```") {
+            let text =
+                lines.by_ref().take_while(|line| *line != "```").fold(String::new(), |text, line| text + line + "\n");
+            let [heading, preceding_line, language] = [heading, preceding_line, language].map(str::to_owned);
+            blocks.push(CodeBlock { heading, preceding_line, language, text });
+        } else if line.starts_with('#') {
+            heading = line.trim_start_matches('#').trim();
+        } else if !line.is_empty() {
+            preceding_line = line;
+        }
+    }
+    blocks
+}
+
+#[test]
+fn code_blocks_record_heading_and_preceding_line() {
+    let page = "# A\nText\n\n```sh\n# no heading\nb\n```\n## C\nMore\n```python\nd\n```\n";
+    let found: Vec<[String; 4]> =
+        code_blocks(page).into_iter().map(|it| [it.heading, it.preceding_line, it.language, it.text]).collect();
+    assert_eq!(found, [["A", "Text", "sh", "# no heading\nb\n"], ["C", "More", "python", "d\n"]]);
+}

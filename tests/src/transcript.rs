@@ -1,0 +1,256 @@
+//! A page of documentation whose commands are run as they stand, and whose output is what they print.
+//!
+//! Fenced blocks: `sh` are commands, run in one shell after the other; a `text` block that follows shows what they
+//! print, on stdout and stderr. No such block: they print nothing. More words after these say how: `sh again` may be
+//! run again until it prints that (a look at something that is about to happen), `sh second` runs in a second terminal
+//! while the page goes on, and `text second` is what that terminal has printed when its commands have ended.
+//!
+//! What differs from run to run is compared by what it is. Ids (tokens, leases, sessions, revisions) must be the same
+//! ones wherever the page shows the same ones, and commands that name an id of the page get that of the run. Spans of
+//! time, log indexes and roles of nodes are only looked for.
+
+use std::collections::HashMap;
+
+use anyhow::{Context, Result, ensure};
+
+/// Which terminal a block belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Terminal {
+    /// The reader's first one.
+    First,
+    /// Another one, beside it.
+    Second,
+}
+
+/// One block of a page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Block {
+    /// Commands.
+    Commands {
+        /// As they stand.
+        lines: String,
+        /// Where.
+        terminal: Terminal,
+        /// Whether they may be repeated until they print what is shown.
+        may_retry: bool,
+        /// Line of the page.
+        line: usize,
+    },
+    /// What commands have printed.
+    Output {
+        /// As it stands.
+        lines: String,
+        /// Of the commands of which terminal.
+        terminal: Terminal,
+        /// Line of the page, and of its end.
+        line_range: (usize, usize),
+    },
+}
+
+/// The blocks of a page that are commands or their output.
+pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
+    let mut blocks = Vec::new();
+    let mut lines = page.lines().enumerate();
+    while let Some((start, line)) = lines.next() {
+        let Some(info) = line.strip_prefix("```") else { continue };
+        let mut text = String::new();
+        let end = loop {
+            let (at, line) = lines.next().with_context(|| format!("the block of line {} has no end", start + 1))?;
+            if line == "```" {
+                break at;
+            }
+            text.push_str(line);
+            text.push('\n');
+        };
+        let words: Vec<&str> = info.split_whitespace().collect();
+        let terminal = if words.contains(&"second") { Terminal::Second } else { Terminal::First };
+        match words.first() {
+            Some(&"sh") => {
+                let may_retry = words.contains(&"again");
+                blocks.push(Block::Commands { lines: text, terminal, may_retry: may_retry, line: start + 1 });
+            }
+            Some(&"text") => blocks.push(Block::Output { lines: text, terminal, line_range: (start + 1, end + 1) }),
+            _ => {}
+        }
+    }
+    Ok(blocks)
+}
+
+/// The ids of a page, and which ones they are in this run.
+#[derive(Debug, Clone, Default)]
+pub struct IdMap {
+    page_to_run: HashMap<String, String>,
+    run_to_page: HashMap<String, String>,
+}
+
+impl IdMap {
+    /// Commands with the ids of the run in place of those of the page.
+    #[must_use]
+    pub fn to_run_ids(&self, commands: &str) -> String {
+        replace_ids(commands, &self.page_to_run)
+    }
+
+    /// Output with the ids of the page in place of those of the run; new ones stay as they are.
+    #[must_use]
+    pub fn to_page_ids(&self, output: &str) -> String {
+        replace_ids(output, &self.run_to_page)
+    }
+
+    /// Takes new ids in, in the order in which both show them.
+    pub fn record_pairs(&mut self, page: &str, run: &str) {
+        let ids = |text| split_words(text).into_iter().filter(|word| is_id(word));
+        for (page, run) in ids(page).zip(ids(run)) {
+            if !self.page_to_run.contains_key(page) && !self.run_to_page.contains_key(run) {
+                self.page_to_run.insert(page.to_owned(), run.to_owned());
+                self.run_to_page.insert(run.to_owned(), page.to_owned());
+            }
+        }
+    }
+
+    /// Whether the run has printed what the page shows.
+    pub fn compare(&mut self, page: &str, run: &str) -> Result<()> {
+        self.record_pairs(page, run);
+        let (expected, actual) = (normalize(page), normalize(&self.to_page_ids(run)));
+        for (number, (expected, actual)) in expected.iter().zip(&actual).enumerate() {
+            ensure!(expected == actual, "line {}:\n  page: {expected}\n  run:  {actual}", number + 1);
+        }
+        ensure!(expected.len() == actual.len(), "{} lines on the page, {} in the run", expected.len(), actual.len());
+        Ok(())
+    }
+}
+
+/// Runs of letters, digits, dots and underscores, as ids, names and numbers are.
+fn split_words(text: &str) -> Vec<&str> {
+    text.split(|c: char| !is_word_char(c)).filter(|word| !word.is_empty()).collect()
+}
+
+fn is_word_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '.' || c == '_'
+}
+
+fn is_id(word: &str) -> bool {
+    let hex = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
+    let number = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_digit());
+    let revision = word.split_once('.').is_some_and(|(index, ordinal)| number(index) && number(ordinal));
+    revision || ([16, 32].contains(&word.len()) && hex(word))
+}
+
+fn replace_ids(text: &str, ids: &HashMap<String, String>) -> String {
+    let mut replaced = String::new();
+    let mut rest = text;
+    while !rest.is_empty() {
+        let length = rest.find(|c| !is_word_char(c)).unwrap_or(rest.len());
+        let (word, tail) = rest.split_at(length);
+        replaced.push_str(ids.get(word).map_or(word, String::as_str));
+        let gap = tail.find(is_word_char).unwrap_or(tail.len());
+        replaced.push_str(&tail[..gap]);
+        rest = &tail[gap..];
+    }
+    replaced
+}
+
+/// Lines without what may differ: columns are as wide as what stands in them, and time goes on.
+fn normalize(text: &str) -> Vec<String> {
+    text.lines().map(normalize_line).collect()
+}
+
+fn normalize_line(line: &str) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    let mut rest = line.trim_end();
+    while !rest.is_empty() {
+        let length = rest.find(|c| !is_word_char(c)).unwrap_or(rest.len());
+        let (word, tail) = rest.split_at(length);
+        if !word.is_empty() {
+            parts.push(normalize_word(word, &parts));
+        }
+        let gap = tail.find(is_word_char).unwrap_or(tail.len());
+        if gap > 0 {
+            let between: Vec<&str> = tail[..gap].split_whitespace().collect();
+            let spaced = tail[..gap].contains(char::is_whitespace);
+            parts.push(if between.is_empty() { " ".to_owned() } else { between.join(if spaced { " " } else { "" }) });
+        }
+        rest = &tail[gap..];
+    }
+    // A span of several units is one span.
+    let mut line = parts.concat();
+    while line.contains("<span> <span>") {
+        line = line.replace("<span> <span>", "<span>");
+    }
+    line.trim().to_owned()
+}
+
+/// The word itself, or what it is.
+fn normalize_word(word: &str, before: &[String]) -> String {
+    let number = word.bytes().all(|byte| byte.is_ascii_digit());
+    let last = |back: usize| before.len().checked_sub(back).and_then(|at| before.get(at)).map_or("", String::as_str);
+    let unit = word.trim_start_matches(|c: char| c.is_ascii_digit());
+    let is_duration = unit.len() < word.len() && ["ms", "s", "m", "h"].contains(&unit);
+    // In JSON: "left_ms":226.
+    let key = if last(1) == "\":" { last(2) } else { "" };
+    let is_round_trip = last(1) == ":" && before.iter().any(|word| word == "trips") && word.parse::<f64>().is_ok();
+    if is_duration || is_round_trip {
+        "<span>".to_owned()
+    } else if last(1) == "+" && word.len() == 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        "<build>".to_owned()
+    } else if number && (key.ends_with("_ms") || key == "revision" || key == "applied" || key == "term") {
+        "<number>".to_owned()
+    } else if ["leader", "follower"].contains(&word) {
+        "<role>".to_owned()
+    } else if number && last(2) == "<role>" {
+        "<index>".to_owned()
+    } else {
+        word.to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAMPLE_OUTPUT: &str = "LOCK  TOKEN             LEFT\na     1000000000000001  29s 940ms\n";
+
+    #[test]
+    fn blocks_are_parsed_with_kind_and_terminal() {
+        let page = "A page.\n```sh\na\nb\n```\nText\n```text\nout\n```\n```rust\nx\n```\n```sh second again\nc\n```\n";
+        let blocks = parse_blocks(page).unwrap();
+        assert_eq!(blocks.len(), 3);
+        let commands = Block::Commands { lines: "a\nb\n".into(), terminal: Terminal::First, may_retry: false, line: 2 };
+        assert_eq!(blocks[0], commands);
+        assert_eq!(blocks[1], Block::Output { lines: "out\n".into(), terminal: Terminal::First, line_range: (7, 9) });
+        assert!(matches!(blocks[2], Block::Commands { terminal: Terminal::Second, may_retry: true, .. }));
+        assert!(super::parse_blocks("```sh\na\n").is_err());
+    }
+
+    #[test]
+    fn compare_ignores_only_ids_and_durations() {
+        let mut ids = IdMap::default();
+        ids.compare(SAMPLE_OUTPUT, "LOCK  TOKEN             LEFT\na     7000000000000007  8s\n").unwrap();
+        assert_eq!(ids.to_run_ids("leasehold release a 1000000000000001"), "leasehold release a 7000000000000007");
+        let other = |run: &str| IdMap::default().compare(SAMPLE_OUTPUT, run).is_err();
+        assert!(other("LOCK  TOKEN             LEFT\nb     7000000000000007  8s\n"), "another name");
+        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007\n"), "a column less");
+        assert!(other("LOCK  TOKEN             LEFT\n"), "a line less");
+        assert!(other("LOCK  TOKEN             LEFT\na     7000000000000007  8s\nmore\n"), "a line more");
+    }
+
+    #[test]
+    fn page_ids_map_one_to_one_to_run_ids() {
+        let mut ids = IdMap::default();
+        ids.compare("1000000000000001\n", "7000000000000007\n").unwrap();
+        assert!(ids.compare("1000000000000001\n", "7000000000000008\n").is_err(), "another one");
+        assert!(ids.compare("1000000000000002\n", "7000000000000007\n").is_err(), "the same for another one");
+        ids.compare("1000000000000002 1000000000000001\n", "7000000000000009 7000000000000007\n").unwrap();
+        ids.compare("after 12.0\n", "after 31.2\n").unwrap();
+        assert_eq!(ids.to_run_ids("watch --after 12.0"), "watch --after 31.2");
+    }
+
+    #[test]
+    fn numbers_are_compared_except_times_and_log_indexes() {
+        let same = |page: &str, run: &str| IdMap::default().compare(page, run).is_ok();
+        assert!(!same("exit code 75\n", "exit code 0\n"));
+        assert!(same("{\"left_ms\":226,\"revision\":7}\n", "{\"left_ms\":9,\"revision\":12}\n"));
+        assert!(!same("{\"version\":1}\n", "{\"version\":2}\n"));
+        assert!(same("1  host:7400  leader    22  yes\n", "1 host:7400 follower 7 yes\n"));
+        assert!(!same("1  host:7400  leader  22  yes\n", "1  host:7400  leader  22  no\n"));
+    }
+}

@@ -1,0 +1,150 @@
+//! Several short runs as one command, some side by side, each a process of its own.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::coverage::Coverage;
+use super::cpu_contention::{AdaptiveDeadline, ContentionMonitor};
+use super::fault::ChaosFault;
+use super::print_progress;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A run that takes longer hangs. It is told to end, so that it removes what it made.
+const RUN_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// What the runs are to be.
+#[derive(Debug, Clone)]
+pub struct BatchOptions {
+    /// Seed of the first one; the others follow.
+    pub seed: u64,
+    /// How many.
+    pub runs: u64,
+    /// So many more at most, until all cells were hit that can be.
+    pub extra_runs_max: u64,
+    /// How many at a time.
+    pub concurrency: usize,
+    /// Where they write, each in a folder of its own.
+    pub dir: PathBuf,
+    /// Where the cells are kept that were hit.
+    pub coverage_file: Option<PathBuf>,
+    /// More arguments of each run.
+    pub arguments: Vec<String>,
+}
+
+/// What came of them.
+#[derive(Debug, Clone, Default)]
+pub struct BatchOutcome {
+    /// Runs that ended as they should.
+    pub passed: u64,
+    /// Seeds of those that did not.
+    pub failed_seeds: Vec<u64>,
+    /// Operations, faults and milliseconds under faults of all of them.
+    pub operations: u64,
+    /// Faults.
+    pub faults: u64,
+    /// Cells hit so far, by others too.
+    pub coverage: Coverage,
+}
+
+struct ChildRun {
+    seed: u64,
+    child: Child,
+    deadline: AdaptiveDeadline,
+    dir: PathBuf,
+}
+
+/// Makes them all. `interrupted` says that nothing new is to be started and what runs is to be ended.
+pub fn run_batch(
+    options: &BatchOptions,
+    is_supported: impl Fn(ChaosFault) -> bool,
+    interrupted: impl Fn() -> bool,
+) -> Result<BatchOutcome> {
+    fs::create_dir_all(&options.dir)?;
+    let file = options.coverage_file.clone().unwrap_or_else(|| options.dir.join("coverage.json"));
+    let mut outcome = BatchOutcome { coverage: Coverage::load(&file)?, ..BatchOutcome::default() };
+    let mut running: Vec<ChildRun> = Vec::new();
+    let monitor = ContentionMonitor::start()?;
+    let (mut next, mut runs) = (0, options.runs);
+    while next < runs || !running.is_empty() {
+        while next < runs && running.len() < options.concurrency && !interrupted() {
+            running.push(spawn_run(options, options.seed + next, &file, &monitor)?);
+            next += 1;
+        }
+        if interrupted() {
+            runs = next;
+            running.iter().for_each(terminate);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        let mut index = 0;
+        while index < running.len() {
+            if running[index].deadline.has_expired() {
+                print_progress(&format!("seed {}: it hangs", running[index].seed));
+                terminate(&running[index]);
+            }
+            let Some(status) = running[index].child.try_wait()? else {
+                index += 1;
+                continue;
+            };
+            let finished = running.remove(index);
+            record_run(&mut outcome, &finished, status)?;
+            // Those that start from now on aim at what is still missing.
+            outcome.coverage.save(&file)?;
+            let last = next == runs && runs < options.runs + options.extra_runs_max;
+            runs += u64::from(last && !outcome.coverage.missing(&is_supported).is_empty());
+        }
+    }
+    Ok(outcome)
+}
+
+fn spawn_run(options: &BatchOptions, seed: u64, coverage_file: &Path, monitor: &ContentionMonitor) -> Result<ChildRun> {
+    let dir = options.dir.join(format!("seed-{seed}"));
+    if dir.exists() {
+        fs::remove_dir_all(&dir)?;
+    }
+    fs::create_dir_all(&dir)?;
+    let output = File::create(dir.join("output.txt"))?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["--seed", &seed.to_string(), "--out"]).arg(&dir).arg("--aim-beside").arg(coverage_file);
+    command.args(&options.arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    let child = command.spawn().context("a run does not start")?;
+    Ok(ChildRun { seed, child, deadline: monitor.deadline(RUN_TIMEOUT), dir })
+}
+
+fn terminate(running: &ChildRun) {
+    if let Some(pid) = i32::try_from(running.child.id()).ok().and_then(rustix::process::Pid::from_raw) {
+        // It may have ended by now.
+        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+    }
+}
+
+fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatus) -> Result<()> {
+    let output = fs::read_to_string(finished.dir.join("output.txt")).unwrap_or_default();
+    let report = fs::read_to_string(finished.dir.join("report.json")).unwrap_or_default();
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
+    outcome.operations += report["operations"].as_u64().unwrap_or(0);
+    outcome.faults += report["faults"].as_array().map_or(0, |faults| faults.len() as u64);
+    let coverage_file = finished.dir.join("coverage.json");
+    outcome.coverage.merge(&Coverage::load(&coverage_file)?);
+    if status.success() {
+        outcome.passed += 1;
+        let summary = output.lines().rev().find(|line| line.starts_with("seed ")).unwrap_or("no summary");
+        print_progress(summary);
+    } else {
+        outcome.failed_seeds.push(finished.seed);
+        print_progress(&format!("seed {}: FAILED, {status}\n{output}", finished.seed));
+    }
+    Ok(())
+}
+
+/// Says which cells were never hit, of the faults that can be brought here. True when there are none.
+pub fn check_coverage(coverage: &Coverage, is_supported: impl Fn(ChaosFault) -> bool) -> bool {
+    let missing = coverage.missing(is_supported);
+    for cell in &missing {
+        print_progress(&format!("never hit: {} of {} while {}", cell.fault, cell.role, cell.phase));
+    }
+    missing.is_empty()
+}

@@ -1,0 +1,126 @@
+//! What this machine lets us do, tried out rather than guessed.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Result, bail};
+
+use super::fault::{Capability, ChaosFault};
+use super::print_progress;
+
+/// Under this variable a fault that cannot be brought is an error, not something to leave out.
+pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_CHAOS_REQUIRED";
+
+/// What there is.
+#[derive(Debug, Clone, Default)]
+pub struct Capabilities {
+    available: BTreeSet<Capability>,
+    /// The library that fakes the wall clock.
+    pub faketime_library: Option<PathBuf>,
+}
+
+impl Capabilities {
+    /// Tries everything out that does not depend on the target.
+    #[must_use]
+    pub fn probe() -> Self {
+        let mut capabilities = Self { faketime_library: find_faketime_library(), ..Self::default() };
+        let probes = [
+            (Capability::NetworkNamespaces, succeeds_in_netns("nft add table inet t && nsenter --version && ip -V")),
+            (
+                Capability::PacketDuplication,
+                succeeds_in_netns(&output_rule_script("ip daddr 127.0.0.1 dup to 127.0.0.1 device lo")),
+            ),
+            (Capability::Nat, succeeds_in_netns(&nat_rule_script())),
+            (
+                Capability::RateLimit,
+                succeeds_in_netns("tc qdisc add dev lo root tbf rate 1mbit burst 10kb latency 50ms"),
+            ),
+            (Capability::TrafficClasses, succeeds_in_netns(&htb_script())),
+            (Capability::TimeNamespaces, command_succeeds("unshare", &["--time", "--monotonic", "1000", "true"])),
+            (Capability::ProcessLimits, command_succeeds("prlimit", &["--version"])),
+            (Capability::FakeTime, capabilities.faketime_library.is_some()),
+        ];
+        capabilities.available.extend(probes.into_iter().filter(|(_, works)| *works).map(|(capability, _)| capability));
+        capabilities
+    }
+
+    /// Something that the target or another library brings.
+    pub fn add(&mut self, capability: Capability) {
+        self.available.insert(capability);
+    }
+
+    /// Something that is not to be counted on.
+    pub fn remove(&mut self, capability: Capability) {
+        self.available.remove(&capability);
+    }
+
+    /// Whether it is there.
+    #[must_use]
+    pub fn has(&self, capability: Capability) -> bool {
+        self.available.contains(&capability)
+    }
+
+    /// Whether a fault can be brought here.
+    #[must_use]
+    pub fn supports(&self, fault: ChaosFault) -> bool {
+        fault.required_capabilities().iter().all(|capability| self.has(*capability))
+    }
+
+    /// The faults that cannot be brought, each with what is missing.
+    #[must_use]
+    pub fn unsupported_faults(&self) -> Vec<(ChaosFault, &'static str)> {
+        let missing =
+            |fault: ChaosFault| fault.required_capabilities().iter().find(|capability| !self.has(**capability));
+        ChaosFault::ALL.into_iter().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
+    }
+
+    /// Says loudly what is left out. It is an error under [`REQUIRED_ENV_VAR`], but for what a target may lack.
+    pub fn report_unsupported(&self) -> Result<()> {
+        let unsupported = self.unsupported_faults();
+        for (fault, missing) in &unsupported {
+            print_progress(&format!("SKIPPED: {fault}: it needs {missing}"));
+        }
+        print_progress("SKIPPED: adding and removing voters: only the simulation does that");
+        let required = std::env::var_os(REQUIRED_ENV_VAR).is_some_and(|value| value == "1");
+        let missing = unsupported
+            .iter()
+            .find(|(fault, _)| !fault.required_capabilities().iter().any(|capability| capability.is_target_specific()));
+        match missing.filter(|_| required) {
+            Some((fault, missing)) => bail!("{REQUIRED_ENV_VAR}=1, and {fault} cannot be brought: it needs {missing}"),
+            None => Ok(()),
+        }
+    }
+}
+
+fn command_succeeds(program: &str, arguments: &[&str]) -> bool {
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
+}
+
+/// A namespace without a name ends with its command.
+fn succeeds_in_netns(script: &str) -> bool {
+    command_succeeds("unshare", &["--net", "sh", "-c", &format!("ip link set lo up && {script}")])
+}
+
+fn output_rule_script(rule: &str) -> String {
+    format!("nft 'add table ip t; add chain ip t c {{ type filter hook output priority 0; }}; add rule ip t c {rule}'")
+}
+
+fn nat_rule_script() -> String {
+    let rule = "ip daddr 10.0.0.1 tcp dport 1 dnat to 127.0.0.1:5";
+    format!("nft 'add table ip t; add chain ip t c {{ type nat hook output priority -100; }}; add rule ip t c {rule}'")
+}
+
+/// With a rule that chooses among them.
+fn htb_script() -> String {
+    let queue = "tc qdisc add dev lo root handle 1: htb default 1";
+    let class = "tc class add dev lo parent 1: classid 1:2 htb rate 64kbit";
+    format!("{queue} && {class} && {}", output_rule_script("numgen random mod 1000 < 9 meta priority set 1:2"))
+}
+
+fn find_faketime_library() -> Option<PathBuf> {
+    let dirs = ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime", "/usr/lib/faketime"];
+    dirs.iter().map(|dir| Path::new(dir).join("libfaketimeMT.so.1")).find(|path| path.exists())
+}

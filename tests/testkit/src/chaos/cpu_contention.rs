@@ -1,0 +1,265 @@
+//! How much of the machine others take from a run. Patience with a cluster is counted in what the run was given: on a
+//! machine that is busy with something else, what takes long is not the cluster's fault. What its own processes burn is
+//! no excuse.
+
+use std::collections::HashMap;
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::Result;
+use serde::Serialize;
+
+use crate::clock::Moment;
+use crate::cpu::{CpuTicks, proc_stat_fields};
+use crate::percentiles::Percentiles;
+
+/// A thread that sleeps so long shows by how much it wakes up late.
+const PROBE_SLEEP: Duration = Duration::from_millis(10);
+/// Between two looks at what all processes have used.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// However much others take, so much of the time that passes counts: patience lasts at most ten times as long.
+const CPU_SHARE_MIN: f64 = 0.1;
+
+/// Watches the machine. The kernel's own threads count as others. Cheap to clone; the last clone that is dropped ends
+/// it.
+#[derive(Debug, Clone)]
+pub struct ContentionMonitor(Arc<MonitorHandle>);
+
+#[derive(Debug)]
+struct MonitorHandle {
+    samples: Arc<Mutex<ContentionSamples>>,
+    stop: Arc<AtomicBool>,
+}
+
+#[derive(Debug, Default)]
+struct ContentionSamples {
+    started_at: Moment,
+    /// Of all that passed, what others took.
+    stolen_time: Duration,
+    wakeup_delays: Vec<Duration>,
+}
+
+/// How a run was held up by others, for its report.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct ContentionStats {
+    /// Share of the machine that others took, in percent.
+    pub stolen_percent: f64,
+    /// How late a thread of the driver woke up from a short sleep, in ms.
+    pub wakeup_delay_p50_ms: f64,
+    /// The same.
+    pub wakeup_delay_p99_ms: f64,
+    /// The same.
+    pub wakeup_delay_max_ms: f64,
+}
+
+impl ContentionMonitor {
+    /// Begins.
+    pub fn start() -> Result<Self> {
+        let samples =
+            Arc::new(Mutex::new(ContentionSamples { started_at: Moment::now(), ..ContentionSamples::default() }));
+        let stop = Arc::<AtomicBool>::default();
+        let handle = MonitorHandle { samples: samples.clone(), stop: stop.clone() };
+        std::thread::Builder::new().name("machine".into()).spawn(move || sample_loop(&samples, &stop))?;
+        Ok(Self(Arc::new(handle)))
+    }
+
+    /// Patience that begins now and lasts for so long of what the run is given.
+    #[must_use]
+    pub fn deadline(&self, timeout: Duration) -> AdaptiveDeadline {
+        AdaptiveDeadline {
+            monitor: self.clone(),
+            started_at: Moment::now(),
+            stolen_at_start: self.stolen_time(),
+            timeout,
+        }
+    }
+
+    /// How it was so far.
+    #[must_use]
+    pub fn stats(&self) -> ContentionStats {
+        let samples = self.0.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let wakeup_delays = Percentiles::new(samples.wakeup_delays.clone());
+        ContentionStats {
+            stolen_percent: 100.0 * samples.stolen_time.as_secs_f64()
+                / samples.started_at.elapsed().as_secs_f64().max(1e-9),
+            wakeup_delay_p50_ms: wakeup_delays.percentile_ms(50),
+            wakeup_delay_p99_ms: wakeup_delays.percentile_ms(99),
+            wakeup_delay_max_ms: wakeup_delays.percentile_ms(100),
+        }
+    }
+
+    /// By how much longer than on a machine of its own a run has to be waited for, from 1 to 10: over all of it.
+    #[must_use]
+    pub fn slowdown_factor(&self) -> f64 {
+        1.0 / (1.0 - self.stats().stolen_percent / 100.0).max(CPU_SHARE_MIN)
+    }
+
+    fn stolen_time(&self) -> Duration {
+        self.0.samples.lock().unwrap_or_else(PoisonError::into_inner).stolen_time
+    }
+}
+
+impl Drop for MonitorHandle {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// How long something may take.
+#[derive(Debug)]
+pub struct AdaptiveDeadline {
+    monitor: ContentionMonitor,
+    started_at: Moment,
+    stolen_at_start: Duration,
+    timeout: Duration,
+}
+
+impl AdaptiveDeadline {
+    /// Since when it lasts.
+    #[must_use]
+    pub fn started_at(&self) -> Moment {
+        self.started_at
+    }
+
+    /// How long it lasts, with what others took since it began.
+    #[must_use]
+    pub fn effective_timeout(&self) -> Duration {
+        self.timeout + (self.monitor.stolen_time() - self.stolen_at_start)
+    }
+
+    /// Whether it is at an end.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        self.started_at.elapsed() > self.effective_timeout()
+    }
+}
+
+fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
+    let mut before = (Moment::now(), CpuUsage::read().ok());
+    while !stop.load(Ordering::Relaxed) {
+        let slept_at = Moment::now();
+        std::thread::sleep(PROBE_SLEEP);
+        let wakeup_delays = slept_at.elapsed().saturating_sub(PROBE_SLEEP);
+        let mut stolen_time = Duration::ZERO;
+        if before.0.elapsed() >= SAMPLE_INTERVAL {
+            let now = (Moment::now(), CpuUsage::read().ok());
+            if let (Some(earlier), Some(usage)) = (before.1, now.1) {
+                stolen_time = now.0.since(before.0).mul_f64(usage.stolen_share_since(earlier).min(1.0 - CPU_SHARE_MIN));
+            }
+            before = now;
+        }
+        let mut samples = samples.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.wakeup_delays.push(wakeup_delays);
+        samples.stolen_time += stolen_time;
+    }
+}
+
+/// Time of all processors so far, in ticks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct CpuUsage {
+    /// Idle or not.
+    total: u64,
+    busy: u64,
+    /// By this process and all that come from it.
+    process_tree: u64,
+}
+
+impl CpuUsage {
+    fn read() -> Result<Self> {
+        let CpuTicks { total, busy } = CpuTicks::now()?;
+        let mut processes = HashMap::new();
+        for entry in fs::read_dir("/proc")? {
+            let path = entry?.path();
+            let is_process = path.file_name().is_some_and(|name| name.as_encoded_bytes()[0].is_ascii_digit());
+            // One that ends meanwhile is its parent's.
+            if let Some(process) = is_process.then(|| fs::read_to_string(path.join("stat")).ok()).flatten() {
+                processes.extend(ProcessStat::parse(&process).map(|process| (process.id, process)));
+            }
+        }
+        Ok(Self { total: total, busy, process_tree: process_tree_ticks(&processes, std::process::id()) })
+    }
+
+    /// The share of the machine that others took.
+    fn stolen_share_since(self, earlier: Self) -> f64 {
+        let all = self.total.saturating_sub(earlier.total).max(1);
+        let others = self
+            .busy
+            .saturating_sub(earlier.busy)
+            .saturating_sub(self.process_tree.saturating_sub(earlier.process_tree));
+        others as f64 / all as f64
+    }
+}
+
+#[derive(Debug)]
+struct ProcessStat {
+    id: u32,
+    parent: u32,
+    /// By it and its children that have ended.
+    ticks: u64,
+}
+
+impl ProcessStat {
+    fn parse(stat: &str) -> Option<Self> {
+        let id = stat.split(' ').next()?.parse().ok()?;
+        let rest = proc_stat_fields(stat)?;
+        let ticks = rest.get(11..15)?.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+        Some(Self { id, parent: rest.get(1)?.parse().ok()?, ticks })
+    }
+}
+
+fn process_tree_ticks(processes: &HashMap<u32, ProcessStat>, root: u32) -> u64 {
+    let is_in_tree = |process: &ProcessStat| {
+        let mut pid = process.id;
+        while pid != root {
+            match processes.get(&pid) {
+                Some(process) if process.parent != pid && process.parent != 0 => pid = process.parent,
+                _ => return false,
+            }
+        }
+        true
+    };
+    processes.values().filter(|process| is_in_tree(process)).map(|process| process.ticks).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stolen_share_excludes_own_process_tree() {
+        let earlier = CpuUsage { total: 100, busy: 50, process_tree: 10 };
+        let now = CpuUsage { total: 200, busy: 130, process_tree: 30 };
+        assert!((now.stolen_share_since(earlier) - 0.6).abs() < 1e-9);
+        let alone = CpuUsage { total: 200, busy: 150, process_tree: 110 };
+        assert!(alone.stolen_share_since(earlier).abs() < 1e-9, "what one burns oneself is no excuse");
+    }
+
+    #[test]
+    fn process_tree_ticks_include_grandchildren() {
+        let stat = |id, parent, ticks| format!("{id} (a (b) c) S {parent} 1 1 0 -1 0 0 0 0 0 {ticks} 1 1 0 20 0 1 0 5");
+        let lines = [stat(1, 0, 100), stat(7, 1, 10), stat(8, 7, 20), stat(9, 8, 30), stat(10, 1, 40)];
+        let processes: HashMap<u32, ProcessStat> =
+            lines.iter().filter_map(|line| ProcessStat::parse(line)).map(|process| (process.id, process)).collect();
+        assert_eq!(process_tree_ticks(&processes, 7), 66);
+    }
+
+    #[test]
+    fn deadline_is_extended_by_stolen_time() {
+        let samples =
+            Arc::new(Mutex::new(ContentionSamples { started_at: Moment::now(), ..ContentionSamples::default() }));
+        let monitor = ContentionMonitor(Arc::new(MonitorHandle { samples: samples.clone(), stop: Arc::default() }));
+        let deadline = monitor.deadline(Duration::ZERO);
+        samples.lock().unwrap().stolen_time += Duration::from_secs(3_600);
+        assert!(!deadline.has_expired() && deadline.effective_timeout() == Duration::from_secs(3_600));
+        let next = monitor.deadline(Duration::ZERO);
+        assert_eq!(next.effective_timeout(), Duration::ZERO, "what was taken before is not counted");
+    }
+
+    #[test]
+    fn cpu_usage_from_proc_is_consistent() {
+        let usage = CpuUsage::read().unwrap();
+        assert!(usage.total >= usage.busy && usage.busy >= usage.process_tree, "{usage:?}");
+    }
+}

@@ -1,0 +1,78 @@
+//! A node that loses its data, and has to join again by itself.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::time::timeout;
+
+use super::super::node::{clear_dir, describe_exit, sync_file_system};
+use super::super::testbed::Testbed;
+
+/// A node that answers does so within this.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// A node that was started with an empty folder.
+#[derive(Debug)]
+pub(super) struct WipedNode {
+    node: u64,
+    has_joined: bool,
+}
+
+impl WipedNode {
+    pub(super) fn wipe_and_restart(testbed: &mut Testbed, node: u64) -> Result<Self> {
+        testbed.node(node).kill()?;
+        let data = testbed.node(node).spec.data_dir.clone();
+        clear_dir(&data)?;
+        sync_file_system(&data)?;
+        testbed.rejoining_nodes.insert(node);
+        testbed.start_node(node)?;
+        Ok(Self { node, has_joined: false })
+    }
+
+    pub(super) async fn tick(&mut self, testbed: &mut Testbed) {
+        if !self.has_joined {
+            let (target, spec) = (testbed.target.clone(), testbed.node(self.node).spec.clone());
+            self.has_joined = timeout(RESPONSE_TIMEOUT, target.has_joined(&spec)).await.unwrap_or(false);
+        }
+        if self.has_joined {
+            testbed.rejoining_nodes.remove(&self.node);
+        }
+    }
+
+    pub(super) fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    /// It keeps its new folder. The old one must not come back.
+    pub(super) async fn heal(
+        mut self,
+        testbed: &mut Testbed,
+        notes: &mut Vec<String>,
+        violations: &mut Vec<String>,
+    ) -> Result<()> {
+        self.tick(testbed).await;
+        let is_cluster_healthy =
+            testbed.nodes.iter().all(|node| node.is_running()) && testbed.leader_monitor.leader().is_some();
+        let node = testbed.node(self.node);
+        match (self.has_joined, node.try_wait()?) {
+            (true, _) => notes.push("it joined again".into()),
+            (false, Some(status)) => {
+                violations.push(format!(
+                    "node {}: emptied: {}:\n{}",
+                    self.node,
+                    describe_exit(status),
+                    node.log_tail()?
+                ));
+            }
+            (false, None) if is_cluster_healthy => {
+                violations.push(format!(
+                    "node {}: emptied: it has not joined in time:\n{}",
+                    self.node,
+                    node.log_tail()?
+                ));
+            }
+            (false, None) => notes.push("it has not joined yet, as others are down".into()),
+        }
+        Ok(())
+    }
+}

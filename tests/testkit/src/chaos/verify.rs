@@ -1,0 +1,289 @@
+//! After the faults: progress (C13), the logs of all nodes, and the checker over everything.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::BufReader;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::client::{ClientProcess, WorkloadKind};
+use super::coverage::{Coverage, CoverageCell};
+use super::cpu_contention::AdaptiveDeadline;
+use super::driver::{CompletedFault, PlanOutcome, last_lines};
+use super::injection::Victim;
+use super::mutual_exclusion;
+use super::panics::find_unhandled_panics;
+use super::phase::{Phase, PhaseTimeline};
+use super::resource;
+use super::run::RunOptions;
+use super::testbed::Testbed;
+use crate::checker::{
+    CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_guarded, check_progress,
+};
+use crate::clock::Moment;
+use crate::dump::NodeLog;
+use crate::history::{self, History, Journal};
+
+/// Fresh grants of every client process that show that the cluster serves.
+const FRESH_GRANTS_MIN: u64 = 5;
+/// How long a healed cluster may take to grant anew and to be whole again.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long processes have for an orderly end.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// After a fault was taken back, clients and nodes need so long to find each other again: it counts as part of the
+/// outage.
+const RECOVERY_MARGIN_MS: u64 = 2_500;
+/// What a small machine may add to an expiry; one that is busy with something else, more.
+const EXPIRY_SLACK: Duration = Duration::from_secs(4);
+
+/// What a run came to.
+#[derive(Debug)]
+pub(super) struct ChaosVerdict {
+    pub(super) evidence: CheckerInput,
+    pub(super) report: Report,
+    /// Breaches that the checker cannot see.
+    pub(super) violations: Vec<String>,
+    /// Updates that resources lost that nobody guards: the locks alone do not prevent it.
+    pub(super) unguarded_lost_updates: usize,
+    /// What clients counted on, where that is what they are judged by.
+    pub(super) exclusion: Option<mutual_exclusion::ExclusionVerdict>,
+    /// From the last fault healed until all nodes had the same, and until every client process had fresh grants.
+    pub(super) time_to_converge: Option<Duration>,
+    pub(super) time_to_fresh_grants: Option<Duration>,
+}
+
+/// Waits for progress, ends everything and judges it.
+pub(super) async fn verify_run(
+    testbed: &mut Testbed,
+    outcome: &PlanOutcome,
+    options: &RunOptions,
+) -> Result<ChaosVerdict> {
+    let mut violations = Vec::new();
+    let deadline = testbed.contention_monitor.deadline(PROGRESS_TIMEOUT);
+    let new_grants = testbed.wait_for_fresh_grants(FRESH_GRANTS_MIN, &deadline).await;
+    let time_to_fresh_grants = (new_grants >= FRESH_GRANTS_MIN).then(|| deadline.started_at().elapsed());
+    stop_clients(testbed, &mut violations).await?;
+    let (has_converged, mut final_states) = wait_for_final_states(testbed, &deadline).await;
+    let (converged_at, mut time_limit) = (Moment::now(), deadline.effective_timeout());
+    if time_to_fresh_grants.is_none() || !has_converged {
+        // What was given up took longer than is allowed, whatever others take from now on.
+        time_limit = time_limit.min(converged_at.since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
+    }
+    let shutdown_deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
+    for id in testbed.terminate_nodes(&shutdown_deadline).await? {
+        let output = last_lines(&testbed.node(id).log_tail()?);
+        violations.push(format!(
+            "node {id} did not end within {:?} of SIGTERM:\n{output}",
+            shutdown_deadline.effective_timeout()
+        ));
+    }
+    violations.extend(find_unhandled_panics(&options.dir)?);
+    let nodes = testbed.target.read_logs(&testbed.node_specs()).unwrap_or_else(|error| {
+        violations.push(format!("the logs cannot be read: {error:#}"));
+        Vec::new()
+    });
+    update_final_states_from_logs(&mut final_states, &nodes);
+    let ending =
+        Recovery { healed_at: deadline.started_at(), converged_at, time_limit, new_grants, nodes: final_states };
+    let history = History { records: read_journals(&options.dir)?, faults: outages_of(outcome) };
+    let scaled_ms = |slack: Duration| {
+        u64::try_from(slack.mul_f64(testbed.contention_monitor.slowdown_factor()).as_millis()).unwrap_or(u64::MAX)
+    };
+    let told_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
+    let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(told_slack));
+    let bounds = TimingBounds { expiry_slack_ms, notification_slack_ms, ..TimingBounds::default() };
+    let (evidence, mut report, exclusion) = check_workload(options.workload, history, nodes, bounds);
+    check_progress(&ending, &mut report);
+    let resources = resource::replay_log(&resource::log_path(&options.dir))?;
+    let mut unguarded_lost_updates = 0;
+    for (lock, pair) in &resources {
+        check_guarded(lock, &pair.guarded, &mut report);
+        unguarded_lost_updates += pair.unguarded.lost_updates();
+    }
+    if let Some(exclusion) = exclusion.as_ref().filter(|exclusion| !exclusion.is_clean()) {
+        violations.push(exclusion.to_string());
+        violations.extend(exclusion.examples.iter().cloned());
+    }
+    let converged_at = has_converged.then(|| converged_at.since(deadline.started_at()));
+    Ok(ChaosVerdict {
+        evidence,
+        report,
+        violations,
+        time_to_converge: converged_at,
+        time_to_fresh_grants,
+        exclusion,
+        unguarded_lost_updates,
+    })
+}
+
+/// What the checker says of the evidence that an earlier run kept: for a checker that has changed. Faults and progress
+/// are not in it.
+pub fn recheck_run(dir: &Path) -> Result<Report> {
+    let mut node_logs: Vec<NodeLog> = Vec::new();
+    for id in 1.. {
+        let Ok(dump) = fs::File::open(dir.join(format!("node-{id}.dump"))) else { break };
+        node_logs.push(NodeLog::read_deduplicated(id, BufReader::new(dump), &node_logs)?);
+    }
+    // One that never ended: how late an expiry may be is not known without the faults.
+    let unknown =
+        history::FaultRecord { description: "not known".into(), node: None, begin: Moment::default(), end: None };
+    let history = History { records: read_journals(dir)?, faults: vec![unknown] };
+    ensure!(!history.records.is_empty(), "{}: there is no journal of a client", dir.display());
+    Ok(check(&CheckerInput { history, node_logs, bounds: TimingBounds::default() }))
+}
+
+/// Clients that only compete are judged by what they counted on, as those of any target; the logs by our own rules.
+fn check_workload(
+    workload: WorkloadKind,
+    history: History,
+    node_logs: Vec<NodeLog>,
+    bounds: TimingBounds,
+) -> (CheckerInput, Report, Option<mutual_exclusion::ExclusionVerdict>) {
+    match workload {
+        WorkloadKind::Everything | WorkloadKind::Tokens => {
+            let evidence = CheckerInput { history, node_logs, bounds };
+            let report = check(&evidence);
+            (evidence, report, None)
+        }
+        WorkloadKind::Compete => {
+            let mut evidence = CheckerInput { history: History::default(), node_logs, bounds };
+            let report = check(&evidence);
+            let exclusion = mutual_exclusion::ExclusionVerdict::from_records(&history.records);
+            evidence.history = history;
+            (evidence, report, Some(exclusion))
+        }
+    }
+}
+
+/// Whether all nodes settled down, and how they ended up then by their own words.
+async fn wait_for_final_states(
+    testbed: &mut Testbed,
+    deadline: &AdaptiveDeadline,
+) -> (bool, BTreeMap<u64, FinalNodeState>) {
+    loop {
+        let has_converged = testbed.wait_for_convergence(deadline).await;
+        let final_states = testbed.target.final_states(&testbed.node_specs()).await;
+        // A lease that ran out, or an election, between two answers is no difference.
+        let agree = final_states.values().all(|end| end.leader.is_some() && Some(end) == final_states.values().next());
+        if agree || deadline.has_expired() {
+            return (has_converged, final_states);
+        }
+    }
+}
+
+async fn stop_clients(testbed: &mut Testbed, violations: &mut Vec<String>) -> Result<()> {
+    for client in &mut testbed.clients {
+        client.request_stop();
+    }
+    let deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
+    for client in &mut testbed.clients {
+        if !client.wait_for_exit(&deadline).await? {
+            violations.push(format!(
+                "client {} did not end within {:?}",
+                client.number(),
+                deadline.effective_timeout()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// What all client processes have recorded, those that were killed too.
+fn read_journals(dir: &Path) -> Result<Vec<history::Record>> {
+    let mut records = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "journal") {
+            records.append(&mut Journal::read(&path).with_context(|| path.display().to_string())?);
+        }
+    }
+    Ok(records)
+}
+
+fn outages_of(outcome: &PlanOutcome) -> Vec<history::FaultRecord> {
+    let stall = |(begin, end): &(Moment, Moment)| history::FaultRecord {
+        description: "the machine stood still".into(),
+        node: None,
+        begin: *begin,
+        end: Some(end.plus_ms(RECOVERY_MARGIN_MS)),
+    };
+    outcome.faults.iter().map(fault_outage).chain(outcome.stalls.iter().map(stall)).collect()
+}
+
+fn fault_outage(fault: &CompletedFault) -> history::FaultRecord {
+    let node = match fault.victim {
+        Victim::Node(id) => Some(id),
+        Victim::Client(_) | Victim::AllNodes => None,
+    };
+    history::FaultRecord {
+        description: format!("{} of {}", fault.step.fault, fault.victim),
+        node,
+        begin: fault.injection_window.0,
+        end: Some(fault.healed_at.plus_ms(RECOVERY_MARGIN_MS)),
+    }
+}
+
+/// How nodes ended up, by what their logs say at the last entry that all of them have come to: a leader may write one
+/// more while they are told to end.
+fn update_final_states_from_logs(final_states: &mut BTreeMap<u64, FinalNodeState>, nodes: &[NodeLog]) {
+    let common = nodes.iter().map(|log| log.last_committed().map(|end| end.index)).min().flatten();
+    for log in nodes {
+        let entry = common.and_then(|index| log.entry_at(index)).map(|entry| &**entry);
+        let last = entry.or_else(|| log.last_committed());
+        let end = final_states.entry(log.node).or_default();
+        end.applied = last.map_or(0, |entry| entry.index);
+        end.hash = last.map(|entry| entry.hash.clone());
+    }
+}
+
+/// Which cells a run has hit: for each fault, what the workload was doing while it injected or lasted.
+pub(super) fn compute_coverage(faults: &[CompletedFault], phases: &PhaseTimeline) -> Coverage {
+    let mut coverage = Coverage::default();
+    for fault in faults {
+        for phase in phases_hit_by(fault, phases) {
+            coverage.record_hit(CoverageCell { fault: fault.step.fault, role: fault.step.role, phase });
+        }
+    }
+    coverage
+}
+
+pub(super) fn phases_hit_by(fault: &CompletedFault, phases: &PhaseTimeline) -> Vec<Phase> {
+    let until = if fault.step.fault.is_instantaneous() { fault.injection_window.1 } else { fault.healed_at };
+    let is_affected = |worker| match fault.victim {
+        Victim::Client(number) => ClientProcess::number_for_worker(worker) == number,
+        Victim::Node(_) | Victim::AllNodes => true,
+    };
+    Phase::ALL
+        .into_iter()
+        .filter(|phase| phases.was_in_phase(*phase, fault.injection_window.0, until, is_affected))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seen in chaos: a tick while the nodes were being told to end, one after the other.
+    #[test]
+    fn final_states_are_compared_at_last_common_entry() {
+        let log = |node, last: u64, hash: &str| {
+            let line = |index: u64| {
+                format!(
+                    r#"{{"index":{index},"term":1,"leader":1,"kind":"normal","committed":true,"now":0,"hash":"{hash}{index}"}}"#
+                )
+            };
+            NodeLog::read(node, (1..=last).map(line).collect::<Vec<_>>().join("\n").as_bytes()).unwrap()
+        };
+        let ends = |logs: &[NodeLog]| {
+            let mut ends = BTreeMap::new();
+            update_final_states_from_logs(&mut ends, logs);
+            ends.into_values().map(|end| (end.applied, end.hash.unwrap_or_default())).collect::<Vec<_>>()
+        };
+        let same = (8, "a8".to_owned());
+        assert_eq!(ends(&[log(1, 9, "a"), log(2, 8, "a"), log(3, 9, "a")]), [same.clone(), same.clone(), same.clone()]);
+        assert_eq!(ends(&[log(1, 9, "b"), log(2, 8, "a")]), [(8, "b8".to_owned()), same]);
+        assert_eq!(ends(&[log(1, 1, "a"), log(2, 0, "a")]), [(1, "a1".to_owned()), (0, String::new())]);
+    }
+}

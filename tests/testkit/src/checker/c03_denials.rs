@@ -1,0 +1,249 @@
+//! C3: refusals are linearizable too. A try that is told "held" needs a moment between its call and its answer at which
+//! somebody may have held the lock, or have waited for it, or its lock-delay may have run. Such answers need not be in
+//! the log, so the clients' histories say; the log says only what became of requests whose clients never heard of it.
+
+use std::collections::BTreeMap;
+
+use leasehold_state_machine::{Mode, RequestId};
+
+use super::entry_times::LatestApplyTimes;
+use super::facts::{Facts, TokenHistory};
+use super::replay::RequestEnd;
+use super::report::{Invariant::C3, Report};
+use crate::clock::Moment;
+use crate::history::{Acquire, Call, Record, Response};
+
+/// From when until when a lock may have been in the way of others.
+type BusyInterval = (Moment, Moment);
+
+const FOREVER: Moment = Moment(u64::MAX);
+
+pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
+    let mut busy = busy_intervals(facts);
+    for intervals in busy.values_mut() {
+        intervals.sort_unstable();
+        // Each now ends when the last of those that began no later has ended.
+        let mut last = Moment::default();
+        for (_, end) in intervals.iter_mut() {
+            last = last.max(*end);
+            *end = last;
+        }
+    }
+    for record in facts.records {
+        let (Call::Acquire(acquire), Response::Held, Some(complete)) =
+            (&record.call, &record.response, record.completed_at)
+        else {
+            continue;
+        };
+        // Of several locks another one may have been held.
+        if acquire.lock_count > 1 {
+            continue;
+        }
+        let lock_intervals = busy.get(&*record.lock).map_or(&[][..], Vec::as_slice);
+        let begun = lock_intervals.partition_point(|(begin, _)| *begin <= complete);
+        let held = begun.checked_sub(1).is_some_and(|last| lock_intervals[last].1 >= record.invoked_at);
+        report.check(C3, held, || {
+            format!(
+                "{}: a try from {} to {complete} was told held, and nobody held it then",
+                record.lock, record.invoked_at
+            )
+        });
+    }
+}
+
+fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<BusyInterval>> {
+    let superseded = superseded_times(facts);
+    let (cancelled, request_ends) = (cancel_times(facts), request_end_times(facts));
+    // Of what its client never heard, the log says what became.
+    let unobserved_end = |acquire: &Acquire| match (&request_ends, acquire.request) {
+        (Some(request_ends), Some(request)) => request_ends.get(&request).map(|(end, may_delay)| {
+            // A convert keeps the lock-delay of what it replaced.
+            let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
+            if delays { FOREVER } else { *end }
+        }),
+        // A cancel keeps a convert that was granted, under a token that nobody was told; a lease may have run
+        // out before.
+        _ if acquire.replaces.is_some() || acquire.lock_delay_ms > 0 => Some(FOREVER),
+        (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
+    };
+    let mut busy: BTreeMap<&str, Vec<BusyInterval>> = BTreeMap::new();
+    for record in facts.records {
+        let Call::Acquire(acquire) = &record.call else { continue };
+        let end = match &record.response {
+            Response::Granted { token, .. } => {
+                let ended =
+                    facts.tokens.get(token).map_or(FOREVER, |token_history| latest_release_time(facts, token_history));
+                let ended = if acquire.lock_delay_ms > 0 { FOREVER } else { ended };
+                Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
+            }
+            // One send has failed, and another one may wait or hold.
+            Response::Failed { .. } if acquire.attempts > 1 => unobserved_end(acquire),
+            Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => None,
+            Response::WaitEnded | Response::Deadlock | Response::Failed { .. } => record.completed_at,
+            _ => unobserved_end(acquire),
+        };
+        if let Some(end) = end {
+            busy.entry(&record.lock).or_default().push((record.invoked_at, end));
+        }
+    }
+    busy
+}
+
+/// By when a grant had certainly ended by what its holder, or somebody with force, was answered.
+fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> Moment {
+    let ended = |record: &Record| {
+        let has_ended = match record.response {
+            Response::Released(_) | Response::Closed(_) | Response::Cancelled => true,
+            // It was replaced.
+            Response::Granted { .. } => matches!(&record.call, Call::Acquire(_)),
+            _ => false,
+        };
+        record.completed_at.filter(|_| has_ended)
+    };
+    facts.ending_calls(token_history).filter_map(ended).min().unwrap_or(FOREVER)
+}
+
+/// By when a grant had certainly ended because a later one that excludes it was answered.
+fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
+    let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
+    let mut superseded = BTreeMap::new();
+    for (token, token_history) in facts.tokens.iter().rev() {
+        let Some(record) = token_history.acquire() else { continue };
+        let Some((Acquire { mode, .. }, ..)) = record.as_grant() else { continue };
+        if let Some(at) = earliest.get(&*record.lock) {
+            superseded.insert(*token, *at);
+        }
+        if let (Mode::Exclusive, Some(complete)) = (mode, record.completed_at) {
+            let at = earliest.entry(&record.lock).or_insert(complete);
+            *at = (*at).min(complete);
+        }
+    }
+    superseded
+}
+
+/// By when a request's wait or grant had certainly ended because its cancel was answered.
+fn cancel_times(facts: &Facts<'_>) -> BTreeMap<RequestId, Moment> {
+    let cancel_time = |record: &Record| match (&record.call, &record.response, record.completed_at) {
+        (Call::Cancel(request), Response::Cancelled, Some(complete)) => Some((*request, complete)),
+        _ => None,
+    };
+    facts.records.iter().filter_map(cancel_time).collect()
+}
+
+/// By when each request neither waited nor held any more, as the log has it, and whether a lock-delay may follow. One
+/// that is not there was never in anybody's way. None: the log is not known.
+fn request_end_times(facts: &Facts<'_>) -> Option<BTreeMap<RequestId, (Moment, bool)>> {
+    let replay = facts.replay.as_ref()?;
+    let apply_times = LatestApplyTimes::from_facts(facts);
+    let end =
+        |request_end: RequestEnd| request_end.index.and_then(|index| apply_times.latest(index)).unwrap_or(FOREVER);
+    Some(
+        replay
+            .request_ends()
+            .into_iter()
+            .map(|(request, request_end)| (request, (end(request_end), request_end.may_start_lock_delay)))
+            .collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::{Fixture, default_acquire, granted_outcome, request_id};
+    use super::*;
+
+    fn with_denial(fixture: Fixture, sent: u64, done: u64) -> Fixture {
+        fixture.call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
+    }
+
+    fn held_then_released() -> Fixture {
+        Fixture::default().granted("a", 1, 0, 10).released("a", 1, 50, 60)
+    }
+
+    #[test]
+    fn denial_while_lock_may_be_held_passes() {
+        let fixture = with_denial(with_denial(held_then_released(), 5, 6), 59, 70);
+        with_denial(fixture.granted("a", 2, 80, 90), 75, 81).assert_holds(C3);
+    }
+
+    #[test]
+    fn denial_of_free_lock_is_detected() {
+        with_denial(held_then_released(), 61, 70).assert_violated(C3, &["default/a", "told held", "0.061000 s"]);
+        let between = held_then_released().granted("a", 2, 80, 90);
+        with_denial(between, 65, 79).assert_violated(C3, &["told held"]);
+    }
+
+    /// One of two sends failed, and the other one went on waiting.
+    #[test]
+    fn retried_request_with_one_failed_attempt_justifies_denial() {
+        let failed = |attempts| {
+            let wait = Acquire { wait_ms: Some(1_000), attempts, ..default_acquire(5) };
+            let failed = Response::Failed { error: "BEHIND".into() };
+            with_denial(Fixture::default().call("a", 0, Some(90), Call::Acquire(wait), failed), 100, 110)
+        };
+        failed(2).assert_holds(C3);
+        failed(1).assert_violated(C3, &["told held"]);
+    }
+
+    #[test]
+    fn superseded_grant_does_not_justify_denial() {
+        let expired =
+            Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 2_000, 2_010).released("a", 2, 2_020, 2_030);
+        with_denial(expired, 2_040, 2_050).assert_violated(C3, &["told held"]);
+    }
+
+    #[test]
+    fn unreleased_lease_or_lock_delay_justifies_any_later_denial() {
+        with_denial(Fixture::default().granted("a", 1, 0, 10), 90_000, 90_001).assert_holds(C3);
+        let delayed = Fixture::default().granted_with("a", 1, 0, 10, |acquire| acquire.lock_delay_ms = 500);
+        with_denial(delayed.force_released("a", 1, 20, 30), 40, 50).assert_holds(C3);
+    }
+
+    #[test]
+    fn waiter_justifies_denial_until_wait_ends() {
+        let wait = || Acquire { wait_ms: Some(1_000), ..default_acquire(5) };
+        let ended = Fixture::default().call("a", 0, Some(100), Call::Acquire(wait()), Response::WaitEnded);
+        with_denial(ended, 90, 95).assert_holds(C3);
+        let unknown = || Fixture::default().call("a", 0, Some(100), Call::Acquire(wait()), Response::Unknown);
+        with_denial(unknown(), 500, 510).assert_holds(C3);
+        let cancelled = unknown().call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
+        with_denial(cancelled, 500, 510).assert_violated(C3, &["told held"]);
+    }
+
+    /// Its client was killed: the log says when its lease ran out.
+    #[test]
+    fn unobserved_grant_justifies_denial_until_it_ends_in_log() {
+        let log = || {
+            let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1)).tick(1_010);
+            let log = log
+                .acquire(1_020, "b", 2, None, granted_outcome("b", 2))
+                .release(1_030, "b", 2, true)
+                .finish_node_log(1);
+            let log = log.granted("b", 2, 1_015, 1_025).released("b", 2, 1_028, 1_040);
+            log.call("a", 5, None, Call::Acquire(default_acquire(1)), Response::Unknown)
+        };
+        with_denial(log(), 1_024, 1_030).assert_holds_with_valid_log(C3);
+        with_denial(log(), 1_026, 1_030).assert_violated(C3, &["default/a", "told held"]);
+        let never_logged = log().call("c", 1_000, None, Call::Acquire(default_acquire(3)), Response::Unknown);
+        let denied = never_logged.call("c", 1_005, Some(1_010), Call::Acquire(default_acquire(4)), Response::Held);
+        denied.assert_violated(C3, &["default/c", "told held"]);
+    }
+
+    /// The cancel found its lease run out, and its lock-delay begun.
+    #[test]
+    fn lock_delay_of_canceled_request_justifies_denial() {
+        let delayed = Acquire { lock_delay_ms: 1_400, ..default_acquire(5) };
+        let unknown = Fixture::default().call("a", 0, None, Call::Acquire(delayed), Response::Unknown);
+        let cancelled = unknown.call("a", 1_300, Some(1_310), Call::Cancel(request_id(5)), Response::Cancelled);
+        with_denial(cancelled, 1_600, 1_610).assert_holds(C3);
+    }
+
+    /// Seed 2751 of the simulation, 2026-12-17: the upgrade had been granted when its cancel came.
+    #[test]
+    fn canceled_convert_with_unknown_outcome_justifies_denial() {
+        let convert = Acquire { wait_ms: Some(1_000), replaces: Some(1), ..default_acquire(5) };
+        let unknown =
+            Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, Call::Acquire(convert), Response::Unknown);
+        let cancelled = unknown.call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
+        with_denial(cancelled.released("a", 1, 210, 220), 500, 510).assert_holds(C3);
+    }
+}

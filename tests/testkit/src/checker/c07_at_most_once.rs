@@ -1,0 +1,104 @@
+//! C7: one effect per request id: through whatever node and however often it was sent, it made at most one grant of
+//! each of its locks, except that a later attempt may be granted after a cancel undid the earlier one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_state_machine::{CancelOutcome, LossReason, Outcome, RequestId};
+
+use super::facts::Facts;
+use super::report::{Invariant::C7, Report};
+
+pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
+    let mut tokens: BTreeMap<(RequestId, String), BTreeSet<u64>> = BTreeMap::new();
+    let mut add_token = |request: RequestId, lock: String, token: u64| {
+        tokens.entry((request, lock)).or_default().insert(token);
+    };
+    for (token, token_history) in &facts.tokens {
+        for record in &token_history.acquires {
+            if let Some(request) = record.as_grant().and_then(|(acquire, ..)| acquire.request) {
+                add_token(request, record.lock.to_string(), *token);
+            }
+        }
+    }
+    if let Some(log) = &facts.log {
+        for grant in log.logged_grants() {
+            add_token(grant.request, grant.lock, grant.token);
+        }
+    }
+    if let Some(replay) = &facts.replay {
+        for grant in replay.grants.values() {
+            add_token(grant.request, grant.lock.clone(), grant.token);
+        }
+    }
+    for ((request, lock), tokens) in tokens {
+        let uncanceled = || tokens.len().saturating_sub(count_canceled_grants(facts, request, &tokens));
+        report.check(C7, tokens.len() <= 1 || uncanceled() <= 1, || {
+            let tokens: Vec<String> = tokens.iter().map(|token| format!("token {token}")).collect();
+            format!("request {request} was granted {lock} {} times: {}", tokens.len(), tokens.join(", "))
+        });
+    }
+}
+
+/// Grants of a request that a cancel undid.
+fn count_canceled_grants(facts: &Facts<'_>, request: RequestId, tokens: &BTreeSet<u64>) -> usize {
+    if let Some(replay) = &facts.replay {
+        let grants = tokens.iter().filter_map(|token| replay.grant(*token));
+        return grants.filter(|grant| grant.end.is_some_and(|end| end.reason == LossReason::Cancelled)).count();
+    }
+    let cancels = facts.log.as_ref().and_then(|log| log.cancels.get(&request));
+    let undid_grant = |outcome: &Outcome| *outcome == Outcome::Cancelled(CancelOutcome::UndidGrant);
+    cancels.map_or(0, |cancels| cancels.iter().filter(|(_, applied)| undid_grant(applied.outcome)).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{CancelOutcome, LeaseId, LockRequest, Mode, Outcome};
+
+    use super::super::fixture::{
+        Fixture, acquire_op, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, request_id,
+    };
+    use super::C7;
+
+    #[test]
+    fn duplicate_request_with_same_token_passes() {
+        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let again = granted_outcome_with("a", 1, Mode::Exclusive, LeaseId(1), 990);
+        let fixture = fixture.acquire(20, "a", 1, None, again).finish_node_log(1).granted("a", 1, 0, 30);
+        fixture.assert_holds_with_valid_log(C7);
+    }
+
+    #[test]
+    fn multi_lock_request_with_one_token_per_lock_passes() {
+        let both = acquire_op_with("a", 1, 1, None, |acquire| {
+            acquire.locks.push(LockRequest { name: "b".into(), mode: Mode::Exclusive });
+        });
+        let Outcome::Granted(mut granted) = granted_outcome("a", 1) else { unreachable!() };
+        let second = leasehold_state_machine::GrantedLock {
+            name: "b".into(),
+            token: leasehold_state_machine::FencingToken(2),
+            ..granted.grants[0].clone()
+        };
+        granted.grants = granted.grants.iter().cloned().chain([second]).collect();
+        let fixture = Fixture::default().bootstrapped().entry(10, both, Outcome::Granted(granted)).finish_node_log(1);
+        fixture.assert_holds_with_valid_log(C7);
+    }
+
+    #[test]
+    fn second_grant_for_same_request_is_detected() {
+        let fixture = Fixture::default()
+            .bootstrapped()
+            .acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .release(20, "a", 1, true);
+        let fixture = fixture.acquire(30, "a", 1, None, granted_outcome("a", 2)).finish_node_log(1);
+        fixture.assert_violated(C7, &["C7", &request_id(1).to_string(), "2 times", "token 1", "token 2"]);
+    }
+
+    #[test]
+    fn second_grant_after_cancel_passes() {
+        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = fixture.entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::UndidGrant));
+        let again = acquire_op("a", 1, 2, None);
+        let second = granted_outcome_with("a", 2, Mode::Exclusive, LeaseId(2), 1_000);
+        fixture.entry(30, again, second).finish_node_log(1).assert_holds_with_valid_log(C7);
+    }
+}

@@ -1,0 +1,302 @@
+//! C9: only the holder releases or renews: a token releases its own lock, once, while its lease lives; a lease that has
+//! ended is not renewed back to life; and nobody's grant ends without its client or a command that may end it.
+
+use std::collections::BTreeMap;
+
+use leasehold_state_machine::{LeaseId, LeaseRequest, LossReason, RenewOutcome};
+
+use super::entry_times::LatestApplyTimes as Dated;
+use super::facts::{AppliedCommand, AppliedRelease, Facts, LogFacts, parse_lease_id};
+use super::report::{Invariant::C9, Report};
+use crate::clock::Moment;
+use crate::history::Call;
+
+/// What is known of a token from the answers that named it.
+struct TokenGrant {
+    lock: String,
+    lease: LeaseId,
+    /// It is all that its lease was made for, so the lease ends with it.
+    has_own_lease: bool,
+}
+
+pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
+    let Some(log) = &facts.log else { return };
+    let tokens = grants_by_token(facts, log);
+    let lease_deadlines = deadlines_by_lease(log);
+    let mut released_leases: BTreeMap<LeaseId, (u64, AppliedCommand<'_>)> = BTreeMap::new();
+    for (token, releases) in &log.releases {
+        let mut successful = releases.iter().filter(|release| release.released.released);
+        let Some(first) = successful.next() else { continue };
+        let second = successful.next();
+        report.check(C9, second.is_none(), || {
+            let (a, b) = (first.applied.entry.index, second.map_or(0, |second| second.applied.entry.index));
+            format!("token {token} was released twice: at index {a} and at index {b}")
+        });
+        let token_grant = tokens.get(token);
+        if let Some(replay) = &facts.replay {
+            let granted = token_grant.is_some() || replay.grant(*token).is_some();
+            report.check(C9, granted, || {
+                format!("token {token} was released at index {}, but never granted", first.applied.entry.index)
+            });
+        }
+        let Some(token_grant) = token_grant else { continue };
+        if token_grant.has_own_lease {
+            released_leases.insert(token_grant.lease, (*token, first.applied));
+        }
+        check_release(report, *token, token_grant, lease_deadlines.get(&token_grant.lease), first);
+    }
+    check_grant_ends(facts, report);
+    for (lease, deadlines) in &lease_deadlines {
+        check_renewals(report, *lease, deadlines, released_leases.get(lease));
+    }
+}
+
+/// A grant that its client was told of ends by its lease's time, or by what somebody sent for it before it ended: its
+/// release by a release, its cancel by a cancel, and so on. What came later, or asked for something else, is no excuse
+/// for a node that, say, cancels on its own.
+fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
+    let Some(replay) = &facts.replay else { return };
+    let apply_times = Dated::from_facts(facts);
+    for (token, token_history) in &facts.tokens {
+        let (Some(acquire), Some(grant)) = (token_history.acquire(), replay.grant(*token)) else { continue };
+        let is_justified = grant.end.is_none_or(|end| {
+            let ended = apply_times.latest(end.index).unwrap_or(Moment(u64::MAX));
+            end.reason == LossReason::Expired
+                || facts
+                    .ending_calls(token_history)
+                    .any(|record| loss_reason_of(&record.call) == end.reason && record.invoked_at <= ended)
+        });
+        report.check(C9, is_justified, || {
+            format!(
+                "{}: token {token} of worker {} was ended by a command ({:?}), which no client ever sent",
+                acquire.lock,
+                acquire.worker,
+                grant.end.map(|end| end.reason)
+            )
+        });
+    }
+}
+
+/// How a grant ends that this call ends.
+fn loss_reason_of(call: &Call) -> LossReason {
+    match call {
+        Call::Release(_) => LossReason::Released,
+        Call::ForceRelease(_) => LossReason::Forced,
+        Call::Cancel(_) => LossReason::Cancelled,
+        Call::CloseLease(_) => LossReason::LeaseClosed,
+        Call::Acquire(_) => LossReason::Converted,
+        // These end none.
+        Call::OpenSession(_)
+        | Call::Renew(_)
+        | Call::SetValue { .. }
+        | Call::Get
+        | Call::Wait { .. }
+        | Call::AssumeHeld { .. } => LossReason::Expired,
+    }
+}
+
+fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, TokenGrant> {
+    let mut tokens = BTreeMap::new();
+    for (token, token_history) in &facts.tokens {
+        let Some(record) = token_history.acquire() else { continue };
+        let Some((acquire, _, lease)) = record.as_grant() else { continue };
+        let Some(lease) = parse_lease_id(lease) else { continue };
+        let has_own_lease = acquire.lock_count == 1 && acquire.session.is_none() && acquire.replaces.is_none();
+        tokens.insert(*token, TokenGrant { lock: record.lock.to_string(), lease, has_own_lease });
+    }
+    for grant in log.logged_grants() {
+        let has_own_lease = matches!(grant.acquire.lease, LeaseRequest::Own { .. }) && grant.acquire.locks.len() == 1;
+        tokens.entry(grant.token).or_insert(TokenGrant { lock: grant.lock, lease: grant.lease, has_own_lease });
+    }
+    // What was converted has passed its lease on.
+    for converted in log.logged_grants().filter_map(|grant| match grant.acquire.lease {
+        LeaseRequest::Convert { token } => Some(token.0),
+        LeaseRequest::Own { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
+    }) {
+        if let Some(token) = tokens.get_mut(&converted) {
+            token.has_own_lease = false;
+        }
+    }
+    tokens
+}
+
+/// Every answer that says until when a lease lives, in log order: its place, and the latest end that was told so far.
+type LeaseDeadlines<'a> = Vec<(AppliedCommand<'a>, u64)>;
+
+fn deadlines_by_lease<'a>(log: &LogFacts<'a>) -> BTreeMap<LeaseId, LeaseDeadlines<'a>> {
+    let mut lease_deadlines: BTreeMap<LeaseId, LeaseDeadlines<'a>> = BTreeMap::new();
+    for grant in log.logged_grants().filter(|grant| !grant.needs_confirmation) {
+        lease_deadlines.entry(grant.lease).or_default().push((grant.applied, grant.applied.entry.now + grant.left_ms));
+    }
+    for (session, openings) in &log.session_opens {
+        let openings = openings.iter().map(|(applied, left_ms)| (*applied, applied.entry.now + left_ms));
+        lease_deadlines.entry(*session).or_default().extend(openings);
+    }
+    for (lease, renewals) in &log.renewals {
+        for (applied, renewed) in renewals {
+            if let RenewOutcome::Alive { left_ms, .. } = renewed {
+                lease_deadlines.entry(*lease).or_default().push((*applied, applied.entry.now + left_ms));
+            }
+        }
+    }
+    for deadlines in lease_deadlines.values_mut() {
+        deadlines.sort_by_key(|(applied, _)| applied.log_position());
+        let mut latest = 0;
+        for (_, end) in deadlines {
+            latest = latest.max(*end);
+            *end = latest;
+        }
+    }
+    lease_deadlines
+}
+
+fn check_release(
+    report: &mut Report,
+    token: u64,
+    token_grant: &TokenGrant,
+    deadlines: Option<&LeaseDeadlines<'_>>,
+    release: &AppliedRelease<'_>,
+) {
+    let lock = super::facts::qualified_lock_name(release.namespace, release.name);
+    let applied = &release.applied;
+    report.check(C9, lock == token_grant.lock, || {
+        format!("token {token} of {} released {lock} at index {}", token_grant.lock, applied.entry.index)
+    });
+    let deadline = deadlines.and_then(|deadlines| {
+        let before = deadlines.partition_point(|(command, _)| command.log_position() < applied.log_position());
+        Some(deadlines[before.checked_sub(1)?].1)
+    });
+    let now = applied.entry.now;
+    report.check(C9, deadline.is_none_or(|deadline| now <= deadline), || {
+        let deadline = deadline.unwrap_or(0);
+        format!(
+            "token {token} released {} at index {}, {now} ms of log time: its lease was over at {deadline} ms",
+            token_grant.lock, applied.entry.index
+        )
+    });
+}
+
+fn check_renewals(
+    report: &mut Report,
+    lease: LeaseId,
+    deadlines: &LeaseDeadlines<'_>,
+    released: Option<&(u64, AppliedCommand<'_>)>,
+) {
+    let mut deadline: Option<u64> = None;
+    for (applied, end) in deadlines {
+        let now = applied.entry.now;
+        report.check(C9, deadline.is_none_or(|deadline| now <= deadline), || {
+            format!(
+                "lease {lease} was alive at index {}, {now} ms of log time: it was over at {} ms",
+                applied.entry.index,
+                deadline.unwrap_or(0)
+            )
+        });
+        let after = released.filter(|(_, release)| release.log_position() < applied.log_position());
+        report.check(C9, after.is_none(), || {
+            let (token, release) = after.map_or((0, 0), |(token, release)| (*token, release.entry.index));
+            format!(
+                "lease {lease} was alive at index {}, after its only token {token} was released at index {release}",
+                applied.entry.index
+            )
+        });
+        deadline = Some(*end);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{CancelOutcome, LeaseRequest, Mode, Outcome};
+
+    use super::super::fixture::{
+        Fixture, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, request_id, session_id,
+    };
+    use super::C9;
+    use crate::history::{Call, Release, Response};
+
+    fn held_lock() -> Fixture {
+        Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1))
+    }
+
+    #[test]
+    fn renewal_and_single_release_by_holder_pass() {
+        let fixture = held_lock().renew(900, 1).release(1_800, "a", 1, true).release(1_900, "a", 1, false);
+        fixture.finish_node_log(1).assert_holds_with_valid_log(C9);
+    }
+
+    #[test]
+    fn second_release_is_detected() {
+        let fixture = held_lock().release(20, "a", 1, true).release(30, "a", 1, true).finish_node_log(1);
+        fixture.assert_violated(C9, &["C9", "token 1", "twice", "index 3", "index 4"]);
+    }
+
+    #[test]
+    fn cancel_not_sent_by_client_is_detected() {
+        let undid = Outcome::Cancelled(CancelOutcome::UndidGrant);
+        let fixture = held_lock().entry(20, cancel_op(1), undid).finish_node_log(1).granted("a", 1, 5, 15);
+        fixture.assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
+    }
+
+    /// Its client sent the request through two nodes, took the first answer and dropped the other call, whose node
+    /// cancelled: the release that follows found nothing.
+    #[test]
+    fn later_release_does_not_justify_cancel() {
+        let log = || held_lock().entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::UndidGrant));
+        let log = || log().acquire(25, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1);
+        let log = || log().granted("a", 1, 5, 15).granted("b", 2, 22, 30);
+        let lost = log().call("a", 45, Some(55), Call::Release(Release { token: 1 }), Response::Released(false));
+        lost.assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
+        let cancelled = |sent| log().call("a", sent, Some(sent + 5), Call::Cancel(request_id(1)), Response::Cancelled);
+        cancelled(18).assert_holds_with_valid_log(C9);
+        cancelled(31).assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
+    }
+
+    #[test]
+    fn logged_force_release_requires_client_request() {
+        let fixture = || held_lock().force_release(20, "a", 1).finish_node_log(1).granted("a", 1, 5, 15);
+        fixture().force_released("a", 1, 18, 25).assert_holds_with_valid_log(C9);
+        fixture().assert_violated(C9, &["default/a", "token 1", "Forced", "no client ever sent"]);
+    }
+
+    #[test]
+    fn release_of_wrong_lock_is_detected() {
+        held_lock()
+            .release(20, "b", 1, true)
+            .finish_node_log(1)
+            .assert_violated(C9, &["token 1 of default/a released default/b", "index 3"]);
+    }
+
+    #[test]
+    fn release_after_expiry_is_detected() {
+        let fixture = held_lock().release(1_011, "a", 1, true).finish_node_log(1);
+        fixture.assert_violated(C9, &["token 1", "index 3", "1011 ms", "over at 1010 ms"]);
+    }
+
+    #[test]
+    fn renewal_after_expiry_is_detected() {
+        let fixture = held_lock().renew(1_500, 1).finish_node_log(1);
+        fixture.assert_violated(C9, &["0000000000000001", "index 3", "1500 ms", "over at 1010 ms"]);
+    }
+
+    #[test]
+    fn renewal_after_release_is_detected() {
+        let fixture = held_lock().release(20, "a", 1, true).renew(30, 1).finish_node_log(1);
+        fixture.assert_violated(C9, &["alive at index 4", "token 1", "index 3"]);
+    }
+
+    #[test]
+    fn session_is_renewable_after_release_but_not_after_expiry() {
+        let under_session = acquire_op_with("a", 1, 1, None, |acquire| {
+            acquire.lease = LeaseRequest::Session { session: session_id() };
+        });
+        let held = granted_outcome_with("a", 1, Mode::Exclusive, session_id(), 990);
+        let fixture =
+            || Fixture::default().bootstrapped().open_session(10).entry(20, under_session.clone(), held.clone());
+        let fixture =
+            |end| fixture().release(30, "a", 1, true).renew_lease(900, session_id()).renew_lease(end, session_id());
+        fixture(1_900).finish_node_log(1).assert_holds_with_valid_log(C9);
+        fixture(1_901)
+            .finish_node_log(1)
+            .assert_violated(C9, &[&session_id().to_string(), "index 6", "1901 ms", "over at 1900 ms"]);
+    }
+}

@@ -1,0 +1,212 @@
+//! C10: a resource that refuses tokens below the greatest that it has seen, in reads as in writes, loses no update. A
+//! lock alone cannot promise that: its holder may be paused past the end of its lease, and wake up in the middle of a
+//! write.
+
+use std::collections::BTreeSet;
+
+use super::report::{Invariant::C10, Report};
+
+/// One read or write at a resource, in the order in which they came to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// What was there was looked at, to be changed.
+    Read {
+        /// Under this token.
+        token: u64,
+    },
+    /// A version was replaced.
+    Write {
+        /// Under this token.
+        token: u64,
+        /// The version that its writer had read.
+        read_version: u64,
+        /// Whether the resource took it.
+        accepted: bool,
+    },
+}
+
+/// A resource that somebody else keeps and that clients change under a lock: what they read, they write back changed.
+/// Each write that is taken makes a new version. Keeps the guard, or not, and remembers what happened to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Resource {
+    fenced: bool,
+    version: u64,
+    highest_token: u64,
+    accesses: Vec<Access>,
+}
+
+impl Resource {
+    /// One that refuses tokens below the greatest that it has seen.
+    #[must_use]
+    pub fn fenced() -> Self {
+        Self { fenced: true, ..Self::default() }
+    }
+
+    /// One that takes everything.
+    #[must_use]
+    pub fn unfenced() -> Self {
+        Self::default()
+    }
+
+    /// The version that is there; None when the token is refused.
+    pub fn read(&mut self, token: u64) -> Option<u64> {
+        if !self.admit(token) {
+            return None;
+        }
+        self.accesses.push(Access::Read { token });
+        Some(self.version)
+    }
+
+    /// Writes back what was made of version `read`. Whether it was taken.
+    pub fn write(&mut self, token: u64, read_version: u64) -> bool {
+        let accepted = self.admit(token);
+        self.accesses.push(Access::Write { token, read_version, accepted: accepted });
+        self.version += u64::from(accepted);
+        accepted
+    }
+
+    fn admit(&mut self, token: u64) -> bool {
+        let admitted = !self.fenced || token >= self.highest_token;
+        if admitted {
+            self.highest_token = self.highest_token.max(token);
+        }
+        admitted
+    }
+
+    /// Everything that happened to it.
+    #[must_use]
+    pub fn accesses(&self) -> &[Access] {
+        &self.accesses
+    }
+
+    /// Writes that were taken.
+    #[must_use]
+    pub fn accepted_writes(&self) -> usize {
+        self.accesses.iter().filter(|access| matches!(access, Access::Write { accepted: true, .. })).count()
+    }
+
+    /// Updates that were lost: versions that a write did away with whose writer had not read them.
+    #[must_use]
+    pub fn lost_updates(&self) -> usize {
+        find_lost_updates(&self.accesses).len()
+    }
+}
+
+/// Writes that were taken, though they were made of an older version than the one that they replaced: their place among
+/// the accesses, what they had read, and what was there.
+fn find_lost_updates(accesses: &[Access]) -> Vec<(usize, u64, u64)> {
+    let mut version = 0;
+    let mut lost = Vec::new();
+    for (index, access) in accesses.iter().enumerate() {
+        if let Access::Write { read_version, accepted: true, .. } = access {
+            if *read_version != version {
+                lost.push((index, *read_version, version));
+            }
+            version += 1;
+        }
+    }
+    lost
+}
+
+/// Holds what happened to a guarded resource against C10. One without a guard is only counted: it may lose updates.
+pub fn check(name: &str, resource: &Resource, report: &mut Report) {
+    if !resource.fenced {
+        report.record_skipped(C10, resource.accepted_writes());
+        return;
+    }
+    let lost = find_lost_updates(&resource.accesses);
+    let indexes: BTreeSet<usize> = lost.iter().map(|(index, ..)| *index).collect();
+    report.record_passed(C10, resource.accepted_writes().saturating_sub(indexes.len()));
+    for (index, read, version) in lost {
+        report.check(C10, false, || {
+            format!(
+                "{name}: access {index} was made of version {read} and replaced version {version}: {:?}",
+                resource.accesses[index]
+            )
+        });
+    }
+    let mut greatest = 0;
+    for access in &resource.accesses {
+        let (token, admitted) = match access {
+            Access::Read { token } => (*token, true),
+            Access::Write { token, accepted: taken, .. } => (*token, *taken),
+        };
+        report.check(C10, !admitted || token >= greatest, || {
+            format!("{name}: token {token} was let in after token {greatest}: the guard does not guard")
+        });
+        if admitted {
+            greatest = greatest.max(token);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A reads under token 1 and stalls; B does all of its change under token 2; A wakes up and writes.
+    fn run_stalled_writer(mut resource: Resource) -> (Resource, bool) {
+        let read = resource.read(1).unwrap();
+        let second = resource.read(2).unwrap();
+        assert!(resource.write(2, second));
+        let accepted = resource.write(1, read);
+        (resource, accepted)
+    }
+
+    fn check_resource(resource: &Resource) -> Report {
+        let mut report = Report::default();
+        check("counter", resource, &mut report);
+        report
+    }
+
+    #[test]
+    fn fenced_resource_rejects_stalled_writer() {
+        let (resource, accepted) = run_stalled_writer(Resource::fenced());
+        let report = check_resource(&resource);
+        assert_eq!(
+            (accepted, resource.accepted_writes(), resource.lost_updates(), report.is_clean()),
+            (false, 1, 0, true)
+        );
+        assert!(report.checked(C10) > 0);
+    }
+
+    #[test]
+    fn unfenced_resource_loses_update_without_violation() {
+        let (resource, accepted) = run_stalled_writer(Resource::unfenced());
+        let report = check_resource(&resource);
+        assert_eq!((accepted, resource.accepted_writes(), resource.lost_updates()), (true, 2, 1));
+        assert_eq!((report.is_clean(), report.checked(C10), report.skipped(C10)), (true, 0, 2));
+    }
+
+    #[test]
+    fn read_fences_off_older_tokens() {
+        // A's write comes between B's read and B's write.
+        let mut resource = Resource::fenced();
+        let first = resource.read(1).unwrap();
+        let second = resource.read(2).unwrap();
+        assert!(!resource.write(1, first) && resource.write(2, second));
+        assert_eq!(resource.lost_updates(), 0);
+        assert_eq!(resource.read(1), None);
+    }
+
+    #[test]
+    fn lost_update_on_fenced_resource_is_detected() {
+        let (mut resource, _) = run_stalled_writer(Resource::unfenced());
+        resource.fenced = true;
+        let report = check_resource(&resource);
+        let first = report.violations()[0].to_string();
+        assert!(first.contains("C10") && first.contains("made of version 0 and replaced version 1"), "{first}");
+        let second = report.violations()[1].to_string();
+        assert!(second.contains("token 1 was let in after token 2"), "{second}");
+    }
+
+    #[test]
+    fn two_writes_with_same_token_lose_no_update() {
+        let mut resource = Resource::fenced();
+        for _ in 0..2 {
+            let read = resource.read(7).unwrap();
+            assert!(resource.write(7, read));
+        }
+        assert!(check_resource(&resource).is_clean() && resource.lost_updates() == 0);
+    }
+}

@@ -1,0 +1,123 @@
+//! C14: whoever waits is told of the grant. Once a request is granted in the log, none of its calls goes on: those of
+//! the granted attempt are told of the grant, and those of earlier attempts that a later one counts.
+//!
+//! The log has no real time. An entry counts as applied once a client was answered what it did, or what a later one
+//! did. Which node a call waits on is not known, so faults excuse all calls for as long as they last.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_state_machine::RequestId;
+
+use super::entry_times::LatestApplyTimes;
+use super::facts::Facts;
+use super::outages::Outages;
+use super::replay::ReplayedGrant;
+use super::report::{Invariant::C14, Report};
+use crate::history::{Call, Response};
+
+/// How long a node that knows no leader holds a call (`leader-wait-max`). It may still be joining when all faults are
+/// over. An attempt that waits there cannot be told that a later one was granted through another node.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
+    let Some(replay) = &facts.replay else { return };
+    let mut granted: BTreeMap<RequestId, Vec<&ReplayedGrant>> = BTreeMap::new();
+    for grant in replay.grants.values() {
+        granted.entry(grant.request).or_default().push(grant);
+    }
+    let (applied, outages) = (LatestApplyTimes::from_facts(facts), Outages::from_faults(facts.faults));
+    for record in facts.records {
+        let (Call::Wait { request, attempt }, Some(ended_at)) = (&record.call, record.completed_at) else { continue };
+        // A call of a later attempt may wait for another grant, after a cancel.
+        let grants = granted.get(request).into_iter().flatten();
+        let Some(grant) = grants.copied().find(|grant| grant.attempt >= *attempt) else { continue };
+        let granted_by = applied.latest(grant.index).map(|applied| applied.max(record.invoked_at));
+        let times =
+            granted_by.and_then(|granted_by| Some((granted_by, outages.duration_between(granted_by, ended_at)?)));
+        let Some((granted_by, outages)) = times else {
+            report.record_skipped(C14, 1);
+            continue;
+        };
+        let slack = Duration::from_millis(facts.bounds.notification_slack_ms);
+        let slack = if grant.attempt > *attempt { slack.max(LEADER_WAIT_MAX) } else { slack };
+        report.check(C14, ended_at.since(granted_by) <= outages + slack, || {
+            let end = match &record.response {
+                Response::Unknown => "given up without an answer".to_owned(),
+                other => format!("answered {other:?}"),
+            };
+            format!(
+                "{}: request {request} was granted token {} by {granted_by} (index {}), and attempt {attempt} of it, sent at {}, \
+                 was {end} only at {ended_at} (outages {outages:?}, slack {slack:?})",
+                grant.lock, grant.token, grant.index, record.invoked_at
+            )
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::Attempt;
+
+    use super::super::fixture::{Fixture, acquire_op, granted_outcome, queued_outcome, request_id};
+    use super::C14;
+    use crate::history::{Call, Response};
+
+    /// Token 1 is released at 35 at the latest, and request 2, which waits since 18, has token 2 then.
+    fn granted_to_waiter() -> Fixture {
+        let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let log = log.acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020)).release(30, "a", 1, true);
+        log.finish_node_log(1).granted("a", 1, 5, 15).released("a", 1, 25, 35)
+    }
+
+    fn with_wait(fixture: Fixture, attempt: Attempt, until: Option<u64>, response: Response) -> Fixture {
+        fixture.call("", 18, until, Call::Wait { request: request_id(2), attempt }, response)
+    }
+
+    #[test]
+    fn wait_ending_with_grant_passes() {
+        let granted = Response::Granted { token: 2, lease: "2".into(), left_ms: 0, needs_confirmation: true };
+        with_wait(granted_to_waiter(), 1, Some(40), granted).assert_holds_with_valid_log(C14);
+    }
+
+    #[test]
+    fn wait_abandoned_before_or_soon_after_grant_passes() {
+        for until in [20, 1_535] {
+            with_wait(granted_to_waiter(), 1, Some(until), Response::Unknown).assert_holds(C14);
+        }
+    }
+
+    #[test]
+    fn waiter_not_notified_of_grant_is_detected() {
+        let silent = with_wait(granted_to_waiter(), 1, Some(1_536), Response::Unknown);
+        silent.assert_violated(C14, &["C14", "default/a", "token 2", "by 0.035000 s", "given up", "1.536000 s"]);
+        let wrong = with_wait(granted_to_waiter(), 1, Some(9_030), Response::WaitEnded);
+        wrong.assert_violated(C14, &["answered WaitEnded only at 9.030000 s"]);
+    }
+
+    #[test]
+    fn outage_extends_notification_deadline_by_its_duration() {
+        let silent = |until| with_wait(granted_to_waiter(), 1, Some(until), Response::Unknown).fault(100, 1_100);
+        silent(2_500).assert_holds(C14);
+        silent(2_600).assert_violated(C14, &["outages 1s"]);
+    }
+
+    /// Its node is to say that a later attempt counts.
+    #[test]
+    fn only_attempts_after_granted_attempt_may_keep_waiting() {
+        let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let log = log.entry(20, acquire_op("a", 2, 2, Some(9_000)), queued_outcome(0, 9_020)).release(30, "a", 1, true);
+        let log = || log.clone().finish_node_log(1).granted("a", 1, 5, 15).released("a", 1, 25, 35);
+        with_wait(log(), 1, Some(5_035), Response::Unknown).assert_holds(C14);
+        with_wait(log(), 1, Some(5_036), Response::Unknown).assert_violated(C14, &["attempt 1"]);
+        let later = with_wait(with_wait(log(), 3, Some(6_000), Response::Unknown), 2, Some(40), Response::Unknown);
+        later.assert_holds(C14);
+    }
+
+    #[test]
+    fn wait_of_crashed_client_is_ignored() {
+        let fixture =
+            with_wait(with_wait(granted_to_waiter(), 1, None, Response::Unknown), 1, Some(40), Response::Unknown);
+        fixture.assert_holds(C14);
+    }
+}

@@ -1,0 +1,203 @@
+//! C15: a revoked caller is gone from one entry on. After the entry that ends a token, no command with it has an
+//! effect. After the entry that revokes a caller, nothing is granted to it that it waited for. Reads are not in the log:
+//! the simulation itself sees whether a node still serves them.
+
+use std::collections::BTreeMap;
+
+use leasehold_state_machine::{ChangeAccess, Operation, Outcome, Principal, RequestId, TokenHash};
+
+use super::facts::{Facts, LogFacts};
+use super::report::{Invariant::C15, Report};
+
+/// Who has which tokens at one position of the log, and what has ended before.
+#[derive(Default)]
+struct AccessState {
+    tokens: BTreeMap<String, Vec<TokenHash>>,
+    /// Log index of the entry that ended a token.
+    revoked_tokens: BTreeMap<TokenHash, u64>,
+    /// Who asked for what had to wait.
+    waiters: BTreeMap<RequestId, String>,
+    /// Log index of the entry that revoked whoever asked for it.
+    revoked_waits: BTreeMap<RequestId, u64>,
+}
+
+pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
+    let Some(log) = &facts.log else { return };
+    let mut access = AccessState::default();
+    for entry in log.log.committed() {
+        for (command, outcome) in entry.commands.iter().zip(&entry.outcomes) {
+            let token = match command.principal.as_deref().and_then(Principal::from_text) {
+                Some(Principal::Token(token)) => Some(token),
+                _ => None,
+            };
+            if let Some(revoked_at) = token.and_then(|token| access.revoked_tokens.get(&token)) {
+                report.check(C15, matches!(outcome, Outcome::Refused(_)), || {
+                    let (operation, index) = (&command.operation, entry.index);
+                    format!(
+                        "at index {index}, {operation:?} came to {outcome:?}, by a token that ended at index {revoked_at}"
+                    )
+                });
+            }
+            match (&command.operation, outcome) {
+                (Operation::ChangeAccess(change), Outcome::AccessChanged) => access.apply_change(change, entry.index),
+                (Operation::Acquire(acquire), Outcome::Queued(_)) => access.record_wait(acquire.request, token),
+                _ => {}
+            }
+        }
+    }
+    check_revoked_waits(facts, log, report, &access.revoked_waits);
+}
+
+impl AccessState {
+    fn apply_change(&mut self, change: &ChangeAccess, index: u64) {
+        let revoked = match change {
+            ChangeAccess::Grant { name, token, .. } => {
+                self.revoked_tokens.remove(token);
+                self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
+                Vec::new()
+            }
+            // Nodes repeat it when they start, also after it was revoked.
+            ChangeAccess::Configured { name, token, .. } => {
+                if !self.revoked_tokens.contains_key(token) {
+                    self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
+                }
+                Vec::new()
+            }
+            ChangeAccess::Rotate { name, token } => {
+                self.revoked_tokens.remove(token);
+                let tokens = self.tokens.entry(name.clone()).or_default();
+                if tokens.first() != Some(token) {
+                    tokens.insert(0, *token);
+                }
+                Vec::new()
+            }
+            ChangeAccess::DropOld { name } => {
+                let tokens = self.tokens.entry(name.clone()).or_default();
+                tokens.split_off(tokens.len().min(1))
+            }
+            ChangeAccess::Revoke { name } => {
+                let waits = self.waiters.iter().filter(|(_, principal)| *principal == name);
+                self.revoked_waits.extend(waits.map(|(request, _)| (*request, index)));
+                self.waiters.retain(|_, principal| principal != name);
+                self.tokens.remove(name).unwrap_or_default()
+            }
+            ChangeAccess::Require { .. } => Vec::new(),
+        };
+        self.revoked_tokens.extend(revoked.into_iter().map(|token| (token, index)));
+    }
+
+    fn record_wait(&mut self, request: RequestId, token: Option<TokenHash>) {
+        let has_token = |tokens: &Vec<TokenHash>| token.is_some_and(|token| tokens.contains(&token));
+        if let Some((name, _)) = self.tokens.iter().find(|(_, tokens)| has_token(tokens)) {
+            self.waiters.insert(request, name.clone());
+        }
+    }
+}
+
+/// Tokens ascend in the log. So a grant lies behind all those with smaller tokens.
+fn check_revoked_waits(
+    facts: &Facts<'_>,
+    log: &LogFacts<'_>,
+    report: &mut Report,
+    revoked_waits: &BTreeMap<RequestId, u64>,
+) {
+    let grant_indexes: BTreeMap<u64, u64> =
+        log.newly_issued_grants().map(|grant| (grant.token, grant.applied.entry.index)).collect();
+    let observed = facts.tokens.iter().flat_map(|(token, token_history)| {
+        let request = |record: &&crate::history::Record| record.as_grant()?.0.request;
+        token_history.acquires.iter().filter_map(request).map(|request| (request, *token)).collect::<Vec<_>>()
+    });
+    let logged = log.logged_grants().map(|grant| (grant.request, grant.token));
+    for (request, token) in observed.chain(logged) {
+        let Some(revoked) = revoked_waits.get(&request) else { continue };
+        let before = grant_indexes.range(..=token).next_back();
+        report.check(C15, before.is_none_or(|(_, index)| index <= revoked), || {
+            let (other, index) = before.unwrap_or((&0, &0));
+            format!(
+                "request {request} has token {token}: its caller was revoked at index {revoked}, and token {other} was \
+                 granted at index {index}"
+            )
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{
+        ChangeAccess, DenialReason, LeaseId, Operation, Outcome, Principal, Rejection, Renew, RenewLease, Role,
+        TokenHash,
+    };
+
+    use super::super::fixture::{Fixture, acquire_op, granted_outcome, queued_outcome, request_id};
+    use super::C15;
+
+    const TOKEN: TokenHash = TokenHash([7; 32]);
+    const PRINCIPAL: Principal = Principal::Token(TOKEN);
+
+    fn with_access_change(fixture: Fixture, now: u64, change: ChangeAccess) -> Fixture {
+        fixture.entry_by(Some(Principal::Secret), now, Operation::ChangeAccess(change), Outcome::AccessChanged)
+    }
+
+    /// Request 2 is of a caller that waits for `a`, and that is revoked at index 5.
+    fn log_with_revoked_waiter() -> Fixture {
+        let (name, namespaces) = ("worker".to_owned(), vec!["*".to_owned()]);
+        let grant = ChangeAccess::Grant { name: name.clone(), token: TOKEN, role: Role::Use, namespaces };
+        let log = with_access_change(Fixture::default().bootstrapped(), 5, grant).acquire(
+            10,
+            "a",
+            1,
+            None,
+            granted_outcome("a", 1),
+        );
+        let log = log.entry_by(Some(PRINCIPAL), 20, acquire_op("a", 2, 1, Some(5_000)), queued_outcome(0, 5_020));
+        with_access_change(log, 30, ChangeAccess::Revoke { name })
+    }
+
+    fn renew_op() -> Operation {
+        let leases = vec![RenewLease { lease: LeaseId(1), ttl_ms: None, exact: None }];
+        Operation::Renew(Renew { leases, all_or_nothing: false })
+    }
+
+    #[test]
+    fn rejected_command_of_revoked_principal_passes() {
+        let rejected = Outcome::Refused(Rejection::Denied(DenialReason::Unknown));
+        let log =
+            log_with_revoked_waiter().entry_by(Some(PRINCIPAL), 40, renew_op(), rejected).release(50, "a", 1, true);
+        log.acquire(60, "a", 3, None, granted_outcome("a", 2)).finish_node_log(1).assert_holds_with_valid_log(C15);
+    }
+
+    #[test]
+    fn command_accepted_after_revocation_is_detected() {
+        let log = log_with_revoked_waiter()
+            .entry_by(Some(PRINCIPAL), 40, acquire_op("b", 3, 1, None), granted_outcome("b", 2))
+            .finish_node_log(1);
+        log.assert_violated(C15, &["C15", "index 6", "Granted", "ended at index 5"]);
+    }
+
+    #[test]
+    fn grant_to_revoked_waiter_is_detected() {
+        let log = || {
+            log_with_revoked_waiter()
+                .acquire(40, "b", 3, None, granted_outcome("b", 2))
+                .release(50, "a", 1, true)
+                .finish_node_log(1)
+        };
+        let granted = log().granted_after_wait("a", 2, 15, 60).with_last_token(3);
+        granted
+            .assert_violated(C15, &[&request_id(2).to_string(), "token 3", "revoked at index 5", "token 2", "index 6"]);
+        log().granted_after_wait("a", 2, 15, 25).with_last_token(1).assert_holds(C15);
+    }
+
+    #[test]
+    fn reissued_access_token_is_valid_again() {
+        let (name, namespaces) = ("another".to_owned(), vec!["*".to_owned()]);
+        let log = with_access_change(
+            log_with_revoked_waiter(),
+            40,
+            ChangeAccess::Grant { name, token: TOKEN, role: Role::Use, namespaces },
+        );
+        let log =
+            log.entry_by(Some(PRINCIPAL), 50, acquire_op("b", 3, 1, None), granted_outcome("b", 2)).finish_node_log(1);
+        assert_eq!(log.violations(C15), [""; 0]);
+    }
+}

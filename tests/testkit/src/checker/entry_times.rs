@@ -1,0 +1,90 @@
+//! Entries that the clients' clock dates: each was caused by one of their calls.
+
+use super::facts::Facts;
+use crate::clock::Moment;
+use crate::history::{Call, Response};
+
+/// An entry that one client call caused.
+pub(super) struct TimedEntry {
+    pub(super) index: u64,
+    /// Log time.
+    pub(super) log_time: u64,
+    pub(super) sent_at: Moment,
+    pub(super) completed_at: Moment,
+}
+
+/// In the order of the log.
+pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
+    let Some(log) = &facts.log else { return Vec::new() };
+    let mut entries = Vec::new();
+    for record in facts.records {
+        let Some(completed_at) = record.completed_at else { continue };
+        let mut sent_at = record.sent_at();
+        let applied = match (&record.call, &record.response) {
+            (Call::Release(release) | Call::ForceRelease(release), Response::Released(true)) => {
+                let releases = log.releases.get(&release.token).into_iter().flatten();
+                let mut completed_at = releases.filter(|applied_release| applied_release.released.released);
+                sent_at = facts
+                    .tokens
+                    .get(&release.token)
+                    .map_or(sent_at, |token_history| token_history.earliest_possible_release(record).sent_at());
+                completed_at.next().map(|applied_release| &applied_release.applied)
+            }
+            (Call::Acquire(acquire), Response::Granted { needs_confirmation: false, .. }) => {
+                let sends = acquire.request.and_then(|request| log.acquires.get(&request));
+                sends.and_then(|sends| sends.first()).map(|(_, applied)| applied)
+            }
+            _ => None,
+        };
+        if let Some(applied) = applied {
+            entries.push(TimedEntry { index: applied.entry.index, log_time: applied.entry.now, sent_at, completed_at });
+        }
+    }
+    entries.sort_by_key(|entry| entry.index);
+    entries
+}
+
+/// By which moment the entries had been applied.
+pub(super) struct LatestApplyTimes(Vec<(u64, Moment)>);
+
+impl LatestApplyTimes {
+    pub(super) fn from_facts(facts: &Facts<'_>) -> Self {
+        let mut earliest = Moment(u64::MAX);
+        let mut applied: Vec<(u64, Moment)> = timed_entries(facts)
+            .into_iter()
+            .rev()
+            .map(|entry| {
+                earliest = earliest.min(entry.completed_at);
+                (entry.index, earliest)
+            })
+            .collect();
+        applied.reverse();
+        Self(applied)
+    }
+
+    /// Not after the answer to the call that caused one behind it in the log.
+    pub(super) fn latest(&self, index: u64) -> Option<Moment> {
+        let position = self.0.partition_point(|(other, _)| *other < index);
+        Some(self.0.get(position)?.1)
+    }
+}
+
+/// From which moment on there can have been each entry.
+pub(super) struct EarliestApplyTimes(Vec<(u64, Moment)>);
+
+impl EarliestApplyTimes {
+    pub(super) fn from_facts(facts: &Facts<'_>) -> Self {
+        let mut latest = Moment::default();
+        let times = timed_entries(facts).into_iter().map(|entry| {
+            latest = latest.max(entry.sent_at);
+            (entry.index, latest)
+        });
+        Self(times.collect())
+    }
+
+    /// Not before the call that caused one ahead of it in the log.
+    pub(super) fn earliest(&self, index: u64) -> Option<Moment> {
+        let position = self.0.partition_point(|(other, _)| *other <= index);
+        Some(self.0.get(position.checked_sub(1)?)?.1)
+    }
+}

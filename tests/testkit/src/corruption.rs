@@ -1,0 +1,153 @@
+//! Damage to the files of a node that is down.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+/// Unit in which disks lose things.
+const PAGE_BYTES: usize = 4_096;
+/// A write that was under way when the power went away leaves up to so much undone.
+const TORN_BYTES_MAX: usize = 200;
+
+/// What is damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum DataFile {
+    /// The Raft log: its newest file.
+    Log,
+    /// The log's mark, which remembers what was acknowledged.
+    CommitMarker,
+    /// The checkpoint (sled): its largest file.
+    Checkpoint,
+    /// The newest snapshot.
+    Snapshot,
+    /// The identity file.
+    Identity,
+}
+
+impl DataFile {
+    /// All parts.
+    pub const ALL: [Self; 5] = [Self::Log, Self::CommitMarker, Self::Checkpoint, Self::Snapshot, Self::Identity];
+
+    /// The file in a data folder that damage hits; None when there is none (yet).
+    #[must_use]
+    pub fn locate(self, data_dir: &Path) -> Option<PathBuf> {
+        match self {
+            Self::Log => last_non_empty_file(&data_dir.join("log").join("wal")),
+            Self::CommitMarker => Some(data_dir.join("log").join("mark")).filter(|path| path.exists()),
+            Self::Checkpoint => largest_file(&data_dir.join("checkpoint")),
+            Self::Snapshot => list_files(&data_dir.join("snapshots")).pop(),
+            Self::Identity => Some(data_dir.join("identity")).filter(|path| path.exists()),
+        }
+    }
+}
+
+/// How it is damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Corruption {
+    /// The last bytes of the content are missing, as of a write that was interrupted.
+    TornTail,
+    /// One bit of the content has the other value.
+    FlippedBit,
+    /// A page of the content reads as zeros.
+    ZeroedPage,
+    /// Half of the file is missing.
+    Truncated,
+}
+
+impl Corruption {
+    /// All kinds.
+    pub const ALL: [Self; 4] = [Self::TornTail, Self::FlippedBit, Self::ZeroedPage, Self::Truncated];
+
+    /// Does it to a part of the data folder of a node that is down; where exactly follows from the seed. Returns the
+    /// file.
+    pub fn inject(self, data_dir: &Path, data_file: DataFile, seed: u64) -> Result<PathBuf> {
+        let file = data_file
+            .locate(data_dir)
+            .with_context(|| format!("there is no {data_file:?} in {}", data_dir.display()))?;
+        self.inject_into_file(&file, seed)?;
+        Ok(file)
+    }
+
+    /// Does it to one file.
+    pub fn inject_into_file(self, file: &Path, seed: u64) -> Result<()> {
+        let mut bytes = fs::read(file)?;
+        // Some files end in zeros that were never written.
+        let content_len = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        ensure!(content_len > 0, "{} is empty", file.display());
+        let mut random = StdRng::seed_from_u64(seed);
+        match self {
+            Self::TornTail => bytes.truncate(content_len - random.random_range(1..=TORN_BYTES_MAX.min(content_len))),
+            Self::FlippedBit => bytes[random.random_range(0..content_len)] ^= 1 << random.random_range(0..8),
+            Self::ZeroedPage => {
+                let start = random.random_range(0..content_len.div_ceil(PAGE_BYTES)) * PAGE_BYTES;
+                let end = (start + PAGE_BYTES).min(bytes.len());
+                bytes[start..end].fill(0);
+            }
+            Self::Truncated => bytes.truncate(content_len / 2),
+        }
+        Ok(fs::write(file, bytes)?)
+    }
+}
+
+/// All files below a folder, sorted by path; none where there is no folder.
+#[must_use]
+pub fn list_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok) {
+        let path = entry.path();
+        if path.is_dir() { files.extend(list_files(&path)) } else { files.push(path) }
+    }
+    files.sort();
+    files
+}
+
+/// Copies all files below a folder.
+pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+    for file in list_files(from) {
+        let target = to.join(file.strip_prefix(from)?);
+        fs::create_dir_all(target.parent().context("a file lies in a folder")?)?;
+        fs::copy(&file, &target)?;
+    }
+    Ok(())
+}
+
+fn file_len(file: &Path) -> u64 {
+    fs::metadata(file).map_or(0, |meta| meta.len())
+}
+
+fn largest_file(dir: &Path) -> Option<PathBuf> {
+    list_files(dir).into_iter().max_by_key(|file| file_len(file))
+}
+
+/// Files of the log are named in the order in which they are written; the newest may have nothing in it yet.
+fn last_non_empty_file(dir: &Path) -> Option<PathBuf> {
+    list_files(dir).into_iter().rfind(|file| file_len(file) > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_corruption_changes_content_deterministically() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let content: Vec<u8> = (0..3 * PAGE_BYTES).map(|at| (at % 251) as u8 + 1).chain([0; 500]).collect();
+        for corruption in Corruption::ALL {
+            for seed in 0..20 {
+                let damaged = || {
+                    fs::write(&file, &content).unwrap();
+                    corruption.inject_into_file(&file, seed).unwrap();
+                    fs::read(&file).unwrap()
+                };
+                let once = damaged();
+                assert_eq!(once, damaged(), "{corruption:?} with seed {seed}");
+                let intact_bytes = once.iter().zip(&content).take_while(|(a, b)| a == b).count();
+                assert!(intact_bytes < 3 * PAGE_BYTES, "{corruption:?} with seed {seed} changed nothing that counts");
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Where the simulation finds a planted bug: which fault it takes, and in which seed.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use comfy_table::{ContentArrangement, Table, presets};
+
+use super::child::{ChildOutput, run_simulation};
+use super::{Patch, ScratchWorkspace, TestSelector, Tier, TierRunner};
+use crate::sim::SimFault;
+
+/// The seeds of CI: a bug for which a fault is there has to be found in them.
+const SEEDS: &str = "200";
+const FIRST_SEED: &str = "1";
+const STEPS: &str = "10000";
+/// Characters of a problem that a table shows, where it names no invariant.
+const PROBLEM_CHARS_MAX: usize = 60;
+
+/// What the head of a patch says of the simulation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reproducer {
+    /// A fault that is there for bugs like this one.
+    pub fault: SimFault,
+    /// The first of CI's seeds that found it.
+    pub seed: u64,
+}
+
+impl Reproducer {
+    /// From words such as `kill, seed 3`.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let (fault, seed) = text.split_once(", seed ").with_context(|| format!("{text:?} is no `FAULT, seed N`"))?;
+        Ok(Self { fault: fault.parse().map_err(anyhow::Error::msg)?, seed: seed.parse()? })
+    }
+}
+
+/// What came of repeating it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reproduction {
+    /// The seed that found it now; None: no seed of CI did.
+    pub failure: Option<FailingSeed>,
+    /// What building and simulating took.
+    pub elapsed: Duration,
+}
+
+/// A seed that found a bug.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailingSeed {
+    /// Which.
+    pub seed: u64,
+    /// The invariants that did not hold.
+    pub violated_invariants: String,
+    /// The same seed finds it without the fault too.
+    pub fails_without_fault: bool,
+}
+
+impl TierRunner {
+    /// Plants a bug and repeats what its head says. Where that seed finds it no more (any change moves what happens in
+    /// a seed), the first of CI's seeds that does.
+    pub async fn reproduce(
+        &self,
+        scratch: &mut ScratchWorkspace,
+        patch: &Patch,
+        reproducer: Reproducer,
+    ) -> Result<Reproduction> {
+        scratch.apply_patch(patch)?;
+        self.build(scratch, Tier::from_name("simulation")?, &TestSelector::default()).await?;
+        let mut elapsed = Duration::ZERO;
+        let known_seed = reproducer.seed.to_string();
+        let mut first_failure = self.simulate(scratch, &["--seeds", "1", "--seed", &known_seed], &mut elapsed).await?;
+        if first_failure.is_none() {
+            let all = ["--seeds", SEEDS, "--seed", FIRST_SEED, "--stop-at-first"];
+            first_failure = self.simulate(scratch, &all, &mut elapsed).await?;
+        }
+        let Some((seed, violated_invariants)) = first_failure else {
+            return Ok(Reproduction { failure: None, elapsed: elapsed });
+        };
+        let (text, fault) = (seed.to_string(), reproducer.fault.to_string());
+        let args = ["--seeds", "1", "--seed", &text, "--without", &fault];
+        let fails_without_fault = self.simulate(scratch, &args, &mut elapsed).await?.is_some();
+        Ok(Reproduction {
+            failure: Some(FailingSeed { seed, violated_invariants, fails_without_fault }),
+            elapsed: elapsed,
+        })
+    }
+
+    /// The first seed that found something, and what.
+    async fn simulate(
+        &self,
+        scratch: &ScratchWorkspace,
+        args: &[&str],
+        elapsed: &mut Duration,
+    ) -> Result<Option<(u64, String)>> {
+        let args = [&["--once", "--steps", STEPS], args].concat();
+        let limit = Tier::from_name("simulation")?.timeout;
+        let output = run_simulation(&args, scratch, self.output_dir(), limit).await?;
+        *elapsed += output.elapsed;
+        if output.succeeded() { Ok(None) } else { parse_first_failure(&output).map(Some) }
+    }
+}
+
+/// The first seed that the simulation names, and the invariants that it broke.
+fn parse_first_failure(output: &ChildOutput) -> Result<(u64, String)> {
+    let mut lines = output.stdout.lines();
+    let seed = lines.by_ref().find_map(|line| line.strip_prefix("seed ")?.strip_suffix(':')?.parse().ok());
+    let seed = seed.with_context(|| format!("the simulation names no seed: {}", output.stderr.trim()))?;
+    let problems = lines.map_while(|line| line.strip_prefix("  ")).filter(|line| !line.starts_with("repeat: "));
+    let violated_invariants: BTreeSet<String> = problems.map(invariant_name).collect();
+    Ok((seed, violated_invariants.into_iter().collect::<Vec<_>>().join(", ")))
+}
+
+/// `C4` of `C4 (a lease is never given away early): …`, or what else it says.
+fn invariant_name(problem: &str) -> String {
+    let name: String = problem.chars().take_while(char::is_ascii_alphanumeric).collect();
+    let is_invariant = name.strip_prefix('C').is_some_and(|is_invariant| is_invariant.parse::<u8>().is_ok());
+    if is_invariant { name } else { problem.chars().take(PROBLEM_CHARS_MAX).collect() }
+}
+
+/// What was repeated, as a table.
+#[derive(Debug, Default)]
+pub struct ReproductionReport(Vec<(String, Reproducer, Reproduction)>);
+
+const COLUMN_HEADERS: [&str; 6] =
+    ["fault", "planted bug", "seed", "same seed without the fault", "what broke", "seeds, s"];
+
+impl ReproductionReport {
+    /// Adds one.
+    pub fn add(&mut self, patch: &Patch, reproducer: Reproducer, reproduction: Reproduction) {
+        self.0.push((patch.name.clone(), reproducer, reproduction));
+        self.0.sort_by_key(|(_, reproducer, _)| reproducer.fault);
+    }
+
+    /// Whether every bug was found by some seed.
+    #[must_use]
+    pub fn all_reproduced(&self) -> bool {
+        self.0.iter().all(|(_, _, reproduction)| reproduction.failure.is_some())
+    }
+
+    /// For a terminal.
+    #[must_use]
+    pub fn to_table(&self) -> String {
+        let mut table = Table::new();
+        table.load_preset(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
+        table.set_header(COLUMN_HEADERS);
+        for row in &self.0 {
+            table.add_row(row_cells(row));
+        }
+        table.to_string()
+    }
+
+    /// For a page.
+    #[must_use]
+    pub fn to_markdown(&self) -> String {
+        let mut text = format!("| {} |\n|{}\n", COLUMN_HEADERS.join(" | "), " --- |".repeat(COLUMN_HEADERS.len()));
+        for row in &self.0 {
+            // Writing to a string does not fail.
+            let _ = writeln!(text, "| {} |", row_cells(row).map(|cell| cell.replace('|', "\\|")).join(" | "));
+        }
+        text
+    }
+
+    /// Seeds that are no longer the ones in the heads.
+    pub fn notes(&self) -> impl Iterator<Item = String> + '_ {
+        self.0.iter().filter_map(|(name, reproducer, reproduction)| {
+            let failure = reproduction.failure.as_ref().filter(|failure| failure.seed != reproducer.seed)?;
+            Some(format!(
+                "{name}: {} finds it in seed {} now, not in {}",
+                reproducer.fault, failure.seed, reproducer.seed
+            ))
+        })
+    }
+}
+
+fn row_cells((name, reproducer, reproduction): &(String, Reproducer, Reproduction)) -> [String; 6] {
+    let elapsed = format!("{:.0}", reproduction.elapsed.as_secs_f64());
+    let fault = reproducer.fault.to_string();
+    match &reproduction.failure {
+        Some(FailingSeed { seed, violated_invariants, fails_without_fault }) => {
+            let fails_without_fault = if *fails_without_fault { "found too" } else { "not found" };
+            [
+                fault,
+                format!("`{name}`"),
+                seed.to_string(),
+                fails_without_fault.to_owned(),
+                violated_invariants.clone(),
+                elapsed,
+            ]
+        }
+        None => [fault, format!("`{name}`"), "NOT FOUND".to_owned(), String::new(), String::new(), elapsed],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reproducer_requires_known_fault_and_seed() {
+        assert_eq!(
+            Reproducer::parse("power-cut, seed 17").unwrap(),
+            Reproducer { fault: SimFault::PowerCut, seed: 17 }
+        );
+        assert!(Reproducer::parse("power-cut").is_err());
+        assert!(Reproducer::parse("earthquake, seed 17").is_err());
+    }
+
+    #[test]
+    fn first_failing_seed_and_its_invariants_are_parsed() {
+        let stdout = "4 calls\nseed 3:\n  C4 (never early): one\n  C4 (never early): two\n  C13 (progress): x\n  \
+                      repeat: cargo run\nseed 9:\n  C1: y\n";
+        let output =
+            ChildOutput { status: None, elapsed: Duration::ZERO, stdout: stdout.into(), stderr: String::new() };
+        assert_eq!(parse_first_failure(&output).unwrap(), (3, "C13, C4".to_owned()));
+        assert_eq!(invariant_name("Cannot say why"), "Cannot say why");
+    }
+}

@@ -1,0 +1,228 @@
+//! One bug before the tiers.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+
+use super::child::{ChildOutput, run_cargo, run_simulation};
+use super::{ExpectedCatch, Patch, ScratchWorkspace, TestSelector, Tier};
+use crate::clock::Moment;
+
+/// A build that takes longer has hung.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Names of failed tests that a report shows.
+const TEST_NAMES_MAX: usize = 3;
+/// Lines of a failed build that an error shows.
+const ERROR_LINES_MAX: usize = 40;
+
+/// What caught a bug.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Detection {
+    /// The tier.
+    pub tier: &'static Tier,
+    /// The tests that failed, or how the run ended.
+    pub cause: String,
+    /// What the tests took that noticed, and those tried before them.
+    pub test_time: Duration,
+}
+
+/// How a bug came out of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PatchVerdict {
+    /// None: nobody noticed.
+    pub detection: Option<Detection>,
+    /// Everything, builds as well.
+    pub total_time: Duration,
+    /// What is to be said of the expectation in its head.
+    pub note: Option<String>,
+}
+
+/// Builds and runs the tiers of a scratch copy.
+#[derive(Debug)]
+pub struct TierRunner {
+    /// Tiers to run, in this order.
+    pub tiers: Vec<&'static Tier>,
+    output_dir: PathBuf,
+}
+
+impl TierRunner {
+    /// Over these tiers; what they print is left below `notes` until the next.
+    pub fn new(tiers: Vec<&'static Tier>, output_dir: &Path) -> Result<Self> {
+        std::fs::create_dir_all(output_dir)?;
+        Ok(Self { tiers, output_dir: output_dir.to_owned() })
+    }
+
+    /// Plants a bug and looks who notices. An error when the copy does not build: that is no catch.
+    pub async fn test_patch(&self, scratch: &mut ScratchWorkspace, patch: &Patch) -> Result<PatchVerdict> {
+        scratch.apply_patch(patch)?;
+        let started = Moment::now();
+        let mut test_time = Duration::ZERO;
+        let mut note = None;
+        let expected = patch.caught_by.as_ref().filter(|expected| self.tiers.contains(&expected.tier));
+        if let Some(ExpectedCatch { tier, selector }) = expected {
+            match self.run_tier(scratch, tier, selector, &mut test_time).await? {
+                TierOutcome::Caught(cause) => {
+                    let detection = Some(Detection { tier, cause, test_time });
+                    return Ok(PatchVerdict { detection, total_time: started.elapsed(), note });
+                }
+                TierOutcome::Passed => {
+                    note = Some(format!("`{} {selector}` was expected to notice, and did not", tier.name))
+                }
+                TierOutcome::NoMatchingTest => note = Some(format!("there is no test `{} {selector}`", tier.name)),
+            }
+        }
+        for tier in &self.tiers {
+            if let TierOutcome::Caught(cause) =
+                self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?
+            {
+                let detection = Some(Detection { tier, cause, test_time });
+                return Ok(PatchVerdict { detection, total_time: started.elapsed(), note });
+            }
+        }
+        Ok(PatchVerdict { detection: None, total_time: started.elapsed(), note })
+    }
+
+    /// Runs every tier on clean sources: what fails there catches nothing. Returns what each took.
+    pub async fn run_baseline(&self, scratch: &mut ScratchWorkspace) -> Result<Vec<(&'static Tier, Duration)>> {
+        scratch.revert()?;
+        let mut durations = Vec::new();
+        for tier in &self.tiers {
+            let mut test_time = Duration::ZERO;
+            if let TierOutcome::Caught(cause) =
+                self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?
+            {
+                bail!("{} fails without any planted bug: {cause}\n{}", tier.name, self.stdout_tail());
+            }
+            durations.push((*tier, test_time));
+        }
+        Ok(durations)
+    }
+
+    /// Where what was printed last lies.
+    pub(super) fn output_dir(&self) -> &Path {
+        &self.output_dir
+    }
+
+    /// Builds `part` of a tier.
+    pub(super) async fn build(&self, scratch: &ScratchWorkspace, tier: &Tier, selector: &TestSelector) -> Result<()> {
+        for args in tier.build_commands(selector) {
+            let built = run_cargo(&args, scratch, &self.output_dir, BUILD_TIMEOUT).await?;
+            if !built.succeeded() {
+                let lines: Vec<&str> = built.stderr.lines().collect();
+                let errors = lines.iter().position(|line| line.starts_with("error")).unwrap_or(0);
+                let shown = &lines[errors..lines.len().min(errors + ERROR_LINES_MAX)];
+                bail!("`cargo {}` failed:\n{}", args.join(" "), shown.join("\n"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_tier(
+        &self,
+        scratch: &ScratchWorkspace,
+        tier: &Tier,
+        selector: &TestSelector,
+        test_time: &mut Duration,
+    ) -> Result<TierOutcome> {
+        self.build(scratch, tier, selector).await?;
+        let args = tier.run_args(selector);
+        let output = if tier.has_tests() {
+            run_cargo(&args, scratch, &self.output_dir, tier.timeout).await?
+        } else {
+            run_simulation(&args, scratch, &self.output_dir, tier.timeout).await?
+        };
+        *test_time += output.elapsed;
+        Ok(if output.succeeded() {
+            if tier.has_tests() && !selector.selects_all() && !any_test_passed(&output.stdout) {
+                TierOutcome::NoMatchingTest
+            } else {
+                TierOutcome::Passed
+            }
+        } else {
+            TierOutcome::Caught(describe_failure(&output, tier))
+        })
+    }
+
+    /// The end of what the last run printed.
+    fn stdout_tail(&self) -> String {
+        let text = std::fs::read_to_string(self.output_dir.join("stdout")).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("\n")
+    }
+}
+
+enum TierOutcome {
+    Passed,
+    /// The filter left none.
+    NoMatchingTest,
+    Caught(String),
+}
+
+fn any_test_passed(stdout: &str) -> bool {
+    stdout.lines().any(|line| line.starts_with("test ") && line.ends_with("... ok"))
+}
+
+/// What failed, in a few words.
+fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
+    let failed: Vec<&str> =
+        output.stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED")).collect();
+    if output.status.is_none() {
+        let slow = output
+            .stdout
+            .lines()
+            .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" has been running for over 60 seconds"));
+        let hung_tests: Vec<&str> = slow.take(TEST_NAMES_MAX).collect();
+        return format!("hung for {} s: {}", tier.timeout.as_secs(), hung_tests.join(", "));
+    }
+    if failed.is_empty() {
+        // A panic while panicking, a stack that ran over; or the simulation, which says so itself.
+        let last_line = |text: &str| text.lines().rev().find(|line| !line.trim().is_empty()).map(ToOwned::to_owned);
+        let last = last_line(&output.stderr).or_else(|| last_line(&output.stdout)).unwrap_or_default();
+        let status = output.status.map(|status| status.to_string()).unwrap_or_default();
+        return format!("ended with {status}: {last}");
+    }
+    let more = if failed.len() > TEST_NAMES_MAX {
+        format!(" and {} more", failed.len() - TEST_NAMES_MAX)
+    } else {
+        String::new()
+    };
+    format!("{}{more}", failed[..failed.len().min(TEST_NAMES_MAX)].join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::ExitStatus;
+
+    use super::*;
+    use crate::seeded::TIERS;
+
+    fn child_output(status: Option<i32>, stdout: &str, stderr: &str) -> ChildOutput {
+        let status = status.map(|code| ExitStatus::from_raw(code << 8));
+        ChildOutput { status, elapsed: Duration::ZERO, stdout: stdout.into(), stderr: stderr.into() }
+    }
+
+    #[test]
+    fn failure_description_lists_failed_tests() {
+        let text = "running 3 tests\ntest a::b ... ok\ntest a::c ... FAILED\n\nfailures:\n    a::c\n";
+        assert_eq!(describe_failure(&child_output(Some(101), text, ""), &TIERS[0]), "a::c");
+        let many: String = (0..5).map(|number| format!("test t{number} ... FAILED\n")).collect();
+        assert_eq!(describe_failure(&child_output(Some(101), &many, ""), &TIERS[0]), "t0, t1, t2 and 2 more");
+    }
+
+    #[test]
+    fn failure_description_reports_hang_and_abort() {
+        let hung =
+            describe_failure(&child_output(None, "test a has been running for over 60 seconds\n", ""), &TIERS[0]);
+        assert_eq!(hung, "hung for 300 s: a");
+        let died = describe_failure(&child_output(Some(1), "", "error: test failed\nsignal: 6, SIGABRT\n"), &TIERS[0]);
+        assert!(died.ends_with("signal: 6, SIGABRT"), "{died}");
+    }
+
+    #[test]
+    fn run_without_matching_tests_is_detected() {
+        assert!(any_test_passed("test a ... ok\n"));
+        assert!(!any_test_passed("running 0 tests\ntest result: ok. 0 passed\n"));
+    }
+}

@@ -1,0 +1,219 @@
+//! Who may use a simulated cluster changes all the time, in the middle of all faults: somebody with the secret lets
+//! clients in, changes their tokens, takes them away, and has everybody need one.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use leasehold_client::{
+    AccessChange, AccessRole, CancellationToken, ClientOptions, DropOldAccess, RequireAccess, RevokeAccess,
+    RotateAccess,
+};
+use leasehold_platform::token::AccessToken;
+use rand::Rng;
+use rand::rngs::StdRng;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use turmoil::Sim;
+
+use super::clock::HostClock;
+use super::host::endpoint;
+use super::monitor::Monitor;
+use super::net;
+use super::revocation_probe::{self, RevocationProbe};
+use super::world::INITIAL_NODES;
+use crate::access_changes::{change_access_with_retry, grant_access_change};
+
+/// Between two changes, in ms.
+const CHANGE_INTERVAL_MS: Range<u64> = 50..1_200;
+/// For so long before and after the end of a token somebody else uses it, too.
+const REVOCATION_PROBE_MARGIN: Duration = Duration::from_millis(300);
+
+/// Name of the host.
+pub(super) const HOST_NAME: &str = "admin";
+
+/// One kind of change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AccessChangeKind {
+    /// A client was let in.
+    Granted,
+    /// It got another token, or lost the older one.
+    Rotated,
+    /// It was revoked.
+    Revoked,
+    /// From then on everybody needed a token.
+    AuthRequired,
+    /// Nobody needed one any more.
+    AuthOptional,
+}
+
+/// A client that has a token.
+#[derive(Clone)]
+struct SimPrincipal {
+    number: u32,
+    name: String,
+    /// What its client reads.
+    token_file: PathBuf,
+    token: AccessToken,
+}
+
+/// Makes the changes. Cheap enough to clone.
+#[derive(Clone)]
+pub(super) struct AccessAdmin {
+    random: StdRng,
+    options: ClientOptions,
+    monitor: Monitor,
+    stop: CancellationToken,
+    principals: Vec<SimPrincipal>,
+    revocation_probe: RevocationProbe,
+    is_auth_required: bool,
+    change_counts: Arc<Mutex<BTreeMap<AccessChangeKind, u64>>>,
+}
+
+impl AccessAdmin {
+    /// For so many clients, of which one has no token. Their files lie in this folder.
+    pub(super) fn new(mut random: StdRng, clients: u32, dir: &Path, monitor: Monitor, stop: CancellationToken) -> Self {
+        let anonymous = (clients > 1).then(|| random.random_range(0..clients));
+        let principal = |number: u32| {
+            let token_file = dir.join(format!("token-{number}"));
+            SimPrincipal { number, name: format!("client-{number}"), token_file, token: AccessToken::generate() }
+        };
+        let principals: Vec<SimPrincipal> =
+            (0..clients).filter(|number| Some(*number) != anonymous).map(principal).collect();
+        let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
+        options.clock = HostClock { offset: Duration::ZERO, drift_ppm: 0, starts_synchronized: false, wall_skew_s: 0 }
+            .into_client_clock();
+        options.dialer = net::dialer();
+        options.connect_timeout = Duration::from_secs(1);
+        options.call_timeout = Duration::from_secs(2);
+        let (revocation_probe, change_counts) = (RevocationProbe::default(), Arc::default());
+        let admin = Self {
+            random,
+            options,
+            monitor,
+            stop,
+            principals,
+            revocation_probe,
+            is_auth_required: false,
+            change_counts,
+        };
+        admin.principals.iter().for_each(|principal| admin.write_token_file(principal));
+        admin
+    }
+
+    /// The file with the token of a client, if it has one.
+    pub(super) fn token_file(&self, number: u32) -> Option<PathBuf> {
+        self.principals
+            .iter()
+            .find(|principal| principal.number == number)
+            .map(|principal| principal.token_file.clone())
+    }
+
+    /// How many changes of each kind were made.
+    pub(super) fn change_counts(&self) -> BTreeMap<AccessChangeKind, u64> {
+        self.change_counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The hosts of the one who makes the changes, and of the one who does not heed them.
+    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>) {
+        let admin = self.clone();
+        sim.host(HOST_NAME, move || admin.clone().run());
+        let (revocation_probe, options, monitor) =
+            (self.revocation_probe.clone(), self.options.clone(), self.monitor.clone());
+        sim.host(revocation_probe::HOST_NAME, move || revocation_probe.clone().run(options.clone(), monitor.clone()));
+    }
+
+    async fn run(mut self) -> turmoil::Result {
+        let stop = self.stop.clone();
+        stop.run_until_cancelled(Box::pin(self.change_access_forever())).await;
+        Ok(())
+    }
+
+    async fn change_access_forever(&mut self) {
+        for index in 0..self.principals.len() {
+            self.grant_access(index).await;
+        }
+        loop {
+            self.pause().await;
+            let index = self.random.random_range(0..self.principals.len());
+            match self.random.random_range(0..8) {
+                0..4 => {
+                    self.revoke(index).await;
+                    self.pause().await;
+                    self.grant_access(index).await;
+                }
+                4..6 => self.rotate(index).await,
+                _ => self.set_auth_required(!self.is_auth_required).await,
+            }
+        }
+    }
+
+    async fn pause(&mut self) {
+        sleep(Duration::from_millis(self.random.random_range(CHANGE_INTERVAL_MS))).await;
+    }
+
+    fn write_token_file(&self, principal: &SimPrincipal) {
+        if let Err(error) = std::fs::write(&principal.token_file, principal.token.text()) {
+            self.monitor.record_violation(format!("the token of {} cannot be written: {error}", principal.name));
+        }
+    }
+
+    async fn grant_access(&mut self, index: usize) {
+        let role = if self.random.random_ratio(1, 3) { AccessRole::Admin } else { AccessRole::Use };
+        let SimPrincipal { name, token, .. } = &self.principals[index];
+        self.apply_change(grant_access_change(name, token, role), AccessChangeKind::Granted).await;
+        self.write_token_file(&self.principals[index]);
+    }
+
+    async fn revoke(&mut self, index: usize) {
+        let SimPrincipal { name, token, .. } = self.principals[index].clone();
+        self.invalidate_token(&token, AccessChange::Revoke(RevokeAccess { name }), AccessChangeKind::Revoked).await;
+        // With the same token it is another caller all the same.
+        if self.random.random_ratio(3, 4) {
+            self.principals[index].token = AccessToken::generate();
+        }
+    }
+
+    async fn rotate(&mut self, index: usize) {
+        let (name, new) = (self.principals[index].name.clone(), AccessToken::generate());
+        let rotate = RotateAccess { name: name.clone(), token_sha256: new.sha256().to_vec() };
+        self.apply_change(AccessChange::Rotate(rotate), AccessChangeKind::Rotated).await;
+        let old = std::mem::replace(&mut self.principals[index].token, new);
+        self.write_token_file(&self.principals[index]);
+        self.pause().await;
+        self.invalidate_token(&old, AccessChange::DropOld(DropOldAccess { name }), AccessChangeKind::Rotated).await;
+    }
+
+    /// Nobody needs a token before all nodes say that they take nothing in plaintext, and some may be down.
+    async fn set_auth_required(&mut self, on: bool) {
+        let kind = if on { AccessChangeKind::AuthRequired } else { AccessChangeKind::AuthOptional };
+        if self.apply_change(AccessChange::Require(RequireAccess { on, dry_run: false }), kind).await {
+            self.is_auth_required = on;
+        }
+    }
+
+    /// Returns false if the change is refused.
+    async fn apply_change(&self, change: AccessChange, kind: AccessChangeKind) -> bool {
+        self.monitor.log(format_args!("callers: {kind:?} begins"));
+        let result = change_access_with_retry(&self.options, change).await;
+        self.monitor.log(format_args!("callers: {kind:?}: {result:?}"));
+        match &result {
+            Ok(()) => *self.change_counts.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default() += 1,
+            Err(_) if kind == AccessChangeKind::AuthRequired => {}
+            Err(reason) => self.monitor.record_violation(format!("{kind:?} is refused: {reason}")),
+        }
+        result.is_ok()
+    }
+
+    /// Ends a token, with which somebody goes on.
+    async fn invalidate_token(&self, token: &AccessToken, change: AccessChange, kind: AccessChangeKind) {
+        self.revocation_probe.set_token(Some(token.clone()));
+        sleep(REVOCATION_PROBE_MARGIN).await;
+        self.apply_change(change, kind).await;
+        sleep(REVOCATION_PROBE_MARGIN).await;
+        self.revocation_probe.set_token(None);
+    }
+}

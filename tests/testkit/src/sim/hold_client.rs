@@ -1,0 +1,180 @@
+//! A client of `Hold` whose requests are repeated, late and reordered, and which checks every promise in the answers.
+//!
+//! Each round has a lock of its own. A request without an answer is sent again to any node, so faults add more copies.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use leasehold_client::ClientOptions;
+use leasehold_platform::net::AuthChannel;
+use leasehold_proto::v1;
+use leasehold_proto::v1::hold_response::State;
+use leasehold_proto::v1::hold_service_client::HoldServiceClient;
+use leasehold_proto::v1::lock_service_client::LockServiceClient;
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use tokio::time::{sleep, timeout};
+use tonic::{Response, Status};
+
+use super::monitor::Monitor;
+use crate::clock::Moment;
+use crate::workload::ConnectionPool;
+
+/// Name of the host.
+pub(super) const HOST_NAME: &str = "holder";
+
+const HOUR_MS: u64 = 3_600_000;
+const TTLS_MS: [u64; 3] = [300, 3_000, HOUR_MS];
+/// The longest that a queue position is promised for.
+const QUEUE_POSITION_TTL_MS_MAX: u64 = 30_000;
+/// After so long, the cluster has forgotten a hold that ended.
+const ENDED_HOLD_RETENTION_MS: u64 = 65_000;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct HoldClient {
+    connections: ConnectionPool,
+    random: StdRng,
+    monitor: Monitor,
+    /// Whether a request went unanswered in this round. A copy of it may arrive at any time.
+    has_stray_requests: bool,
+    /// Each kind of problem is reported once.
+    reported_violations: BTreeSet<&'static str>,
+}
+
+impl HoldClient {
+    pub(super) fn new(options: &ClientOptions, random: StdRng, monitor: Monitor) -> Self {
+        Self {
+            connections: ConnectionPool::new(options),
+            random,
+            monitor,
+            has_stray_requests: false,
+            reported_violations: BTreeSet::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (expired, released_early) = (self.new_hold("expired", TTLS_MS[0]), self.new_hold("early", TTLS_MS[0]));
+        self.hold(&expired).await;
+        self.end_hold(&released_early).await;
+        let retention_end = Moment::now().plus_ms(ENDED_HOLD_RETENTION_MS);
+        for round in (0_u64..).take_while(|_| Moment::now() < retention_end) {
+            self.run_round(&format!("hold-{round}")).await;
+        }
+        let is_released = self.end_hold(&expired).await.released;
+        self.check(!is_released, "a hold that expired long ago is reported as released", "expired");
+        let is_held = matches!(self.hold(&released_early).await.1, State::Held(_));
+        self.check(!is_held, "a hold that was released before its first request took a lock", "early");
+    }
+
+    /// One hold waits behind another, which is then released.
+    async fn run_round(&mut self, lock: &str) {
+        let blocker = self.new_hold(lock, HOUR_MS);
+        self.hold(&blocker).await;
+        self.has_stray_requests = false;
+        let (sends, newest) = self.random_sends(lock);
+        let mut guaranteed_until = Moment::now();
+        for send in &sends {
+            let (sent, state) = self.hold(send).await;
+            let position_ttl_ms = if let State::Waiting(waiting) = &state { Some(waiting.ttl_ms) } else { None };
+            guaranteed_until = guaranteed_until.max(sent.plus_ms(position_ttl_ms.unwrap_or(0)));
+            let is_honored = if send.wait_ms.is_some() { position_ttl_ms > Some(0) } else { position_ttl_ms.is_none() };
+            self.check(send.send < newest.send || is_honored, "the greatest send was ignored", lock);
+            self.pause(0..50).await;
+        }
+        self.pause(0..600).await;
+        let released = Moment::now();
+        self.end_hold(&blocker).await;
+        let left_ms = self.get(lock).await.holders.first().map(|holder| holder.left_ms);
+        if newest.wait_ms.is_none() {
+            self.check(left_ms.is_none(), "a hold that gave up its position got the lock", lock);
+        } else if let Some(left_ms) = left_ms.filter(|_| !self.has_stray_requests) {
+            self.check(
+                left_ms <= QUEUE_POSITION_TTL_MS_MAX,
+                "an absent client was granted more than its position",
+                lock,
+            );
+            self.check(left_ms <= newest.ttl_ms, "the grant does not have the newest TTL", lock);
+        } else if left_ms.is_none() {
+            let until = guaranteed_until.min(released.plus_ms(newest.ttl_ms));
+            self.check(Moment::now() >= until, "a position or its grant ended before the promised time", lock);
+        }
+        self.end_hold(&newest).await;
+    }
+
+    /// The requests of a hold in the order of their arrival, and the one with the greatest `send`.
+    fn random_sends(&mut self, lock: &str) -> (Vec<v1::HoldRequest>, v1::HoldRequest) {
+        let hold = self.new_hold(lock, 0);
+        let count = self.random.random_range(2..=4);
+        let last = if self.random.random_ratio(1, 4) { u32::MAX - 1 } else { count };
+        let mut sends: Vec<_> = (last - count + 1..=last)
+            .map(|send| {
+                let ttl_ms = TTLS_MS[self.random.random_range(0..TTLS_MS.len())];
+                let waits = send < last || self.random.random_ratio(3, 4);
+                v1::HoldRequest { send, ttl_ms, wait_ms: waits.then_some(0), ..hold.clone() }
+            })
+            .collect();
+        let newest = sends[sends.len() - 1].clone();
+        for _ in 0..self.random.random_range(0..4) {
+            let repeat = sends.choose(&mut self.random).cloned();
+            sends.extend(repeat);
+        }
+        sends.shuffle(&mut self.random);
+        (sends, newest)
+    }
+
+    fn new_hold(&mut self, lock: &str, ttl_ms: u64) -> v1::HoldRequest {
+        let locks = vec![v1::LockRequest { name: lock.into(), ..Default::default() }];
+        let id = format!("{:032x}", self.random.random::<u128>());
+        v1::HoldRequest { id, locks, ttl_ms, owner: HOST_NAME.into(), ..Default::default() }
+    }
+
+    fn check(&mut self, holds: bool, problem: &'static str, lock: &str) {
+        if !holds && self.reported_violations.insert(problem) {
+            self.monitor.record_violation(format!("C16 (Hold keeps its promises): {problem}: {lock}"));
+        }
+    }
+
+    async fn pause(&mut self, ms: Range<u64>) {
+        sleep(Duration::from_millis(self.random.random_range(ms))).await;
+    }
+
+    /// The answer, and when the request was sent that got it.
+    async fn hold(&mut self, request: &v1::HoldRequest) -> (Moment, State) {
+        let call = async |channel| HoldServiceClient::new(channel).hold(request.clone()).await;
+        let (sent, response) = self.call_with_retry(call).await;
+        self.monitor.log(format_args!("{HOST_NAME}: {request:?} sent at {sent}: {response:?}"));
+        (sent, response.state.expect("every answer has a state"))
+    }
+
+    async fn end_hold(&mut self, hold: &v1::HoldRequest) -> v1::EndHoldResponse {
+        let request = v1::EndHoldRequest { id: hold.id.clone() };
+        self.call_with_retry(async |channel| HoldServiceClient::new(channel).end_hold(request.clone()).await).await.1
+    }
+
+    async fn get(&mut self, lock: &str) -> v1::LockInfo {
+        let request = v1::GetRequest { name: lock.into(), ..Default::default() };
+        let call = async |channel| LockServiceClient::new(channel).get(request.clone()).await;
+        self.call_with_retry(call).await.1.lock.unwrap_or_default()
+    }
+
+    /// Makes a call through any node until one answers.
+    async fn call_with_retry<T>(
+        &mut self,
+        call: impl AsyncFn(AuthChannel) -> Result<Response<T>, Status>,
+    ) -> (Moment, T) {
+        loop {
+            let node = self.random.random_range(0..self.connections.node_count());
+            if let Some(channel) = self.connections.channel(node, false).await {
+                let sent = Moment::now();
+                if let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, Box::pin(call(channel))).await {
+                    return (sent, response.into_inner());
+                }
+                self.has_stray_requests = true;
+                self.connections.evict(node);
+            }
+            self.pause(10..100).await;
+        }
+    }
+}

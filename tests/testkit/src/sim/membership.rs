@@ -1,0 +1,150 @@
+//! Changes of the members of a simulated cluster, one after the other, in the middle of all faults.
+
+use std::collections::BTreeMap;
+
+use leasehold_consensus::Readiness;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use super::disk::CrashKind;
+use super::operator::{Operator, OperatorCommand};
+use super::world::{INITIAL_NODES, World};
+
+/// Steps between the end of one change and the next one.
+const CHANGE_INTERVAL_STEPS: std::ops::Range<u64> = 100..1_500;
+/// For so many steps a node is down that loses its data.
+const DOWNTIME_STEPS: std::ops::Range<u64> = 20..1_000;
+/// The node that joins and is removed.
+const EXTRA_NODE: u64 = INITIAL_NODES + 1;
+
+/// One kind of change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MembershipChange {
+    /// A node lost its data, and has joined again.
+    Rejoined,
+    /// A fourth node has joined.
+    Joined,
+    /// It was removed, and has noticed that.
+    Removed,
+    /// Data that a node had lost came back in the place of those that it has, and were refused.
+    StaleDataRejected,
+    /// An operator asked for another leader.
+    LeadershipTransferred,
+}
+
+/// Makes the changes.
+pub(super) struct MembershipDriver {
+    random: StdRng,
+    operator: Operator,
+    next_change_step: u64,
+    /// What is under way. With two nodes that join at once, what was acknowledged could be gone.
+    in_progress: Option<(MembershipChange, u64)>,
+    change_counts: BTreeMap<MembershipChange, u64>,
+    /// A majority has served, so the founding cannot be lost with one node.
+    is_bootstrapped: bool,
+}
+
+impl MembershipDriver {
+    pub(super) fn new(seed: u64, world: &mut World<'_>) -> Self {
+        let mut random = StdRng::seed_from_u64(!seed);
+        let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
+        let operator = Operator::default();
+        world.add_operator(&operator, &mut random);
+        Self {
+            random,
+            operator,
+            next_change_step,
+            in_progress: None,
+            change_counts: BTreeMap::new(),
+            is_bootstrapped: false,
+        }
+    }
+
+    /// How many changes of each kind were made.
+    pub(super) fn change_counts(&self) -> BTreeMap<MembershipChange, u64> {
+        self.change_counts.clone()
+    }
+
+    /// Whether nothing is under way.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_progress.is_none()
+    }
+
+    /// Sees how far a change is, and ends it if it is done.
+    pub(super) fn poll_change(&mut self, world: &mut World<'_>, step: u64) {
+        let Some((change, node)) = self.in_progress else { return };
+        let is_done = match change {
+            MembershipChange::Rejoined | MembershipChange::Joined => {
+                world.monitor.node(node).is_some_and(|node| node.readiness() == Readiness::Ready)
+            }
+            MembershipChange::Removed => self.operator.is_idle() && world.monitor.has_exited(node),
+            MembershipChange::StaleDataRejected => world.monitor.has_exited(node),
+            MembershipChange::LeadershipTransferred => self.operator.is_idle(),
+        };
+        if !is_done {
+            return;
+        }
+        world.monitor.log(format_args!("members: {change:?}, node {node}"));
+        match change {
+            MembershipChange::Removed => world.mark_removed(node),
+            MembershipChange::StaleDataRejected => {
+                world.crash_node(node, CrashKind::ProcessKill, step + 1);
+                world.swap_with_wiped_data(node);
+                world.monitor.clear_expected_exit(node);
+            }
+            _ => {}
+        }
+        *self.change_counts.entry(change).or_default() += 1;
+        self.in_progress = None;
+        self.next_change_step = step + self.random.random_range(CHANGE_INTERVAL_STEPS);
+    }
+
+    /// Begins the next change when its time has come.
+    pub(super) fn begin_change_if_due(&mut self, world: &mut World<'_>, step: u64) {
+        if step < self.next_change_step || self.in_progress.is_some() || world.monitor.leaders().is_empty() {
+            return;
+        }
+        // Without a founding there is nothing that a node could join. It is lost for good with the disk of the node that
+        // founded the cluster, as long as no other one has it (seed 5046).
+        let is_ready = |id: &u64| world.monitor.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
+        self.is_bootstrapped |= 2 * world.nodes.keys().filter(|id| is_ready(id)).count() > world.nodes.len();
+        if !self.is_bootstrapped {
+            return;
+        }
+        let members: Vec<u64> = world.nodes.keys().copied().collect();
+        let node = members.iter().copied().choose(&mut self.random).unwrap_or(1);
+        let wiped = world.nodes_with_wiped_data().into_iter().choose(&mut self.random);
+        let (change, node) = match self.random.random_range(0..4) {
+            0 => {
+                world.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
+                world.wipe_node(node);
+                (MembershipChange::Rejoined, node)
+            }
+            1 if members.contains(&EXTRA_NODE) => {
+                world.monitor.expect_exit(EXTRA_NODE);
+                self.operator.submit(OperatorCommand::RemoveNode(EXTRA_NODE));
+                (MembershipChange::Removed, EXTRA_NODE)
+            }
+            1 => {
+                world.add_extra_node(EXTRA_NODE, &mut self.random);
+                (MembershipChange::Joined, EXTRA_NODE)
+            }
+            2 if wiped.is_some() => {
+                let node = wiped.unwrap_or(node);
+                world.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
+                world.swap_with_wiped_data(node);
+                world.monitor.expect_exit(node);
+                (MembershipChange::StaleDataRejected, node)
+            }
+            _ => {
+                self.operator.submit(OperatorCommand::TransferLeadership(self.random.random::<bool>().then_some(node)));
+                (MembershipChange::LeadershipTransferred, node)
+            }
+        };
+        world.monitor.log(format_args!("members: {change:?} begins, node {node}"));
+        self.in_progress = Some((change, node));
+    }
+}

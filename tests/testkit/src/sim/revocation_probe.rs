@@ -1,0 +1,91 @@
+//! Somebody who reads with a token that is being taken away, at all nodes at once.
+
+use std::cell::Cell;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_client::{Client, ClientOptions, Error};
+use leasehold_platform::token::AccessToken;
+use tokio::time::sleep;
+
+use super::host::endpoint;
+use super::monitor::Monitor;
+use super::world::INITIAL_NODES;
+
+/// Before it asks again.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The reason of a node that says that nobody has a token.
+const REASON_TOKEN_UNKNOWN: &str = "TOKEN_UNKNOWN";
+
+/// Name of the host.
+pub(super) const HOST_NAME: &str = "outcast";
+
+/// Goes on with one token after the other. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct RevocationProbe(Arc<Mutex<Option<AccessToken>>>);
+
+impl RevocationProbe {
+    /// From now on it has this token, or none.
+    pub(super) fn set_token(&self, token: Option<AccessToken>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    }
+
+    fn token(&self) -> Option<AccessToken> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) async fn run(self, options: ClientOptions, monitor: Monitor) -> turmoil::Result {
+        loop {
+            let token = self.token();
+            let token_changed = async {
+                while self.token() == token {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            let reading = async {
+                match &token {
+                    Some(token) => Box::pin(read_from_all_nodes(token, &options, &monitor)).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = token_changed => {}
+                () = reading => {}
+            }
+        }
+    }
+}
+
+/// Once one node has said that nobody has the token, no other one may serve it.
+async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monitor: &Monitor) {
+    let is_rejected = Cell::new(false);
+    let read_at = |id| {
+        let options = ClientOptions { endpoints: vec![endpoint(id)], ..options.clone() }.without_discovery();
+        let (options, is_rejected) = (options.with_token(token.text()), &is_rejected);
+        async move {
+            let Ok(options) = options else { return };
+            let client = loop {
+                match Client::connect(options.clone()).await {
+                    Ok(client) => break client,
+                    Err(_) => sleep(POLL_INTERVAL).await,
+                }
+            };
+            loop {
+                let was_rejected = is_rejected.get();
+                match client.get("lock-0").await {
+                    Ok(_) if was_rejected => {
+                        monitor.record_violation(format!(
+                            "C15: node {id} serves a token that another node knows to be revoked"
+                        ));
+                        return;
+                    }
+                    Err(Error::Refused { reason, .. }) if reason == REASON_TOKEN_UNKNOWN => is_rejected.set(true),
+                    _ => {}
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    };
+    join_all((1..=INITIAL_NODES).map(read_at)).await;
+}

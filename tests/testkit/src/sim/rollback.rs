@@ -1,0 +1,183 @@
+//! Older copies of data folders are put back, after everything else is over and judged.
+//!
+//! What was granted since the copy can be granted again: nobody can prevent that. But tokens have to rise all the same,
+//! and once all nodes are back, they have to agree and serve.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::Result;
+use leasehold_client::ClientOptions;
+use leasehold_consensus::Readiness;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng};
+use tokio::time::sleep;
+
+use super::disk::CrashKind;
+use super::host::endpoint;
+use super::monitor::Monitor;
+use super::run::SimRun;
+use super::world::INITIAL_NODES;
+use crate::checker::{Recovery, Report, check_progress};
+use crate::clock::Moment;
+use crate::token_audit::{TokenAudit, acquire_token};
+
+/// Name of the host.
+const HOST_NAME: &str = "auditor";
+/// Grants before the next thing happens.
+const GRANTS_PER_PHASE: std::ops::Range<u64> = 1..30;
+/// For so many steps the nodes that are up may try to go on without the last one.
+const MAJORITY_ONLY_STEPS: std::ops::Range<u64> = 1..8_000;
+/// How long it takes to put a copy back. Clocks are right to less than that.
+const DOWNTIME_STEPS: std::ops::Range<u64> = 100..3_000;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Takes one lock after the other, and compares the tokens. Cheap to clone.
+#[derive(Clone, Default)]
+struct TokenAuditor(Arc<Mutex<(TokenAudit, bool)>>);
+
+impl TokenAuditor {
+    /// With whether it is to end.
+    fn state(&self) -> MutexGuard<'_, (TokenAudit, bool)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn grants(&self) -> u64 {
+        self.state().0.grants
+    }
+
+    async fn run(self, options: ClientOptions, monitor: Monitor) -> turmoil::Result {
+        let mut number = 0_u64;
+        while !self.state().1 {
+            number += 1;
+            match acquire_token(&options, &format!("audit-{number}")).await {
+                Some(token) => {
+                    let violation = self.state().0.record(token);
+                    violation.into_iter().for_each(|violation| monitor.record_violation(violation));
+                }
+                None => sleep(RETRY_DELAY).await,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SimRun<'_> {
+    /// Puts older copies back, on one node or on all.
+    pub(super) fn run_rollback_scenario(&mut self, seed: u64) -> Result<()> {
+        let mut random = StdRng::seed_from_u64(seed.swap_bytes());
+        if !self.world.can_roll_back() {
+            return Ok(());
+        }
+        self.world.monitor.allow_divergence();
+        let auditor = TokenAuditor::default();
+        let options = self.world.client_options(&mut random, (1..=INITIAL_NODES).map(endpoint));
+        let (host, monitor) = (auditor.clone(), self.world.monitor.clone());
+        self.world.sim.host(HOST_NAME, move || host.clone().run(options.clone(), monitor.clone()));
+        self.run_until_granted(&auditor, 1, "before the copies")?;
+
+        let mut nodes: Vec<u64> = self.world.nodes.keys().copied().collect();
+        nodes.shuffle(&mut random);
+        for id in &nodes {
+            self.world.crash_node(*id, CrashKind::ProcessKill, self.step + 1);
+            self.world.back_up_node(*id)?;
+            self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "after a copy")?;
+        }
+        let (rolled_back, lagging) = (nodes[0], nodes[1]);
+        match random.random_range(0..3) {
+            0 => {
+                self.world.monitor.log(format_args!("node {rolled_back} gets an older copy while the others go on"));
+                self.world.crash_node(
+                    rolled_back,
+                    CrashKind::ProcessKill,
+                    self.step + random.random_range(DOWNTIME_STEPS),
+                );
+                self.world.roll_back_node(rolled_back)?;
+            }
+            1 => {
+                self.world.monitor.log(format_args!("all nodes get older copies"));
+                for id in &nodes {
+                    self.world.crash_node(*id, CrashKind::ProcessKill, self.step + random.random_range(DOWNTIME_STEPS));
+                    self.world.roll_back_node(*id)?;
+                }
+            }
+            _ => {
+                self.world
+                    .monitor
+                    .log(format_args!("node {rolled_back} gets an older copy, and node {lagging} was away"));
+                self.world.crash_node(lagging, CrashKind::ProcessKill, u64::MAX);
+                self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "without a node")?;
+                for id in &nodes {
+                    self.world.crash_node(*id, CrashKind::ProcessKill, u64::MAX);
+                }
+                self.world.roll_back_node(rolled_back)?;
+                // A majority, of which nobody knows the last grants.
+                let (first, last) = nodes.split_at(nodes.len() / 2 + 1);
+                for _ in 0..random.random_range(DOWNTIME_STEPS) {
+                    self.step()?;
+                }
+                self.start_nodes(first);
+                for _ in 0..random.random_range(MAJORITY_ONLY_STEPS) {
+                    self.step()?;
+                }
+                self.start_nodes(last);
+            }
+        }
+        self.check_rollback_recovery(&auditor)
+    }
+
+    fn start_nodes(&mut self, nodes: &[u64]) {
+        for id in nodes {
+            if let Some(node) = self.world.nodes.get_mut(id) {
+                node.down_until_step = Some(self.step);
+            }
+        }
+    }
+
+    /// Goes on until so many more locks were taken.
+    fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
+        let (since, goal) = (Moment::now(), auditor.grants() + grants);
+        while auditor.grants() < goal {
+            if since.elapsed() > self.heal_timeout {
+                self.world
+                    .monitor
+                    .record_violation(format!("C13: no lock is granted within {:?} {phase}", self.heal_timeout));
+                return Ok(());
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// All nodes are back: they serve, and come to agree.
+    fn check_rollback_recovery(&mut self, auditor: &TokenAuditor) -> Result<()> {
+        let healed_at = Moment::now();
+        let is_ready =
+            |run: &Self, id: &u64| run.world.monitor.node(*id).is_some_and(|node| node.readiness() == Readiness::Ready);
+        while healed_at.elapsed() <= self.heal_timeout && !self.world.nodes.keys().all(|id| is_ready(self, id)) {
+            self.step()?;
+        }
+        let before = auditor.grants();
+        self.run_until_granted(auditor, 20, "after older copies were put back")?;
+        let new_grants = auditor.grants() - before;
+        auditor.state().1 = true;
+        loop {
+            let nodes = self.world.final_node_states();
+            let recovery =
+                Recovery { healed_at, converged_at: Moment::now(), time_limit: self.heal_timeout, new_grants, nodes };
+            let mut report = Report::default();
+            check_progress(&recovery, &mut report);
+            if report.violations().is_empty() {
+                return Ok(());
+            }
+            if healed_at.elapsed() > self.heal_timeout {
+                for violation in report.violations() {
+                    self.world.monitor.record_violation(format!("after older copies were put back: {violation}"));
+                }
+                return Ok(());
+            }
+            self.step()?;
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The distances between the nodes of a simulation, and the settings that go with them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use turmoil::Sim;
+
+use super::host::node_name;
+use super::world::INITIAL_NODES;
+
+/// The longest round trip that default settings support.
+const ROUND_TRIP_MS_MAX: u64 = 300;
+/// The largest extra delay of a message, in percent of its base delay. Most messages get a fifth of it.
+const JITTER_PERCENT: Range<u32> = 0..50;
+/// Keeps these draws independent of all others.
+const SEED_MASK: u64 = 0x5173_5173_5173_5173;
+
+/// Clients are near every node.
+#[derive(Debug, Clone)]
+pub(super) struct Topology {
+    /// Between nodes at different sites. Zero if all nodes are at one site.
+    pub(super) round_trip: Duration,
+    jitter_percent: u32,
+    /// The site of each initial node. Further nodes repeat the pattern.
+    node_sites: [u8; INITIAL_NODES as usize],
+    /// The node with a leader priority.
+    pub(super) preferred_leader: Option<u64>,
+}
+
+impl Topology {
+    /// Without a given round trip, a third of the seeds have several sites.
+    pub(super) fn from_seed(seed: u64, round_trip_ms: Option<u64>) -> Self {
+        let mut random = StdRng::seed_from_u64(seed ^ SEED_MASK);
+        let drawn = *[random.random_range(10..ROUND_TRIP_MS_MAX), ROUND_TRIP_MS_MAX].choose(&mut random).unwrap_or(&0);
+        let drawn = if random.random_ratio(1, 3) { drawn } else { 0 };
+        Self {
+            round_trip: Duration::from_millis(round_trip_ms.unwrap_or(drawn)),
+            jitter_percent: random.random_range(JITTER_PERCENT),
+            node_sites: if random.random_ratio(1, 3) { [0, 0, 1] } else { [0, 1, 2] },
+            preferred_leader: random.random_ratio(1, 4).then(|| random.random_range(1..=INITIAL_NODES)),
+        }
+    }
+
+    /// The longest round trip between sites, with jitter.
+    pub(super) fn round_trip_max_ms(&self) -> u64 {
+        u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX) * u64::from(100 + self.jitter_percent) / 100
+    }
+
+    /// Lengthens a number of steps, up to twice at the longest round trip. Otherwise most faults would hit a distant
+    /// cluster before it has bootstrapped or recovered.
+    pub(super) fn scale_steps(&self, steps: u64) -> u64 {
+        steps + steps * u64::try_from(self.round_trip.as_millis()).unwrap_or(0) / ROUND_TRIP_MS_MAX
+    }
+
+    /// The round trip between two nodes, without jitter.
+    pub(super) fn round_trip_between(&self, a: u64, b: u64) -> Duration {
+        let site = |id: u64| self.node_sites[((id - 1) % INITIAL_NODES) as usize];
+        if site(a) == site(b) { Duration::ZERO } else { self.round_trip }
+    }
+
+    /// Sets the delay of all links between sites. `local_max` is the longest delay within a site.
+    pub(super) fn apply_latencies(&self, sim: &Sim<'_>, nodes: &[u64], local_max: Duration) {
+        for (at, a) in nodes.iter().enumerate() {
+            for b in nodes[at + 1..].iter().filter(|b| !self.round_trip_between(*a, **b).is_zero()) {
+                let delay = self.round_trip / 2;
+                sim.set_link_latency(node_name(*a), node_name(*b), delay);
+                let longest = delay + delay * self.jitter_percent / 100 + local_max;
+                sim.set_link_max_message_latency(node_name(*a), node_name(*b), longest);
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! What the tasks of one client share: its id, its counters, its connections.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use leasehold_client::{ClientOptions, Observer};
+use leasehold_platform::random;
+use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
+use rand::Rng;
+use tonic::{Code, Request, Response, Status};
+use tonic_types::StatusExt;
+
+use super::connections::ConnectionPool;
+
+/// How long a call may take that does not wait for a lock.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct RawGrpcClient {
+    pub(super) connections: ConnectionPool,
+    pub(super) observer: Option<Arc<dyn Observer>>,
+    client_id: u64,
+    /// It says which of its counters are unanswered. Others leave that at 0, whatever else is under way.
+    reports_lowest_unanswered: bool,
+    counters: Mutex<RequestCounters>,
+}
+
+#[derive(Default)]
+struct RequestCounters {
+    last: u64,
+    unanswered: BTreeSet<u64>,
+}
+
+impl RawGrpcClient {
+    pub(super) fn new(options: &ClientOptions) -> Self {
+        Self {
+            connections: ConnectionPool::new(options),
+            observer: options.observer.clone(),
+            client_id: random::rng().random(),
+            reports_lowest_unanswered: random::rng().random(),
+            counters: Mutex::default(),
+        }
+    }
+
+    /// A new request id, and what is said of those before it.
+    pub(super) fn next_request_id(&self) -> (v1::RequestId, u64) {
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        counters.last += 1;
+        let counter = counters.last;
+        counters.unanswered.insert(counter);
+        let lowest = counters.unanswered.first().copied().filter(|_| self.reports_lowest_unanswered);
+        (v1::RequestId { client: self.client_id, counter }, lowest.unwrap_or(0))
+    }
+
+    /// Nobody waits for this one any more.
+    pub(super) fn finish_request(&self, request: v1::RequestId) {
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner).unanswered.remove(&request.counter);
+    }
+
+    /// Any call but an acquire. None: nothing is known of its fate.
+    pub(super) async fn call(&self, node: usize, operation: Operation) -> Option<Answer> {
+        let mut client = self.connections.lock_client(node, false).await?;
+        let number = self.observer.as_ref().map(|observer| observer.sent(&operation));
+        let answer = match operation {
+            Operation::OpenSession(body) => {
+                to_answer(client.open_session(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::OpenSession)
+            }
+            Operation::CloseLease(body) => {
+                to_answer(client.close_lease(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::CloseLease)
+            }
+            Operation::Renew(body) => {
+                to_answer(client.renew(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Renew)
+            }
+            Operation::Release(body) => {
+                to_answer(client.release(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Release)
+            }
+            Operation::Cancel(body) => {
+                to_answer(client.cancel_acquire(request_with_timeout(CALL_TIMEOUT, body)).await, Answer::Cancel)
+            }
+            other => unreachable!("foreign clients do not send {other:?}"),
+        };
+        match &answer {
+            Some(answer) => self.record_response(node, number, answer),
+            None => self.connections.evict(node),
+        }
+        answer
+    }
+
+    /// For the history. It goes on with the token that its file has by then.
+    pub(super) fn record_response(&self, node: usize, number: Option<u64>, answer: &Answer) {
+        if matches!(answer, Answer::Error(error) if error.code == i32::from(Code::Unauthenticated)) {
+            self.connections.evict(node);
+        }
+        if let Some((observer, number)) = self.observer.as_ref().zip(number) {
+            observer.answered(number, answer);
+        }
+    }
+}
+
+/// A call with its `grpc-timeout`.
+pub(super) fn request_with_timeout<T>(timeout: Duration, body: T) -> Request<T> {
+    let mut request = Request::new(body);
+    request.set_timeout(timeout);
+    request
+}
+
+/// What a node answered to a unary call, as a stream would have it. An error without its reason is no node's: the
+/// connection broke, or the time was over, and nothing is known.
+pub(super) fn to_answer<T>(result: Result<Response<T>, Status>, body: impl FnOnce(T) -> Answer) -> Option<Answer> {
+    match result {
+        Ok(response) => Some(body(response.into_inner())),
+        Err(status) => {
+            let reason = status.get_details_error_info()?.reason;
+            let (code, message) = (status.code().into(), status.message().to_owned());
+            Some(Answer::Error(v1::Error { code, message, reason, ..Default::default() }))
+        }
+    }
+}

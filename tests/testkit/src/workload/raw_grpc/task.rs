@@ -1,0 +1,318 @@
+//! One task of such a client.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use leasehold_client::CancellationToken;
+use leasehold_platform::random;
+use leasehold_proto::v1::acquire_response::Result as Acquired;
+use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use super::client::RawGrpcClient;
+use super::send::{ResponseHandling, SendPlan};
+use crate::clock::Moment;
+use crate::history::{Call, Record, RecordSink, Response};
+use crate::workload::WorkloadOptions;
+
+/// Between two sends of one acquire: the first answer is mostly still on its way.
+const RESEND_DELAY_MS: Range<u64> = 0..12;
+/// From the send of a wait to its end, beyond its own time.
+const RESPONSE_SLACK: Duration = Duration::from_secs(3);
+/// Ids of sessions begin there.
+const SESSION_ID_MIN: u128 = 1 << 64;
+
+pub(super) struct ClientTask {
+    worker: u32,
+    client: Arc<RawGrpcClient>,
+    options: WorkloadOptions,
+    sink: Arc<dyn RecordSink>,
+    random: StdRng,
+    /// Sends of acquires, also of earlier ones that nobody waits for any more.
+    sends: JoinSet<SendResult>,
+    acquire_count: u64,
+}
+
+/// What one send of an acquire was told.
+struct SendResult {
+    acquire_number: u64,
+    response: Option<v1::AcquireResponse>,
+}
+
+/// What this client was told that it holds: one lock, or two.
+struct HeldGrants {
+    grants: Vec<v1::Grant>,
+    lease: String,
+    /// It counts on it until then. None: not yet, or no more.
+    local_deadline: Option<Moment>,
+    request: Option<v1::RequestId>,
+    attempt: u32,
+    /// The other sends of the same acquire.
+    other_sends: Vec<AbortHandle>,
+}
+
+impl HeldGrants {
+    /// Whoever has an answer needs no other one: gRPC's hedging, and every program that races two calls, cancels them.
+    fn abort_other_sends(&mut self) {
+        self.other_sends.drain(..).for_each(|other| other.abort());
+    }
+}
+
+impl ClientTask {
+    pub(super) fn new(
+        worker: u32,
+        task: u32,
+        client: Arc<RawGrpcClient>,
+        options: &WorkloadOptions,
+        sink: Arc<dyn RecordSink>,
+    ) -> Self {
+        let random = StdRng::seed_from_u64(options.seed ^ (u64::from(worker) << 48) ^ (u64::from(task) << 40));
+        Self { worker, client, options: options.clone(), sink, random, sends: JoinSet::new(), acquire_count: 0 }
+    }
+
+    pub(super) async fn run(mut self, stop: CancellationToken) {
+        while !stop.is_cancelled() {
+            // Some of what it does ends at any await.
+            let time_limit =
+                if self.random.random_ratio(1, 6) { self.random_duration(1..400) } else { Duration::from_secs(60) };
+            let ended = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                ended = timeout(time_limit, Box::pin(self.step())) => ended.is_ok(),
+            };
+            if !ended && self.random.random() {
+                self.sends.abort_all();
+            }
+            let pause = self.random_duration(1..30);
+            sleep(pause).await;
+        }
+        self.sends.shutdown().await;
+    }
+
+    fn random_duration(&mut self, range: Range<u64>) -> Duration {
+        Duration::from_millis(self.random.random_range(range))
+    }
+
+    async fn step(&mut self) {
+        match self.random.random_range(0..20) {
+            0..2 => self.acquire_with_defaults().await,
+            2..5 => self.acquire_under_session().await,
+            _ => {
+                let ttl_ms = self.random.random_range(self.options.ttl_ms.0..=self.options.ttl_ms.1);
+                let request = v1::AcquireRequest { ttl_ms, ..self.random_request() };
+                if let Some(held) = self.acquire(request).await {
+                    self.hold(held).await;
+                }
+            }
+        }
+    }
+
+    /// A request with an id, for one or two of the locks that all compete for: of the first half, as a request of which
+    /// nobody knows what became explains every refusal after it.
+    fn random_request(&mut self) -> v1::AcquireRequest {
+        let names = self.options.locks.div_ceil(2);
+        let first = self.random.random_range(0..names);
+        let second = (first + 1) % names;
+        let is_multi_lock = second != first && self.random.random_ratio(1, 8);
+        let mode = if self.random.random_ratio(1, 5) { v1::Mode::Shared } else { v1::Mode::Unspecified };
+        let lock = |number| v1::LockRequest { name: format!("lock-{number}"), mode: mode.into(), ..Default::default() };
+        let (request_id, lowest_unanswered) = self.client.next_request_id();
+        v1::AcquireRequest {
+            locks: [first].into_iter().chain(is_multi_lock.then_some(second)).map(lock).collect(),
+            owner: format!("worker-{}", self.worker),
+            wait_ms: self.random.random::<bool>().then(|| self.random.random_range(200..3_000)),
+            request_id: Some(request_id),
+            lowest_unanswered,
+            ..Default::default()
+        }
+    }
+
+    /// Says no more than it has to: no id, no attempt, sometimes no ttl and not even who it is. Other locks, as nobody
+    /// knows what became of such a request, and its lease may last for the rest of the run.
+    async fn acquire_with_defaults(&mut self) {
+        let plain = self.random.random_range(0..3);
+        let request = v1::AcquireRequest {
+            locks: vec![v1::LockRequest { name: format!("plain-{plain}"), ..Default::default() }],
+            owner: if self.random.random_ratio(1, 8) { String::new() } else { "somebody".to_owned() },
+            ttl_ms: if plain == 0 { 0 } else { self.options.ttl_ms.0 },
+            wait_ms: self.random.random::<bool>().then_some(500),
+            ..Default::default()
+        };
+        if let Some(held) = self.acquire(request).await {
+            self.hold(held).await;
+        }
+    }
+
+    async fn acquire_under_session(&mut self) {
+        let session = format!("{:032x}", random::rng().random_range(SESSION_ID_MIN..=u128::MAX));
+        let ttl_ms = u64::try_from(self.options.session_ttl.as_millis()).unwrap_or(u64::MAX);
+        let owner = format!("worker-{}", self.worker);
+        let open = v1::OpenSessionRequest { session: session.clone(), ttl_ms, owner, ..Default::default() };
+        let sent = Moment::now();
+        let Some(Answer::OpenSession(opened)) = self.call(Operation::OpenSession(open)).await else { return };
+        let request = v1::AcquireRequest { session: session.clone(), ..self.random_request() };
+        if let Some(held) = self.acquire(request).await {
+            self.hold(HeldGrants { local_deadline: Some(sent.plus_ms(opened.ttl_ms)), ..held }).await;
+        }
+        self.call(Operation::CloseLease(v1::CloseLeaseRequest { lease: session })).await;
+    }
+
+    async fn call(&mut self, operation: Operation) -> Option<Answer> {
+        let node = self.random.random_range(0..self.client.connections.node_count());
+        self.client.call(node, operation).await
+    }
+
+    /// Sends an acquire, mostly again before it is answered, and takes the first grant that it hears of.
+    async fn acquire(&mut self, mut request: v1::AcquireRequest) -> Option<HeldGrants> {
+        self.acquire_count += 1;
+        let (first_sent_at, mut other_sends, mut in_flight, mut granted) =
+            (Arc::<OnceLock<Moment>>::default(), Vec::new(), 0, None);
+        // Without an id each send would be another request.
+        let sends = if request.request_id.is_some() { self.random.random_range(1..=3) } else { 1 };
+        let nodes = self.client.connections.node_count();
+        let mut node = self.random.random_range(0..nodes);
+        for send_index in 0..sends {
+            if send_index > 0 {
+                let pause = self.random_duration(RESEND_DELAY_MS);
+                granted = self.wait_for_grant(&mut in_flight, pause).await;
+                if granted.is_some() || in_flight == 0 {
+                    break;
+                }
+                // The next attempt, as the .proto has it; or the very same bytes, from somebody who does not know what
+                // they are.
+                if self.random.random_ratio(2, 3) || !self.options.sends_duplicates {
+                    request.attempt = request.attempt.max(1) + 1;
+                }
+                node = (node + self.random.random_range(0..nodes)) % nodes;
+            }
+            let (send, acquire_number) = (self.random_send_plan(node), self.acquire_count);
+            let call = Arc::clone(&self.client).acquire(send, request.clone(), Arc::clone(&first_sent_at));
+            other_sends
+                .push(self.sends.spawn(async move { SendResult { acquire_number, response: Box::pin(call).await } }));
+            in_flight += 1;
+        }
+        if granted.is_none() {
+            let time_limit = Duration::from_millis(request.wait_ms.unwrap_or(0)) + RESPONSE_SLACK;
+            granted = self.wait_for_grant(&mut in_flight, time_limit).await;
+        }
+        request.request_id.into_iter().for_each(|id| self.client.finish_request(id));
+        let Some(granted) = granted else {
+            self.abandon_acquire(&request, other_sends).await;
+            return None;
+        };
+        let local_deadline =
+            first_sent_at.get().filter(|_| !granted.confirm).map(|first_sent_at| first_sent_at.plus_ms(granted.ttl_ms));
+        let (request, attempt) = (request.request_id, request.attempt.max(1));
+        Some(HeldGrants { grants: granted.grants, lease: granted.lease, local_deadline, request, attempt, other_sends })
+    }
+
+    fn random_send_plan(&mut self, node: usize) -> SendPlan {
+        let handling = match self.random.random_range(0..10) {
+            0..6 => ResponseHandling::Awaited,
+            6 => ResponseHandling::Ignored,
+            7 => ResponseHandling::TimedOut(self.random_duration(5..100)),
+            _ => ResponseHandling::Dropped(self.random_duration(1..60)),
+        };
+        SendPlan {
+            node,
+            uses_stream: self.random.random(),
+            dedicated_connection: self.random.random_ratio(1, 8),
+            handling,
+        }
+    }
+
+    /// The first grant of the last acquire that is heard of in this time. None also once all of its sends are over.
+    async fn wait_for_grant(&mut self, in_flight: &mut usize, time_limit: Duration) -> Option<v1::Granted> {
+        let (acquire, sends) = (self.acquire_count, &mut self.sends);
+        let first_grant = async {
+            while *in_flight > 0 {
+                let Ok(result) = sends.join_next().await? else { continue };
+                if result.acquire_number != acquire {
+                    continue;
+                }
+                *in_flight -= 1;
+                if let Some(Acquired::Granted(granted)) = result.response.and_then(|response| response.result) {
+                    return Some(granted);
+                }
+            }
+            None
+        };
+        timeout(time_limit, first_grant).await.ok().flatten()
+    }
+
+    /// It got nothing: it says so, hangs up, or just goes on.
+    async fn abandon_acquire(&mut self, request: &v1::AcquireRequest, sends: Vec<AbortHandle>) {
+        match self.random.random_range(0..3) {
+            0 if request.request_id.is_some() => {
+                let cancel = v1::CancelAcquireRequest { request_id: request.request_id, attempt: request.attempt };
+                self.call(Operation::Cancel(cancel)).await;
+            }
+            1 => {}
+            _ => sends.iter().for_each(AbortHandle::abort),
+        }
+    }
+
+    /// Counts on the lock for a while, renews it or not, and drops the other sends at once, after a renewal, or never.
+    async fn hold(&mut self, mut held: HeldGrants) {
+        let dropped = self.random.random_range(0..5);
+        if dropped < 3 {
+            held.abort_other_sends();
+        }
+        if held.local_deadline.is_none() || dropped == 3 || self.random.random_ratio(1, 4) {
+            self.renew(&mut held).await;
+        }
+        if dropped == 3 {
+            held.abort_other_sends();
+        }
+        for _ in 0..self.random.random_range(1..4) {
+            self.record_if_held(&held);
+            let hold_time = self.random_duration(1..60);
+            sleep(hold_time).await;
+        }
+        self.record_if_held(&held);
+        match self.random.random_range(0..10) {
+            0 => {}
+            1 if held.request.is_some() => {
+                let cancel = v1::CancelAcquireRequest { request_id: held.request, attempt: held.attempt };
+                self.call(Operation::Cancel(cancel)).await;
+            }
+            _ => {
+                let locks = held.grants.into_iter().map(|grant| v1::HeldLock { name: grant.name, token: grant.token });
+                let release = v1::ReleaseRequest { locks: locks.collect(), ..Default::default() };
+                self.call(Operation::Release(release)).await;
+            }
+        }
+    }
+
+    async fn renew(&mut self, held: &mut HeldGrants) {
+        let lease = v1::RenewLease { lease: held.lease.clone(), ..Default::default() };
+        let sent = Moment::now();
+        let renew = v1::RenewRequest { leases: vec![lease], ..Default::default() };
+        if let Some(Answer::Renew(renewed)) = self.call(Operation::Renew(renew)).await {
+            let renewed = renewed.leases.first().filter(|renewed| renewed.alive);
+            held.local_deadline = renewed.map(|renewed| sent.plus_ms(renewed.ttl_ms));
+        }
+    }
+
+    fn record_if_held(&self, held: &HeldGrants) {
+        let moment = Moment::now();
+        if held.local_deadline.is_none_or(|local_deadline| moment >= local_deadline) {
+            return;
+        }
+        for grant in &held.grants {
+            self.sink.push(Record {
+                worker: self.worker,
+                lock: format!("default/{}", grant.name).into(),
+                invoked_at: moment,
+                first_sent_at: None,
+                completed_at: Some(moment),
+                call: Call::AssumeHeld { token: grant.token },
+                response: Response::Held,
+            });
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! What holds of the client programs of `tests/clients` must be like.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::clients::Program;
+use serde_json::Value;
+
+/// One hold, as a program told it. Times are CLOCK_MONOTONIC, in nanoseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Hold {
+    pub(crate) worker: String,
+    /// Index of the node that it went through.
+    pub(crate) node_index: u64,
+    pub(crate) lock: String,
+    pub(crate) owner: String,
+    /// After the answer of the acquire.
+    pub(crate) acquired_at: u64,
+    /// Owner, fencing token and metadata that the native API has shown, by `seen`.
+    pub(crate) holder: Option<(String, u64, String)>,
+    pub(crate) observed_at: u64,
+    /// The send of the acquire + the ttl: after that it may be another's.
+    pub(crate) expires_at: u64,
+    /// Before the send of the release, or `until` if that came first.
+    pub(crate) released_at: u64,
+}
+
+impl FromStr for Hold {
+    type Err = anyhow::Error;
+
+    fn from_str(line: &str) -> Result<Self> {
+        let value: Value = serde_json::from_str(line)?;
+        let text = |value: &Value, name: &str| Some(value.get(name)?.as_str()?.to_owned());
+        let number = |name: &str| value.get(name).and_then(Value::as_u64).with_context(|| format!("it has no {name}"));
+        let holder = match value.get("holder") {
+            None | Some(Value::Null) => None,
+            Some(holder) => {
+                let token = text(holder, "token").context("a holder has a token")?.parse()?;
+                let owner = text(holder, "owner").context("a holder has an owner")?;
+                Some((owner, token, text(holder, "metadata").unwrap_or_default()))
+            }
+        };
+        Ok(Self {
+            worker: text(&value, "worker").context("it has no worker")?,
+            node_index: number("node")?,
+            lock: text(&value, "lock").context("it has no lock")?,
+            owner: text(&value, "owner").context("it has no owner")?,
+            acquired_at: number("entered")?,
+            holder,
+            observed_at: number("seen")?,
+            expires_at: number("until")?,
+            released_at: number("left")?,
+        })
+    }
+}
+
+/// Ends the programs, and returns the holds that they told.
+pub(crate) async fn collect_holds(programs: Vec<Program>, timeout: Duration) -> Result<Vec<Hold>> {
+    let mut holds = Vec::new();
+    for program in programs {
+        let name = program.name().to_owned();
+        for line in program.finish(timeout).await? {
+            holds.push(line.parse::<Hold>().with_context(|| format!("{name} said {line:?}"))?);
+        }
+    }
+    Ok(holds)
+}
+
+/// Holds of one lock do not overlap, are the holders that the native API shows, under tokens that strictly increase,
+/// and came through every node, by this door.
+pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()> {
+    let mut locks: BTreeMap<&str, Vec<&Hold>> = BTreeMap::new();
+    for hold in holds {
+        locks.entry(&hold.lock).or_default().push(hold);
+    }
+    let mut observed_count = 0;
+    for holds in locks.values_mut() {
+        holds.sort_by_key(|hold| hold.acquired_at);
+        let mut max_token = 0;
+        for (number, hold) in holds.iter().enumerate() {
+            // Whoever entered at or after the end of its own lease holds nothing.
+            let before = holds[..number].iter().filter(|before| before.acquired_at < before.expires_at);
+            if let Some(other) = before
+                .filter(|_| hold.acquired_at < hold.expires_at)
+                .find(|before| before.released_at > hold.acquired_at)
+            {
+                anyhow::bail!("two hold one lock at once:\n{other:?}\n{hold:?}");
+            }
+            // Late looks may show a later holder; a node that was just killed shows nobody.
+            let Some((owner, token, metadata)) = hold.holder.as_ref().filter(|_| hold.observed_at < hold.expires_at)
+            else {
+                continue;
+            };
+            ensure!(*owner == hold.owner, "the native API shows another holder: {hold:?}");
+            ensure!(*token > max_token, "token {token} is granted after {max_token}: {hold:?}");
+            ensure!(
+                metadata.split(' ').next() == Some(api),
+                "the grant does not say which door it came through: {hold:?}"
+            );
+            max_token = *token;
+            observed_count += 1;
+        }
+    }
+    ensure!(
+        observed_count * 2 > holds.len(),
+        "the native API has shown the holder of {observed_count} of {} holds only",
+        holds.len()
+    );
+    let nodes_used: BTreeSet<u64> = holds.iter().map(|hold| hold.node_index).collect();
+    ensure!(nodes_used.len() == nodes, "holds came through nodes {nodes_used:?} of {nodes} only");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hold(acquired_at: u64, released_at: u64, token: u64) -> Hold {
+        let line = format!(
+            r#"{{"worker":"w","node":0,"lock":"a","owner":"o","entered":{acquired_at},"seen":{acquired_at},"until":{},"left":{released_at},
+                "holder":{{"owner":"o","token":"{token}","metadata":"redis 127.0.0.1:1"}}}}"#,
+            acquired_at + 100
+        );
+        line.parse().unwrap()
+    }
+
+    #[test]
+    fn overlapping_holds_are_detected() {
+        check_holds(&[hold(20, 30, 2), hold(10, 20, 1)], 1, "redis").unwrap();
+        assert!(check_holds(&[hold(20, 30, 2), hold(10, 21, 1)], 1, "redis").is_err());
+        // One in between hides nothing.
+        assert!(check_holds(&[hold(10, 40, 1), hold(20, 21, 2), hold(30, 31, 3)], 1, "redis").is_err());
+    }
+
+    #[test]
+    fn non_increasing_tokens_are_detected() {
+        assert!(check_holds(&[hold(10, 20, 2), hold(30, 40, 2)], 1, "redis").is_err());
+        assert!(check_holds(&[hold(10, 20, 2), hold(30, 40, 1)], 1, "redis").is_err());
+    }
+
+    #[test]
+    fn wrong_holder_wrong_api_and_unused_node_are_detected() {
+        let check_with_holder = |holder: Option<(&str, &str)>| {
+            let holder = holder.map(|(owner, metadata)| (owner.to_owned(), 1, metadata.to_owned()));
+            check_holds(&[Hold { holder, ..hold(10, 20, 1) }], 1, "redis")
+        };
+        check_with_holder(Some(("o", "redis x"))).unwrap();
+        assert!(check_with_holder(Some(("p", "redis x"))).is_err());
+        assert!(check_with_holder(Some(("o", "dapr-grpc"))).is_err());
+        assert!(check_with_holder(None).is_err());
+        assert!(check_holds(&[hold(10, 20, 1)], 2, "redis").is_err(), "a node that nobody came through");
+    }
+}

@@ -1,0 +1,68 @@
+//! C10: a resource that refuses tokens below the greatest it has seen loses no update when a holder stalls past its
+//! lease; without that guard it does. A lock alone cannot stop a holder that was paused.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Wait};
+use leasehold_testkit::checker::Invariant::C10;
+use leasehold_testkit::checker::{Report, Resource, check_guarded};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions};
+use leasehold_tests::{acquire_cluster_permit, test_seed};
+
+const ROUNDS: u64 = 3;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fenced_counter_loses_no_updates() -> Result<()> {
+    let counter = race_with_stalled_holder("fenced_counter_loses_no_updates", Resource::fenced()).await?;
+    let mut report = Report::default();
+    check_guarded("counter", &counter, &mut report);
+    ensure!(report.is_clean() && report.checked(C10) > 0, "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfenced_counter_loses_updates() -> Result<()> {
+    let counter = race_with_stalled_holder("unfenced_counter_loses_updates", Resource::unfenced()).await?;
+    ensure!(counter.lost_updates() > 0, "nothing was lost: {counter:?}");
+    Ok(())
+}
+
+/// In every round one client stalls between its read and its write until another has had the lock. Returns the counter.
+async fn race_with_stalled_holder(test: &str, mut counter: Resource) -> Result<Resource> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed(test);
+    let cluster = Cluster::start(ClusterOptions::default()).await?;
+    let stalling_client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    let other = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    for _ in 0..ROUNDS {
+        let stalled = acquire_counter_lock(&stalling_client).await?;
+        let read = counter.read(stalled.token.0).context("the newest token may read")?;
+        // The staller's lease runs out while it is away: that is what this waits for.
+        let granted = acquire_counter_lock(&other).await?;
+        ensure!(granted.token > stalled.token, "token {} follows {}", granted.token, stalled.token);
+        increment(&mut counter, granted.token.0)?;
+        ensure!(other.release("counter", granted.token).await?.released, "the lock was held");
+        // The staller wakes up and writes what it had prepared.
+        if !counter.write(stalled.token.0, read) {
+            // Refused: it begins again, properly.
+            let reacquired = acquire_counter_lock(&stalling_client).await?;
+            increment(&mut counter, reacquired.token.0)?;
+            ensure!(stalling_client.release("counter", reacquired.token).await?.released, "the lock was held");
+        }
+    }
+    Ok(counter)
+}
+
+fn increment(counter: &mut Resource, token: u64) -> Result<()> {
+    let read = counter.read(token).context("the newest token may read")?;
+    ensure!(counter.write(token, read), "the newest token may write");
+    Ok(())
+}
+
+async fn acquire_counter_lock(client: &Client) -> Result<Acquired> {
+    match client.lock("counter").own_lease().ttl(Duration::from_millis(600)).acquire_raw(Wait::Forever).await? {
+        Acquisition::Acquired(acquired) => Ok(acquired),
+        other => bail!("an endless wait came to {other:?}"),
+    }
+}

@@ -1,0 +1,124 @@
+//! Two of three nodes are lost for good, and another cluster takes the place of theirs.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, ensure};
+use leasehold_client::{Client, ClientOptions, Token};
+use leasehold_testkit::cluster::{
+    CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitWaitOutcome, eventually, leasehold_binary,
+};
+use leasehold_tests::acquire_cluster_permit;
+
+const EXIT_REJECTED: i32 = 65;
+const EXIT_UNAVAILABLE: i32 = 69;
+const GRACE_PERIOD_MS: u64 = 3_000;
+
+fn run_cli(cluster: &Cluster, args: &[&str]) -> Result<Output> {
+    let endpoints = cluster.endpoints().join(",");
+    Ok(Command::new(leasehold_binary()?).args(args).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
+}
+
+fn run_cli_ok(cluster: &Cluster, args: &[&str]) -> Result<String> {
+    let output = run_cli(cluster, args)?;
+    ensure!(output.status.success(), "{args:?}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// What a node answers to its health check.
+fn readyz(cluster: &Cluster, id: u64) -> Option<String> {
+    let mut connection = TcpStream::connect(cluster.node(id).http_address()).ok()?;
+    connection.write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").ok()?;
+    let mut response = String::new();
+    connection.read_to_string(&mut response).ok()?;
+    Some(response)
+}
+
+/// Takes a lock and gives it back, once that is possible. Returns the token.
+async fn next_fencing_token(cluster: &Cluster) -> Result<Token> {
+    let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    let grant = || async {
+        let guard = client.lock("orders").acquire().await.ok()?;
+        let token = guard.token();
+        guard.release().await.ok().map(|_| token)
+    };
+    eventually(CLUSTER_TIMEOUT, "a lock is granted and released", grant).await
+}
+
+/// Takes longer than 5 s: two clusters, and a quiet time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let mut lost = Cluster::start(ClusterOptions::default()).await?;
+    let before = next_fencing_token(&lost).await?;
+    run_cli_ok(&lost, &["limits", "set", "--namespace", "billing", "leases-max=55"])?;
+    run_cli_ok(&lost, &["acquire", "held", "--ttl", "1h"])?;
+    let live = run_cli_ok(&lost, &["cluster", "backup"])?;
+    lost.wait_until_all_applied().await?;
+    for id in [1, 2] {
+        lost.node_mut(id).kill()?;
+    }
+    // Nobody answers for the cluster any more. The data of the survivor do.
+    let failed_backup = run_cli(&lost, &["cluster", "backup"])?;
+    ensure!(
+        failed_backup.status.code() == Some(EXIT_UNAVAILABLE) && failed_backup.stdout.is_empty(),
+        "{failed_backup:?}"
+    );
+    lost.node_mut(3).kill()?;
+    let dir = lost.node(3).data_dir().to_string_lossy().into_owned();
+    let saved = run_cli_ok(&lost, &["cluster", "backup", "--data-dir", &dir])?;
+    ensure!(saved.contains("leases_max = 55") && live.contains("leases_max = 55"), "{saved}\n{live}");
+    let file = lost.dir().join("leasehold.backup").to_string_lossy().into_owned();
+    std::fs::write(&file, saved)?;
+
+    let mut new = Cluster::prepare(&ClusterOptions::default())?;
+    new.node_mut(2).set_extra_args(&["--restore", &file, "--quiet", &format!("{GRACE_PERIOD_MS}ms")]);
+    for id in [1, 2] {
+        new.node_mut(id).start()?;
+    }
+    // Node 3 has not joined, so this lasts.
+    let is_waiting_for_node =
+        || async { readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3")) };
+    let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)
+        .await
+        .context(new.node(2).log_tail())?;
+    ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
+    let status = new.status(1).await.context("it answers")?;
+    ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
+    // Only a node that runs: the last trouble is told.
+    let rejected = run_cli(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
+    let message = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    ensure!(rejected.status.code() == Some(EXIT_UNAVAILABLE) && message.contains("have joined: 3"), "{rejected:?}");
+
+    new.node_mut(3).start()?;
+    let after = next_fencing_token(&new).await?;
+    let status = new.status(2).await.context("it answers")?;
+    ensure!(after > before, "tokens ascend: {before} {after}");
+    ensure!(status.log_time_ms > GRACE_PERIOD_MS && status.nodes.len() == 3, "{status:?}");
+    let limits = run_cli_ok(&new, &["limits", "get", "billing", "-o", "json"])?;
+    ensure!(limits.contains("55"), "{limits}");
+
+    for id in [1, 2] {
+        lost.node_mut(id).start()?;
+    }
+    for _ in 0..2 {
+        // Either may be the first.
+        let running: Vec<u64> = [1, 2].into_iter().filter(|id| lost.node(*id).is_responsive()).collect();
+        let ExitWaitOutcome::Exited { id, status } = lost.wait_for_exit_or(&running, || async { None::<()> }).await?
+        else {
+            unreachable!("nothing else was asked for")
+        };
+        let message = lost.node(id).log_tail();
+        ensure!(
+            status.code() == Some(EXIT_REJECTED) && message.contains("was replaced by cluster"),
+            "node {id}: {status}:\n{message}"
+        );
+    }
+    // The same command line once more.
+    new.node_mut(2).kill()?;
+    new.node_mut(2).start()?;
+    new.wait_for_leader().await?;
+    ensure!(next_fencing_token(&new).await? > after, "tokens ascend");
+    Ok(())
+}

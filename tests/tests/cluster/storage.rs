@@ -1,0 +1,253 @@
+//! What lies on disk: nodes that are killed while they write it, nodes that come back far behind, files that are
+//! damaged.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use leasehold_client::{Client, ClientOptions};
+use leasehold_testkit::checker::Invariant::{C1, C2, C4, C6, C7, C11};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
+use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+/// Sets how many file descriptors a process may have; gives what it was.
+fn set_open_file_limit(process: Option<Pid>, files: Option<u64>) -> Result<Option<u64>> {
+    let maximum = prlimit(process, Resource::Nofile, getrlimit(Resource::Nofile))?.maximum;
+    Ok(prlimit(process, Resource::Nofile, Rlimit { current: files, maximum })?.current)
+}
+
+fn options_with_tuning(lines: &[&str]) -> ClusterOptions {
+    ClusterOptions { tuning: lines.iter().map(ToString::to_string).collect(), ..ClusterOptions::default() }
+}
+
+/// Takes longer than 5 s: nodes are killed and come back, some times.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<()> {
+    let tuning = ["snapshot-entries = 20", "keep-entries = 10000000", "checkpoint-interval = \"10ms\""];
+    let name = "invariants_hold_when_killed_during_snapshot_or_checkpoint";
+    let mut run = TestRun::start_with("files", name, options_with_tuning(&tuning)).await?;
+    let mut rng = StdRng::seed_from_u64(run.seed());
+    for _ in 0..6 {
+        let victim = rng.random_range(1..=3);
+        let fault = run.begin_fault("kill -9", Some(victim));
+        let before = file_sizes(&run.cluster.node(victim).data_dir().join("snapshots"));
+        let is_writing =
+            || async { (file_sizes(&run.cluster.node(victim).data_dir().join("snapshots")) != before).then_some(()) };
+        eventually(CLUSTER_TIMEOUT, "a snapshot is being written", is_writing).await?;
+        run.cluster.node_mut(victim).kill()?;
+        run.cluster.wait_for_leader().await?;
+        run.cluster.node_mut(victim).start()?;
+        run.cluster.wait_until_all_applied().await?;
+        run.end_fault(fault);
+    }
+    run.finish(&[C1, C2, C4, C6, C7, C11]).await
+}
+
+/// One run in a hundred ended with the entry after which all nodes made a snapshot, and had nothing to show. Here two
+/// of three do. Takes longer than 5 s: clients have to write enough for a snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checker_has_entries_to_replay_when_snapshot_covers_whole_log() -> Result<()> {
+    let name = "checker_has_entries_to_replay_when_snapshot_covers_whole_log";
+    let run =
+        TestRun::start_with("files", name, options_with_tuning(&["snapshot-entries = 3", "keep-entries = 0"])).await?;
+    run.finish(&[C1, C11]).await
+}
+
+/// Found by the hour of faults: openraft ends a node whose snapshot fails.
+/// Takes longer than 5 s: clients have to write enough for a snapshot, twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<()> {
+    let tuning = ["snapshot-entries = 40", "keep-entries = 10000000"];
+    let name = "node_out_of_file_descriptors_survives_and_snapshots_later";
+    let mut run = TestRun::start_with("files", name, options_with_tuning(&tuning)).await?;
+    let leader = run.cluster.wait_for_leader().await?;
+    let victim = run.cluster.ids().into_iter().find(|id| *id != leader).unwrap_or(leader);
+    let fault = run.begin_fault("no file descriptors for a follower", Some(victim));
+    let process = run.cluster.node(victim).pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    let before = set_open_file_limit(process, Some(3))?;
+    let is_waiting =
+        || async { run.cluster.node(victim).log_text().contains("is waiting for a free file").then_some(()) };
+    eventually(CLUSTER_TIMEOUT, "a snapshot waits for a file descriptor", is_waiting).await?;
+    set_open_file_limit(process, before)?;
+    let has_written = || async {
+        let text = run.cluster.node(victim).log_text();
+        text.rsplit("is waiting for a free file")
+            .next()
+            .is_some_and(|after| after.contains("wrote a snapshot"))
+            .then_some(())
+    };
+    eventually(CLUSTER_TIMEOUT, "the snapshot is written", has_written).await?;
+    ensure!(run.cluster.node_mut(victim).exit_status().is_none(), "the node has ended");
+    run.end_fault(fault);
+    run.finish(&[C1, C2, C4, C11]).await
+}
+
+/// Takes longer than 5 s: the others have to get far enough ahead.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lagging_node_catches_up_from_snapshot() -> Result<()> {
+    let tuning = ["snapshot-entries = 30", "keep-entries = 5"];
+    let name = "lagging_node_catches_up_from_snapshot";
+    let mut run = TestRun::start_with("files", name, options_with_tuning(&tuning)).await?;
+    let leader = run.cluster.wait_for_leader().await?;
+    let victim = run.cluster.ids().into_iter().find(|id| *id != leader).unwrap_or(leader);
+    let fault = run.begin_fault("kill -9 of a follower", Some(victim));
+    run.cluster.node_mut(victim).kill()?;
+    let applied = |status: leasehold_proto::v1::StatusResponse| {
+        status.nodes.iter().find(|node| node.id == leader).map_or(0, |node| node.applied)
+    };
+    let applied_at_kill = run.cluster.status(leader).await.map_or(0, applied);
+    let is_far_ahead =
+        || async { (run.cluster.status(leader).await.map_or(0, applied) > applied_at_kill + 150).then_some(()) };
+    eventually(CLUSTER_TIMEOUT, "the log is purged past the dead node", is_far_ahead).await?;
+    run.cluster.node_mut(victim).start()?;
+    run.cluster.wait_until_all_applied().await?;
+    run.end_fault(fault);
+    run.finish(&[C1, C2, C4, C11]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("corrupt_file_stops_node_with_its_path_in_error");
+    let mut cluster = Cluster::start(options_with_tuning(&["snapshot-entries = 20", "keep-entries = 5"])).await?;
+    let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    let victim = 2;
+    let data = cluster.node(victim).data_dir().to_owned();
+    let mut rounds = 0;
+    // A log that is whole from its beginning is enough to start with; openraft purges 256 entries at a time.
+    while latest_snapshot_index(&data.join("snapshots")) < 400 {
+        rounds += 1;
+        ensure!(rounds < 2_000, "no such snapshot after {rounds} grants");
+        client.lock("a").acquire().await?.release().await?;
+    }
+    cluster.node_mut(victim).terminate()?;
+    let backup = data.with_extension("aside");
+    copy_dir(&data, &backup)?;
+
+    let snapshot = largest_file(&data.join("snapshots")).context("there is a snapshot")?;
+    let log = largest_file(&data.join("log")).context("there is a log")?;
+    let identity = fs::read_dir(&data)?
+        .filter_map(Result::ok)
+        .find(|file| file.file_name().to_string_lossy().contains("identity"))
+        .context("there is an identity")?
+        .path();
+    for (what, file, site) in [
+        ("a bit of the snapshot", &snapshot, CorruptionSite::Middle),
+        ("the version of the snapshot", &snapshot, CorruptionSite::Version),
+        ("a bit of the log", &log, CorruptionSite::Middle),
+        ("a bit of the identity", &identity, CorruptionSite::Middle),
+    ] {
+        corrupt_byte(file, site)?;
+        // Without its checkpoint the node needs the snapshot.
+        fs::remove_dir_all(data.join("checkpoint"))?;
+        let log_offset = cluster.node(victim).log_text().len();
+        cluster.node_mut(victim).start()?;
+        let mut exit_status = None;
+        let start = leasehold_testkit::clock::Moment::now();
+        while exit_status.is_none() && start.elapsed() < CLUSTER_TIMEOUT {
+            client.lock("a").acquire().await?.release().await?;
+            exit_status = cluster.node_mut(victim).exit_status();
+        }
+        let log_text = cluster.node(victim).log_text()[log_offset..].to_owned();
+        let status = exit_status.with_context(|| format!("{what} was flipped, and the node runs:\n{log_text}"))?;
+        ensure!(!status.success(), "{what} was flipped, and the node ended with {status}:\n{log_text}");
+        let dir = file.strip_prefix(&data)?.components().next().context("it lies in the data folder")?;
+        let expected_path = data.join(dir);
+        ensure!(
+            log_text.contains(&*expected_path.to_string_lossy()),
+            "{what}: the message does not name {}:\n{log_text}",
+            expected_path.display()
+        );
+        fs::remove_dir_all(&data)?;
+        copy_dir(&backup, &data)?;
+    }
+    // As it was, it starts.
+    cluster.node_mut(victim).start()?;
+    cluster.wait_until_all_applied().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_checkpoint_is_rebuilt() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    test_seed("corrupt_checkpoint_is_rebuilt");
+    let mut cluster = Cluster::start(ClusterOptions::default()).await?;
+    let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    for _ in 0..30 {
+        client.lock("a").acquire().await?.release().await?;
+    }
+    let kept = client.lock("kept").acquire().await?;
+    let victim = 1;
+    cluster.node_mut(victim).terminate()?;
+    let checkpoint = cluster.node(victim).data_dir().join("checkpoint");
+    for file in all_files(&checkpoint) {
+        fs::write(&file, b"this is no database, this is garbage of a length that looks like something")?;
+    }
+    cluster.node_mut(victim).start()?;
+    cluster.wait_until_all_applied().await?;
+    let log_text = cluster.node(victim).log_text();
+    ensure!(log_text.contains("rebuilding it from the snapshot and the log"), "the log does not say so:\n{log_text}");
+    let direct_client = Client::connect(ClientOptions::new([cluster.node(victim).client_address()])).await?;
+    let holders = direct_client.get("kept").await?.holders;
+    ensure!(holders.len() == 1 && holders[0].token == kept.token().0, "{holders:?}, not token {}", kept.token());
+    kept.release().await?;
+    Ok(())
+}
+
+#[derive(Clone, Copy)]
+enum CorruptionSite {
+    Middle,
+    /// Our files begin with a magic of eight bytes, then the version.
+    Version,
+}
+
+fn corrupt_byte(file: &Path, site: CorruptionSite) -> Result<()> {
+    let mut bytes = fs::read(file)?;
+    let offset = match site {
+        CorruptionSite::Middle => bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / 2,
+        CorruptionSite::Version => 8,
+    };
+    let byte = bytes.get_mut(offset).with_context(|| format!("{} is too short", file.display()))?;
+    *byte ^= 0x55;
+    Ok(fs::write(file, bytes)?)
+}
+
+/// All files below a folder, with their lengths.
+fn file_sizes(dir: &Path) -> Vec<(PathBuf, u64)> {
+    all_files(dir).into_iter().map(|file| (file.clone(), fs::metadata(&file).map_or(0, |meta| meta.len()))).collect()
+}
+
+fn all_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok) {
+        let path = entry.path();
+        if path.is_dir() { files.extend(all_files(&path)) } else { files.push(path) }
+    }
+    files.sort();
+    files
+}
+
+/// The longest file below a folder: what a damage hits most likely.
+fn largest_file(dir: &Path) -> Option<PathBuf> {
+    file_sizes(dir).into_iter().max_by_key(|(_, bytes)| *bytes).map(|(file, _)| file)
+}
+
+/// Index of the last entry in the newest snapshot of a folder, by its name. One that is still being written has other
+/// numbers in its name.
+fn latest_snapshot_index(dir: &Path) -> u64 {
+    let is_complete = |file: &&PathBuf| file.extension().is_some_and(|extension| extension == "snap");
+    let index = |file: &PathBuf| file.file_stem()?.to_str()?.split('-').nth(1)?.parse().ok();
+    all_files(dir).iter().filter(is_complete).filter_map(index).max().unwrap_or(0)
+}
+
+fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+    for file in all_files(from) {
+        let target = to.join(file.strip_prefix(from)?);
+        fs::create_dir_all(target.parent().context("a file lies in a folder")?)?;
+        fs::copy(&file, &target)?;
+    }
+    Ok(())
+}

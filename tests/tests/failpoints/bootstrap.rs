@@ -1,0 +1,153 @@
+//! What a node comes by when it is new, and its cluster with it.
+
+use anyhow::{Context, Result, ensure};
+use leasehold_client::{Client, ClientOptions, LimitChange};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitWaitOutcome, eventually};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::harness::{FailpointEffect, acquire_cluster_permit, choose_effects, report_failpoint};
+
+/// The failpoint, the node, and how many hits pass before.
+pub(crate) const CASES: &[(&str, u64, u64)] = &[
+    ("identity::create::before", 1, 0),
+    ("record::create::before", 1, 0),
+    ("record::write::before", 2, 0),
+    ("record::write::after", 1, 0),
+    ("record::sync::before", 2, 0),
+    ("record::sync::after", 1, 0),
+    ("record::rename::before", 2, 0),
+    ("record::rename::after", 1, 0),
+    ("folder::sync::before", 2, 0),
+    ("folder::sync::after", 1, 0),
+    ("identity::create::after", 2, 0),
+    ("log::create::before", 1, 0),
+    ("log::create::after", 2, 0),
+    // The folder of the log, and the file that says what it is.
+    ("folder::sync::before", 1, 1),
+    ("record::create::before", 2, 1),
+    ("record::rename::before", 1, 1),
+    ("record::rename::after", 2, 1),
+    ("formation::ask::before", 1, 0),
+    // The cluster is recorded by the node that makes it, and by one that its leader speaks to.
+    ("identity::join::before", 1, 0),
+    ("identity::join::before", 2, 0),
+    ("record::rename::before", 1, 2),
+    ("identity::join::after", 1, 0),
+    ("identity::join::after", 2, 0),
+    ("formation::initialize::before", 1, 0),
+    ("formation::initialize::after", 1, 0),
+];
+
+async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: FailpointEffect) -> Result<String> {
+    let mut cluster = Cluster::prepare(&ClusterOptions { failpoints: true, ..ClusterOptions::default() })?;
+    cluster.node_mut(id).arm_at_start(point, &format!("{},after={skipped_hits}", effect.action()));
+    for id in cluster.ids() {
+        cluster.node_mut(id).start()?;
+    }
+    let failpoints = cluster.node(id).failpoints();
+    let fired = || async { failpoints.get(point).await.is_ok_and(|point| point.fired > 0).then_some(()) };
+    let outcome = match cluster.wait_for_exit_or(&[id], fired).await? {
+        ExitWaitOutcome::ConditionMet(()) if effect == FailpointEffect::Abort => {
+            // It is on its way out.
+            let ExitWaitOutcome::Exited { status, .. } =
+                cluster.wait_for_exit_or(&[id], || async { None::<()> }).await?
+            else {
+                unreachable!("nothing else was asked for")
+            };
+            format!("ended with {status}")
+        }
+        ExitWaitOutcome::Exited { status, .. } => format!("ended with {status}"),
+        ExitWaitOutcome::ConditionMet(()) => "went on".to_owned(),
+    };
+    // It may have gone on for a moment only.
+    cluster.node_mut(id).exit_status();
+    cluster.node_mut(id).clear_startup_failpoints();
+    if !cluster.node(id).is_responsive() {
+        cluster.node_mut(id).start()?;
+    }
+    cluster.wait_for_leader().await?;
+    let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
+    // A leader is not all that a new cluster needs: it is founded a moment later.
+    let grant = || async {
+        let grant = client.lock("a").acquire().await.ok()?;
+        let token = grant.token();
+        grant.release().await.ok().map(|_| token)
+    };
+    let first = eventually(CLUSTER_TIMEOUT, "a lock is granted and released", grant).await?;
+    let second = eventually(CLUSTER_TIMEOUT, "a lock is granted and released again", grant).await?;
+    ensure!(first < second, "tokens ascend: {first} {second}");
+    cluster.wait_until_all_applied().await?;
+    Ok(outcome)
+}
+
+async fn sweep(first: usize) -> Result<()> {
+    let _permit = acquire_cluster_permit().await?;
+    let mut rng = StdRng::seed_from_u64(leasehold_tests::test_seed("survives_faults_in_new_cluster"));
+    for (point, id, skipped_hits) in CASES.iter().skip(first).step_by(2) {
+        for effect in choose_effects(point, &mut rng) {
+            let result = bootstrap_with_fault(point, *id, *skipped_hits, effect).await;
+            let outcome = result.with_context(|| format!("{point} with {} on node {id}", effect.action()))?;
+            report_failpoint(point, effect, &format!("new node {id} {outcome}"));
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survives_faults_in_new_cluster_odd_cases() -> Result<()> {
+    sweep(0).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
+    sweep(1).await
+}
+
+/// What a node comes by that founds a cluster in the place of a lost one, and how many hits pass before: the entries of
+/// the membership and of the new leader come first.
+const RESTORE_CASES: [(&str, u64); 6] = [
+    ("formation::initialize::before", 0),
+    ("formation::initialize::after", 0),
+    ("propose::entry::before", 0),
+    ("propose::entry::after", 0),
+    ("apply::entry::before", 2),
+    ("apply::entry::after", 2),
+];
+
+/// All that is restored comes with one entry, so nothing is ever there in part.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survives_crashes_during_restore() -> Result<()> {
+    let _permit = turn().await?;
+    let options = ClusterOptions { nodes: 1, failpoints: true, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start(options).await?;
+    let client = ClientOptions::new(cluster.endpoints());
+    let change = LimitChange { name: "leases_max".to_owned(), value: Some(55) };
+    let set = || async { leasehold_client::set_limits(&client, Some("billing"), vec![change.clone()]).await.ok() };
+    eventually(CLUSTER_TIMEOUT, "a limit is set", set).await?;
+    for (point, skipped_hits) in RESTORE_CASES {
+        // Each time from a backup of the cluster that was restored before.
+        let file = cluster.dir().join("backup");
+        std::fs::write(&file, leasehold_client::cluster_backup(&client).await?)?;
+        cluster.node_mut(1).kill()?;
+        cluster.node_mut(1).wipe()?;
+        cluster.node_mut(1).set_extra_args(&["--restore", &file.to_string_lossy(), "--holders-stopped"]);
+        cluster
+            .node_mut(1)
+            .add_startup_failpoint(point, &format!("{},after={skipped_hits}", FailpointEffect::Abort.action()));
+        cluster.node_mut(1).start()?;
+        let Ended::Process { status, .. } = cluster.wait_ended(&[1], || async { None::<()> }).await? else {
+            unreachable!("nothing else was asked for")
+        };
+        cluster.node_mut(1).disarm_at_start();
+        cluster.node_mut(1).start()?;
+        let restored = || async {
+            let limits = leasehold_client::limits(&client, Some("billing")).await.ok()?.limits;
+            limits.into_iter().find(|limit| limit.name == "leases_max").map(|limit| limit.value)
+        };
+        let leases_max = eventually(CLUSTER_TIMEOUT, "the cluster has opened", restored).await.context(point)?;
+        ensure!(leases_max == 55, "{point}: leases_max is {leases_max}");
+        tell(point, Effect::Abort, &format!("restoring node ended with {status}"));
+    }
+    Ok(())
+}

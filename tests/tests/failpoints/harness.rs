@@ -1,0 +1,241 @@
+//! One cluster at work, to which one thing after the other is done.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_failpoints::{Kind, POINTS};
+use leasehold_testkit::clock::Moment;
+use leasehold_testkit::cluster::{ClusterOptions, ExitWaitOutcome, StatusClient};
+use leasehold_testkit::failpoints::FailpointClient;
+use leasehold_tests::TestRun;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Clusters side by side: what a small machine can run.
+const CONCURRENT_CLUSTERS: usize = 2;
+/// Entries that a node applies after an error at a failpoint: then the error did not end it.
+const SURVIVAL_ENTRIES: u64 = 20;
+/// Exit code of a node that failed.
+pub(crate) const EXIT_INTERNAL: i32 = 70;
+
+static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_CLUSTERS);
+
+/// What happens at a failpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FailpointEffect {
+    /// The process ends.
+    Abort,
+    /// The step fails with EIO.
+    IoError,
+    /// The step fails with ENOSPC.
+    DiskFull,
+}
+
+impl FailpointEffect {
+    pub(crate) fn action(self) -> &'static str {
+        match self {
+            Self::Abort => "abort,times=1",
+            Self::IoError => "error(EIO),times=1",
+            Self::DiskFull => "error(ENOSPC),times=1",
+        }
+    }
+
+    /// What a node that stops over it says.
+    fn expected_log_message(self) -> &'static str {
+        match self {
+            Self::Abort => "a failpoint fires",
+            Self::IoError => "Input/output error",
+            Self::DiskFull => "No space left on device",
+        }
+    }
+}
+
+/// Whether everything is tried, or what the seed chooses.
+pub(crate) fn is_full_sweep() -> bool {
+    std::env::var("LEASEHOLD_SWEEP").is_ok_and(|sweep| sweep == "full")
+}
+
+/// Whether an error can be returned at a failpoint.
+pub(crate) fn can_return_error(point: &str) -> bool {
+    POINTS.iter().any(|known| known.name == point && matches!(known.kind, Kind::Fallible | Kind::FallibleSkippable))
+}
+
+/// The effects that are to be tried at a failpoint.
+pub(crate) fn choose_effects(point: &str, rng: &mut StdRng) -> Vec<FailpointEffect> {
+    let error = if rng.random() { FailpointEffect::IoError } else { FailpointEffect::DiskFull };
+    match std::env::var("LEASEHOLD_SWEEP").as_deref() {
+        _ if !can_return_error(point) => vec![FailpointEffect::Abort],
+        Ok("full") => vec![FailpointEffect::Abort, FailpointEffect::IoError, FailpointEffect::DiskFull],
+        Ok("short") => vec![if rng.random() { FailpointEffect::Abort } else { error }],
+        _ => vec![FailpointEffect::Abort, error],
+    }
+}
+
+/// A turn of those that run side by side.
+pub(crate) async fn acquire_cluster_permit() -> Result<SemaphorePermit<'static>> {
+    Ok(CLUSTER_PERMITS.acquire().await?)
+}
+
+/// Settings under which everything happens often.
+pub(crate) fn frequent_snapshot_options(keep_entries: u64) -> ClusterOptions {
+    let keep = format!("keep-entries = {keep_entries}");
+    let frequent_writes = ["snapshot-entries = 60", &keep, "checkpoint-interval = \"50ms\""];
+    // Not what this is about: on a busy machine the cluster is to elect a leader when a failpoint has ended one.
+    let slow_elections = ["heartbeat = \"100ms\"", "election-min = \"600ms\"", "election-max = \"1200ms\""];
+    let tuning = frequent_writes.iter().chain(&slow_elections).map(ToString::to_string).collect();
+    ClusterOptions { tuning, failpoints: true, ..ClusterOptions::default() }
+}
+
+/// A cluster at work.
+pub(crate) struct Harness {
+    pub(crate) run: TestRun,
+    pub(crate) rng: StdRng,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl Harness {
+    pub(crate) async fn start(test: &str, options: ClusterOptions) -> Result<Self> {
+        let permit = acquire_cluster_permit().await?;
+        let run = TestRun::start_without_permit("failpoints", test, options).await?;
+        let rng = StdRng::seed_from_u64(run.seed());
+        Ok(Self { run, rng, _permit: permit })
+    }
+
+    pub(crate) fn failpoints(&self, id: u64) -> FailpointClient {
+        self.run.cluster.node(id).failpoints()
+    }
+
+    pub(crate) async fn leader_and_followers(&self) -> Result<(u64, Vec<u64>)> {
+        let leader = self.run.cluster.wait_for_leader().await?;
+        Ok((leader, self.run.cluster.ids().into_iter().filter(|id| *id != leader).collect()))
+    }
+
+    pub(crate) async fn random_follower(&mut self) -> Result<u64> {
+        let (_, followers) = self.leader_and_followers().await?;
+        followers.choose(&mut self.rng).copied().context("there are followers")
+    }
+
+    /// Arms a failpoint on running nodes; some hits pass before.
+    pub(crate) async fn arm(&mut self, nodes: &[u64], point: &str, effect: FailpointEffect) -> Result<()> {
+        let skipped_hits = self.rng.random_range(0..2);
+        for id in nodes {
+            self.failpoints(*id).set(point, &format!("{},after={skipped_hits}", effect.action())).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a failpoint that is armed on these nodes has had its effect on one of them; starts that one again if
+    /// it ended, and waits until the cluster is whole. `down` are nodes that were ended on purpose. Tells what
+    /// happened.
+    pub(crate) async fn wait_for_failpoint_and_heal(
+        &mut self,
+        nodes: &[u64],
+        point: &str,
+        effect: FailpointEffect,
+        down: &[u64],
+    ) -> Result<String> {
+        let start = Moment::now();
+        let log_offsets: Vec<usize> = nodes.iter().map(|id| self.run.cluster.node(*id).log_text().len()).collect();
+        let clients: Vec<(u64, FailpointClient)> = nodes.iter().map(|id| (*id, self.failpoints(*id))).collect();
+        let fired = || async {
+            for (id, failpoints) in &clients {
+                // One that has just ended, or not come up yet, does not answer.
+                if failpoints.get(point).await.is_ok_and(|point| point.fired > 0) {
+                    return Some(*id);
+                }
+            }
+            None
+        };
+        let result = self.run.cluster.wait_for_exit_or(nodes, fired).await;
+        let result = result.with_context(|| format!("{point} with {} was not hit on {nodes:?}", effect.action()))?;
+        let (id, outcome) = match result {
+            ExitWaitOutcome::Exited { id, status } => (id, self.check_exit(id, status, effect)),
+            ExitWaitOutcome::ConditionMet(id) => (id, self.wait_for_survival_or_exit(id, effect).await),
+        };
+        let at = nodes.iter().position(|node| *node == id).map_or(0, |at| log_offsets[at]);
+        let outcome = outcome.with_context(|| {
+            format!("{point} with {}:\n{}", effect.action(), log_tail(&self.run.cluster.node(id).log_text()[at..]))
+        })?;
+        self.heal(nodes, down).await.with_context(|| format!("after {point} with {}", effect.action()))?;
+        Ok(format!("node {id} {outcome}, whole again after {} ms", start.elapsed().as_millis()))
+    }
+
+    /// Starts what is down, and waits until all nodes have caught up and serve.
+    pub(crate) async fn heal(&mut self, nodes: &[u64], down: &[u64]) -> Result<()> {
+        for id in nodes.iter().chain(down) {
+            let failpoints = self.failpoints(*id);
+            self.run.cluster.node_mut(*id).clear_startup_failpoints();
+            // One that has ended, or is about to, does not answer.
+            if self.run.cluster.node(*id).is_responsive() {
+                self.run.cluster.wait_for_exit_or(&[*id], || async { failpoints.clear().await.ok() }).await?;
+            }
+            if !self.run.cluster.node(*id).is_responsive() {
+                self.run.cluster.node_mut(*id).start()?;
+            }
+        }
+        self.run.cluster.wait_until_caught_up().await?;
+        self.run.wait_for_progress().await
+    }
+
+    /// A process may only end as it should.
+    fn check_exit(&self, id: u64, status: ExitStatus, effect: FailpointEffect) -> Result<String> {
+        let log_text = self.run.cluster.node(id).log_text();
+        if effect == FailpointEffect::Abort {
+            ensure!(status.signal() == Some(9), "the process was to be killed, it ended with {status}");
+            return Ok("killed".into());
+        }
+        ensure!(
+            status.code() == Some(EXIT_INTERNAL),
+            "the node was to stop with {EXIT_INTERNAL}, it ended with {status}"
+        );
+        ensure!(
+            log_text.contains(effect.expected_log_message()),
+            "the node does not say {:?}",
+            effect.expected_log_message()
+        );
+        Ok(format!("stopped, saying {:?}", effect.expected_log_message()))
+    }
+
+    async fn wait_for_survival_or_exit(&mut self, id: u64, effect: FailpointEffect) -> Result<String> {
+        let address = self.run.cluster.node(id).client_address();
+        let applied = || async {
+            let status = StatusClient::fetch(&address).await?;
+            status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
+        };
+        let reached = match self.run.cluster.wait_for_exit_or(&[id], applied).await? {
+            ExitWaitOutcome::Exited { status, .. } => return self.check_exit(id, status, effect),
+            ExitWaitOutcome::ConditionMet(applied) => applied,
+        };
+        let has_advanced = || async { applied().await.filter(|now| *now >= reached + SURVIVAL_ENTRIES) };
+        match self.run.cluster.wait_for_exit_or(&[id], has_advanced).await? {
+            ExitWaitOutcome::Exited { status, .. } => self.check_exit(id, status, effect),
+            ExitWaitOutcome::ConditionMet(_) => {
+                ensure!(effect != FailpointEffect::Abort, "the process was to be killed, and goes on");
+                self.run.wait_for_progress().await?;
+                match self.run.cluster.node_mut(id).exit_status() {
+                    Some(status) => self.check_exit(id, status, effect),
+                    None => Ok("went on".into()),
+                }
+            }
+        }
+    }
+}
+
+fn log_tail(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(30)..].join("\n")
+}
+
+/// One line of what was done at a failpoint, and what came of it.
+pub(crate) fn report_failpoint(point: &str, effect: FailpointEffect, outcome: &str) {
+    report_outcome(&format!("failpoint {point} | {}", effect.action()), outcome);
+}
+
+/// One line of what was done and seen.
+#[expect(clippy::print_stderr, reason = "the table of failpoints is what these tests are for")]
+pub(crate) fn report_outcome(description: &str, outcome: &str) {
+    eprintln!("{description} | {outcome}");
+}

@@ -1,0 +1,144 @@
+//! Nodes that lose what they had not synced, and disks that are full. Without root and loop devices: SKIPPED.
+
+use anyhow::{Result, ensure};
+use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
+use leasehold_testkit::checker::Report;
+use leasehold_testkit::cluster::{ClusterOptions, ExitWaitOutcome, Node};
+use leasehold_testkit::disk::{DISK_BYTES_DEFAULT, skip_without_disks};
+use rand::Rng;
+
+use super::harness::{EXIT_INTERNAL, Harness, frequent_snapshot_options, report_outcome};
+
+/// Everything that a node syncs.
+const SYNC_FAILPOINTS: [&str; 6] = [
+    "log::sync::before",
+    "mark::sync::before",
+    "record::sync::before",
+    "folder::sync::before",
+    "snapshot::sync::before",
+    "checkpoint::flush::before",
+];
+/// Power cuts of one run.
+const ROUNDS: usize = 3;
+
+fn options_with_disks() -> ClusterOptions {
+    ClusterOptions { disk_bytes: Some(DISK_BYTES_DEFAULT), ..frequent_snapshot_options(10_000_000) }
+}
+
+async fn cut_power_and_restart(harness: &mut Harness, ids: &[u64]) -> Result<()> {
+    harness.run.cluster.power_cut(ids)?;
+    for id in ids {
+        harness.run.cluster.node_mut(*id).start()?;
+    }
+    harness.run.cluster.wait_until_caught_up().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn power_cut_on_one_node_loses_no_data() -> Result<()> {
+    let name = "power_cut_on_one_node_loses_no_data";
+    if skip_without_disks(name)? {
+        return Ok(());
+    }
+    let mut harness = Lane::start(name, options_with_disks()).await?;
+    for round in 0..ROUNDS {
+        let leader = harness.run.cluster.wait_for_leader().await?;
+        let victim = if round == 0 { leader } else { harness.rng.random_range(1..=3) };
+        let fault = harness.run.begin_fault("power cut of one node", Some(victim));
+        cut_power_and_restart(&mut harness, &[victim]).await?;
+        harness.run.progress().await?;
+        harness.run.end_fault(fault);
+    }
+    harness.run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn power_cut_on_all_nodes_loses_no_data() -> Result<()> {
+    let name = "power_cut_on_all_nodes_loses_no_data";
+    if skip_without_disks(name)? {
+        return Ok(());
+    }
+    let mut harness = Lane::start(name, options_with_disks()).await?;
+    for _ in 0..ROUNDS {
+        let fault = harness.run.begin_fault("power cut of all nodes", None);
+        cut_power_and_restart(&mut harness, &[1, 2, 3]).await?;
+        harness.run.progress().await?;
+        harness.run.end_fault(fault);
+    }
+    harness.run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
+}
+
+/// The same with disks that lie about fsync: what the method is for is seen.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
+    let name = "power_cut_data_loss_is_detected_when_fsync_is_skipped";
+    if skip_without_disks(name)? {
+        return Ok(());
+    }
+    let mut harness = Lane::start(name, options_with_disks()).await?;
+    for id in [1, 2, 3] {
+        for point in SYNC_FAILPOINTS {
+            harness.failpoints(id).set(point, "skip").await?;
+        }
+    }
+    harness.run.progress().await?;
+    harness.run.progress().await?;
+    match cut_all_power_and_check(&mut harness).await {
+        Ok(report) => {
+            ensure!(!report.is_clean(), "acknowledged grants were never synced, and nobody misses them:\n{report}");
+            ensure!(reports_data_loss(&report), "what was found is not that something acknowledged is gone:\n{report}");
+        }
+        // What is left of a node's files may contradict itself: then it does not start, or stops.
+        Err(error) => {
+            let message =
+                harness.run.cluster.ids().into_iter().find_map(|id| fatal_error(harness.run.cluster.node_mut(id)));
+            tell_outcome("fsync does nothing, power cut of all nodes", &message.ok_or(error)?);
+        }
+    }
+    Ok(())
+}
+
+async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
+    cut_and_start(harness, &[1, 2, 3]).await?;
+    harness.run.wait_for_progress().await?;
+    harness.run.checker_report().await
+}
+
+/// Why a node ended by itself, if it did and says so.
+fn fatal_error(node: &mut Node) -> Option<String> {
+    node.exit_status().filter(|status| status.code() == Some(EXIT_INTERNAL))?;
+    node.log_text().lines().last().filter(|line| line.starts_with("leasehold: ")).map(ToOwned::to_owned)
+}
+
+fn reports_data_loss(report: &Report) -> bool {
+    let text = report.to_string();
+    ["C2", "C6", "C7"].iter().any(|invariant| text.contains(invariant))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_stops_node_with_error_until_space_is_freed() -> Result<()> {
+    let name = "full_disk_stops_node_with_error_until_space_is_freed";
+    if skip_without_disks(name)? {
+        return Ok(());
+    }
+    let mut harness = Lane::start(name, options_with_disks()).await?;
+    let (leader, _) = harness.leader_and_followers().await?;
+    for victim in [leader, harness.random_follower().await?] {
+        let fault = harness.run.begin_fault("disk full", Some(victim));
+        let log_offset = harness.run.cluster.node(victim).log_text().len();
+        harness.run.cluster.node_mut(victim).disk_mut().fill(0)?;
+        let ExitWaitOutcome::Exited { status, .. } =
+            harness.run.cluster.wait_for_exit_or(&[victim], || async { None::<()> }).await?
+        else {
+            unreachable!("nothing else was asked for")
+        };
+        let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
+        ensure!(status.code() == Some(EXIT_INTERNAL), "it ended with {status}:\n{log_text}");
+        ensure!(log_text.contains("No space left on device"), "it does not say why it stops:\n{log_text}");
+        harness.run.progress().await?;
+        harness.run.cluster.node_mut(victim).disk_mut().remove_filler()?;
+        harness.run.cluster.node_mut(victim).start()?;
+        harness.run.cluster.wait_caught_up().await?;
+        harness.run.end_fault(fault);
+    }
+    harness.run.finish(&[C1, C2, C6, C7, C11]).await
+}

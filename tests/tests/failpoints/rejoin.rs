@@ -1,0 +1,62 @@
+//! What nodes come by while one that lost its data joins again.
+
+use anyhow::{Context, Result};
+use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
+
+use super::harness::{FailpointEffect, Harness, frequent_snapshot_options, report_failpoint};
+
+/// Entries that are kept behind a snapshot: fewer than a node that lost its data needs.
+const KEEP_ENTRIES: u64 = 50;
+
+/// On the node that joins.
+pub(crate) const JOINER_CASES: [&str; 6] = [
+    "identity::rename::before",
+    "identity::rename::after",
+    "identity::join::after",
+    "install::snapshot::after",
+    "apply::entry::before",
+    "membership::joint::after",
+];
+/// On the leader. At the last one it is between the two steps of the exchange.
+pub(crate) const LEADER_CASES: [&str; 2] = ["membership::learner::after", "membership::joint::after"];
+
+impl Harness {
+    /// Takes the data of a follower while a process ends at this failpoint, its own or the leader's.
+    async fn wipe_follower_and_rejoin(&mut self, point: &str, on_leader: bool) -> Result<()> {
+        let victim = self.random_follower().await?;
+        let leader = self.run.cluster.wait_for_leader().await?;
+        let fault = self.run.begin_fault(point, Some(victim));
+        let status = self.run.cluster.status(leader).await.context("the leader answers")?;
+        let before = status.nodes.iter().find(|node| node.id == victim).context("it is a member")?.member_id;
+        let armed_node = if on_leader { leader } else { victim };
+        self.run.cluster.node_mut(victim).kill()?;
+        self.run.cluster.node_mut(victim).wipe()?;
+        if on_leader {
+            self.failpoints(leader).set(point, FailpointEffect::Abort.action()).await?;
+        } else {
+            self.run.cluster.node_mut(victim).add_startup_failpoint(point, FailpointEffect::Abort.action());
+        }
+        self.run.cluster.node_mut(victim).start()?;
+        let outcome = self.wait_for_failpoint_and_heal(&[armed_node], point, FailpointEffect::Abort, &[]).await?;
+        self.run.cluster.wait_until_joined(victim, before).await.with_context(|| format!("after {point}"))?;
+        self.run.end_fault(fault);
+        report_failpoint(
+            point,
+            FailpointEffect::Abort,
+            &format!("{} {outcome}", if on_leader { "leader" } else { "joining node" }),
+        );
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survives_crashes_during_rejoin() -> Result<()> {
+    let mut harness = Lane::start("survives_crashes_during_rejoin", busy(KEEP_ENTRIES)).await?;
+    for point in JOINER_CASES {
+        harness.wipe_follower_and_rejoin(point, false).await?;
+    }
+    for point in LEADER_CASES {
+        harness.wipe_follower_and_rejoin(point, true).await?;
+    }
+    harness.run.finish(&[C1, C2, C6, C7, C11]).await
+}

@@ -1,0 +1,84 @@
+//! `deploy/local/cluster.sh`, as people use it.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::cluster::{free_port, leasehold_binary};
+use tempfile::TempDir;
+
+struct ClusterScript {
+    dir: TempDir,
+    port: u16,
+    /// The file of the secret, which is not there at first.
+    secret: Option<PathBuf>,
+}
+
+impl ClusterScript {
+    fn run(&self, arguments: &[&str]) -> Result<Output> {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/local/cluster.sh");
+        let mut command = Command::new("bash");
+        command.arg(script).args(arguments).env("LEASEHOLD_LOCAL_DIR", self.dir.path().join("c"));
+        command.env("LEASEHOLD_LOCAL_PORT", self.port.to_string()).env("LEASEHOLD_BIN", leasehold_binary()?);
+        match &self.secret {
+            Some(file) => command.env("LEASEHOLD_SECRET_FILE", file),
+            None => command.env_remove("LEASEHOLD_SECRET_FILE"),
+        };
+        Ok(command.output()?)
+    }
+
+    fn run_ok(&self, arguments: &[&str]) -> Result<String> {
+        let output = self.run(arguments)?;
+        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        ensure!(output.status.success(), "cluster.sh {arguments:?}: {}\n{out}\n{err}", output.status);
+        Ok(out.into_owned())
+    }
+}
+
+impl Drop for ClusterScript {
+    fn drop(&mut self) {
+        // Nothing may be left running, whatever failed.
+        let _ = self.run(&["down"]);
+    }
+}
+
+#[test]
+fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
+    let script = ClusterScript { dir: tempfile::tempdir()?, port: free_port()?, secret: None };
+    script.run_ok(&["up", "3"])?;
+    ensure!(script.run_ok(&["status"])?.matches(": running").count() == 3, "all three run");
+    script.run_ok(&["up"])?;
+    script.run_ok(&["stop", "2"])?;
+    ensure!(script.run_ok(&["status"])?.contains("node 2: stopped"), "node 2 is frozen");
+    script.run_ok(&["cont", "2"])?;
+    script.run_ok(&["kill", "3"])?;
+    ensure!(script.run_ok(&["status"])?.contains("node 3: down"), "node 3 is dead");
+    let again = script.run(&["kill", "3"])?;
+    let stderr = String::from_utf8_lossy(&again.stderr).into_owned();
+    ensure!(!again.status.success() && stderr.contains("node 3 is not running"), "{stderr}");
+    script.run_ok(&["restart", "3"])?;
+    script.run_ok(&["up"])?;
+    ensure!(script.run_ok(&["logs", "3"])?.contains("node started"), "node 3 has a log");
+    script.run_ok(&["wipe", "1"])?;
+    ensure!(!script.dir.path().join("c/node-1").exists(), "node 1 has no data");
+    let wrong = script.run(&["kill", "4"])?;
+    ensure!(wrong.status.code() == Some(64), "there is no node 4: {:?}", wrong.status);
+    ensure!(script.run(&["frobnicate"])?.status.code() == Some(64), "an unknown verb is a usage error");
+    script.run_ok(&["down"])?;
+    let status = script.run(&["status"])?;
+    let text = String::from_utf8(status.stdout).context("status is text")?;
+    ensure!(text.matches(": down").count() == 3, "{text}");
+    Ok(())
+}
+
+#[test]
+fn cluster_script_creates_secret_and_enables_tls() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let secret = Some(dir.path().join("secret"));
+    let script = ClusterScript { dir: dir, port: free_port()?, secret };
+    script.run_ok(&["up", "1"])?;
+    let status = script.run(&["status"])?;
+    let text = String::from_utf8(status.stderr).context("status is text")?;
+    ensure!(text.contains("all connections are encrypted"), "{text}");
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! "One node" and "Three nodes".
+
+use anyhow::{Context, Result};
+
+use super::deployment::Deployment;
+use super::page::Runbook;
+
+pub(crate) async fn one_node(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    deployment.serve(1, &runbook.expect_command("leasehold serve --data-dir")?)?;
+    deployment.wait_until_healthy().await?;
+    deployment.acquire_canary().await?;
+    // It keeps its data.
+    deployment.machine(1).kill()?;
+    deployment.machine(1).start()?;
+    Ok(())
+}
+
+/// Forms a cluster of three nodes by the commands for systemd alone.
+pub(crate) async fn three_nodes_with_systemd(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    runbook.expect_command("leasehold serve --node-id 1")?;
+    deployment.set_up = std::iter::from_fn(|| runbook.next_command()).collect();
+    for id in 1..=3 {
+        deployment.set_up(id).await?;
+    }
+    deployment.wait_until_healthy().await?;
+    deployment.acquire_canary().await.map(drop)
+}
+
+pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    for id in deployment.running_ids() {
+        deployment.machine(id).stop()?;
+        deployment.machine(id).wipe_data_dir()?;
+    }
+    let first = runbook.expect_command("leasehold serve --node-id 1")?;
+    let (node_args, peers) = first.split_once(" --peers ").context("all nodes are listed")?;
+    for id in 1..=3 {
+        // "Its own id and addresses, and the same --peers."
+        let node_args =
+            node_args.replace("--node-id 1", &format!("--node-id {id}")).replace("10.0.0.1:", &format!("10.0.0.{id}:"));
+        deployment.serve(id, &format!("{node_args} --peers {peers}"))?;
+    }
+    deployment.wait_until_healthy().await?;
+    deployment.acquire_canary().await?;
+    deployment.check_fault_tolerance().await?;
+    // systemd takes over, with the same data.
+    deployment.set_up.clear();
+    while let Some(command) = runbook.next_command() {
+        deployment.set_up.push(command);
+    }
+    for id in 1..=3 {
+        deployment.machine(id).stop()?;
+    }
+    for id in 1..=3 {
+        deployment.set_up(id).await?;
+    }
+    Ok(())
+}

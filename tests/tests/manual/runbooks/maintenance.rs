@@ -1,0 +1,75 @@
+//! What is done to a healthy cluster.
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
+
+use super::deployment::Deployment;
+use super::page::Runbook;
+
+/// Exit code of a node that was removed.
+const EXIT_REMOVED: i32 = 65;
+
+/// Under load: no lock is lost, and no call fails.
+pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    let stop = runbook.expect_command("systemctl stop")?;
+    let transfer = runbook.expect_command("leasehold cluster transfer-leader")?;
+    let can_stop = runbook.expect_command("leasehold cluster can-stop")?;
+    let restart = runbook.expect_command("systemctl restart")?;
+    let health = runbook.expect_command("leasehold cluster health")?;
+    let raise = runbook.expect_command("leasehold cluster raise-level")?;
+    let load = deployment.start_load().await?;
+    let leader = deployment.wait_until_healthy().await?;
+    let followers: Vec<u64> = deployment.running_ids().into_iter().filter(|id| *id != leader).collect();
+    for id in followers.into_iter().chain([leader]) {
+        if deployment.wait_until_healthy().await? == id {
+            deployment.run(id, &transfer).await?;
+        }
+        // Without the wait, which keeps each node queued for 15 s.
+        let can_stop = can_stop.replace("--wait 10m", "");
+        let is_safe = || async { deployment.run_in_shell(id, &can_stop).await.ok() };
+        eventually(CLUSTER_TIMEOUT, "the node can stop", is_safe).await?;
+        deployment.run(id, &restart).await?;
+        deployment.wait_until_ready(id).await?;
+        deployment.wait_until_healthy().await?;
+        deployment.run(id, &health).await?;
+    }
+    load.finish("an upgrade").await?;
+    deployment.run(1, &raise).await?;
+    // Somebody forgets to transfer the leadership.
+    let load = deployment.start_load().await?;
+    let leader = deployment.wait_until_healthy().await?;
+    deployment.run(leader, &stop).await?;
+    ensure!(deployment.wait_until_healthy_except(1).await? != leader, "it has stopped");
+    deployment.run(leader, "systemctl start leasehold").await?;
+    deployment.wait_until_healthy().await?;
+    load.finish("a stop of the leader").await
+}
+
+pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    deployment.serve(4, &runbook.expect_command("leasehold serve --node-id 4 --join")?)?;
+    deployment.wait_until_ready(4).await?;
+    deployment.set_peers(&[1, 2, 3], &[1, 2, 3, 4])?;
+    deployment.check_fault_tolerance().await?;
+    deployment.run(1, &runbook.expect_command("leasehold cluster remove 4")?).await?;
+    deployment.set_peers(&[1, 2, 3], &[1, 2, 3])?;
+    let exit_status = || std::future::ready(deployment.machine(4).exit_status().ok().flatten());
+    let status = eventually(CLUSTER_TIMEOUT, "the removed node stops", exit_status).await?;
+    ensure!(status.code() == Some(EXIT_REMOVED), "it ended with {status}:\n{}", deployment.machine(4).journal_tail());
+    deployment.wait_until_healthy().await?;
+    // One moves, and the others find it. Then all of them do.
+    for moving in [&[3][..], &[1, 2, 3]] {
+        for id in moving {
+            deployment.machine(*id).stop()?;
+            deployment.run(*id, "cp -a /var/lib/leasehold /var/lib/moved").await?;
+            deployment.machine(*id).wipe_data_dir()?;
+            deployment.run(*id, "mv /var/lib/moved /var/lib/leasehold").await?;
+            deployment.change_address(*id)?;
+        }
+        deployment.set_peers(moving, &[1, 2, 3])?;
+        for id in moving {
+            deployment.run(*id, "systemctl start leasehold").await?;
+        }
+        deployment.wait_until_healthy().await.context("after a move")?;
+    }
+    Ok(())
+}
