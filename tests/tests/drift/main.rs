@@ -5,6 +5,7 @@ mod citations;
 mod cli;
 mod errors;
 mod feature_unification;
+mod layers;
 mod limits;
 mod links;
 mod metrics;

@@ -1,0 +1,118 @@
+//! The top-level modules of `consensus` and `frontend` are layers: each imports only from earlier rows of its table.
+
+use anyhow::Result;
+
+use crate::ensure_no_problems;
+use crate::repository::{CHECKOUT, Repository};
+use crate::source::without_tests;
+
+/// Rows from bottom to top, as in ARCHITECTURE.md. Modules in one row do not import each other.
+type Layers = &'static [&'static [&'static str]];
+
+const CONSENSUS: Layers = &[
+    &["types"],
+    &["storage"],
+    &["options", "transport"],
+    &["apply"],
+    &["raft"],
+    &["leader"],
+    &["integrity"],
+    &["cluster"],
+    &["node"],
+    &["bench_support", "fuzzing", "testing"],
+];
+
+const FRONTEND: Layers = &[
+    &["options", "convert"],
+    &["error", "metrics"],
+    &["auth"],
+    &["quota"],
+    &["watch"],
+    &["validate"],
+    &["calls"],
+    &["accept"],
+    &["grpc", "http", "redis", "dapr"],
+    &["server"],
+    &["bench_support", "fuzzing"],
+];
+
+/// The top-level names that `source` refers to. `depth` is the length of its module path.
+fn referenced_modules(source: &str, depth: usize) -> Vec<String> {
+    let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
+    let code = code.replace(&"super::".repeat(depth), "crate::");
+    let mut names = Vec::new();
+    for path in code.split("crate::").skip(1) {
+        let (mut nesting, mut starts_path) = (0, true);
+        for word in path.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_') {
+            let name = word.trim_end_matches(|c: char| !c.is_alphanumeric() && c != '_');
+            if starts_path && !name.is_empty() {
+                names.push(name.to_owned());
+                starts_path = false;
+            }
+            match word.chars().last() {
+                Some('{') if name.is_empty() => nesting += 1,
+                Some('}') => nesting -= 1,
+                Some(',') if nesting == 1 => starts_path = true,
+                _ => {}
+            }
+            if nesting <= 0 {
+                break;
+            }
+        }
+    }
+    names
+}
+
+/// Checks the product code under `root`. Tests and fuzz targets may use any layer.
+fn violations(repository: &Repository, root: &str, layers: Layers) -> Vec<String> {
+    let row = |module: &str| layers.iter().position(|row| row.contains(&module));
+    let mut violations = Vec::new();
+    for (path, source) in &repository.0 {
+        let Some(module) = path.strip_prefix(root).and_then(|file| file.strip_suffix(".rs")) else { continue };
+        if module == "lib" || module.ends_with("tests") || module.ends_with("/fuzzing") {
+            continue;
+        }
+        let segments: Vec<&str> = module.trim_end_matches("/mod").split('/').collect();
+        let own = segments[0];
+        if row(own).is_none() {
+            violations.push(format!("{path}: `{own}` is not a layer: add it to this test and to ARCHITECTURE.md"));
+            continue;
+        }
+        for target in referenced_modules(without_tests(source), segments.len()) {
+            let is_allowed = target == own || target == "testing" || row(&target).is_some_and(|to| Some(to) < row(own));
+            if !is_allowed {
+                violations.push(format!("{path}: `{own}` imports `{target}`, which is not an earlier layer"));
+            }
+        }
+    }
+    violations
+}
+
+#[test]
+fn consensus_imports_only_from_earlier_layers() -> Result<()> {
+    ensure_no_problems(&violations(&CHECKOUT, "crates/consensus/src/", CONSENSUS))
+}
+
+#[test]
+fn frontend_imports_only_from_earlier_layers() -> Result<()> {
+    ensure_no_problems(&violations(&CHECKOUT, "crates/frontend/src/", FRONTEND))
+}
+
+#[test]
+fn upward_and_sideways_imports_are_detected_in_every_form() {
+    let cases = [
+        ("src/http/a.rs", "use crate::calls::{A, B};\nuse super::server;\n// crate::server", 0),
+        ("src/http/a.rs", "use crate::{calls::{A, B}, error};", 0),
+        ("src/http/a.rs", "use crate::server::A;", 1),
+        ("src/http/a.rs", "fn f() { crate::grpc::g() }", 1),
+        ("src/http/a.rs", "use crate::{calls::{A, B},\n redis::C, dapr};", 2),
+        ("src/http/a.rs", "use super::super::server;", 1),
+        ("src/http/mod.rs", "use super::server;", 1),
+        ("src/http/a.rs", "use crate::ReExported;", 1),
+        ("src/unlisted.rs", "", 1),
+    ];
+    for (path, source, expected) in cases {
+        let found = violations(&Repository::from_files(&[(path, source)]), "src/", FRONTEND);
+        assert_eq!(found.len(), expected, "{source}: {found:?}");
+    }
+}
