@@ -18,7 +18,7 @@ import (
 	"unsafe"
 )
 
-type answer struct {
+type holdResponse struct {
 	State, Reason, Note, Message string
 	TTL                          int64 `json:"ttl_ms"`
 	Locks                        []struct{ Token string }
@@ -34,40 +34,40 @@ func clock() int64 {
 }
 
 // post asks a node. No answer counts as "waiting", and then the next node is to get the same request.
-func post(until context.Context, path string, body map[string]any) (told answer) {
+func post(ctx context.Context, path string, body map[string]any) (result holdResponse) {
 	text, _ := json.Marshal(body)
-	request, _ := http.NewRequestWithContext(until, "POST", "http://"+nodes[0]+path, bytes.NewReader(text))
+	request, _ := http.NewRequestWithContext(ctx, "POST", "http://"+nodes[0]+path, bytes.NewReader(text))
 	if response, err := (&http.Client{Timeout: 5 * time.Second}).Do(request); err == nil {
 		defer response.Body.Close()
 		isFinal := strings.Contains("200 400 401 403 405 409 413 415 429", response.Status[:3])
-		if json.NewDecoder(response.Body).Decode(&told) == nil && isFinal {
-			return told
+		if json.NewDecoder(response.Body).Decode(&result) == nil && isFinal {
+			return result
 		}
 	}
 	nodes = append(nodes[1:], nodes[0])
 	time.Sleep(100 * time.Millisecond)
-	return answer{State: "waiting"}
+	return holdResponse{State: "waiting"}
 }
 
 // withLock calls work while it holds a lock. Ask isHeld before each write, and send the token with it. A loss ends the program.
 func withLock(name string, work func(token string, isHeld func() bool)) {
-	id, until := make([]byte, 16), atomic.Int64{}
+	id, deadline := make([]byte, 16), atomic.Int64{}
 	rand.Read(id)
 	request := map[string]any{"id": fmt.Sprintf("%x", id), "lock": name, "ttl_ms": 30_000, "wait_ms": 3_000}
-	isHeld := func() bool { return clock() < until.Load() }
+	isHeld := func() bool { return clock() < deadline.Load() }
 	working, done := context.WithCancel(context.Background())
 	defer done()
 	for working.Err() == nil { // takes the lock, keeps the place in the queue, renews, and hears of a loss
-		sent, told := clock(), post(working, "/v1/hold", request)
-		if told.State != "held" && told.State != "waiting" || request["token"] != nil && !isHeld() {
-			log.Fatalf("%s is not held: %+v", name, told)
+		sentAt, result := clock(), post(working, "/v1/hold", request)
+		if result.State != "held" && result.State != "waiting" || request["token"] != nil && !isHeld() {
+			log.Fatalf("%s is not held: %+v", name, result)
 		}
-		if told.State == "held" {
-			until.Store(max(until.Load(), sent+told.TTL))
+		if result.State == "held" {
+			deadline.Store(max(deadline.Load(), sentAt+result.TTL))
 		}
 		if request["token"] == nil && isHeld() {
-			request["token"] = told.Locks[0].Token
-			go func() { work(told.Locks[0].Token, isHeld); done() }()
+			request["token"] = result.Locks[0].Token
+			go func() { work(result.Locks[0].Token, isHeld); done() }()
 		}
 	}
 	for isHeld() && post(context.Background(), "/v1/release", map[string]any{"id": request["id"]}).State == "waiting" {

@@ -20,14 +20,14 @@ def clock():
 def post(path, body):
     """The answer of a node. If there is none, the next node is to get the same request."""
     try:
-        node = http.client.HTTPConnection(NODES[0], timeout=5)
-        node.request("POST", path, json.dumps(body))
-        response = node.getresponse()
-        answer = json.load(response)
+        connection = http.client.HTTPConnection(NODES[0], timeout=5)
+        connection.request("POST", path, json.dumps(body))
+        response = connection.getresponse()
+        result = json.load(response)
         if response.status == 200:
-            return answer
+            return result
         if response.status in (400, 401, 403, 405, 409, 413, 415, 429):
-            raise SystemExit(answer["message"])
+            raise SystemExit(result["message"])
     except (OSError, ValueError, http.client.HTTPException):
         pass
     NODES.append(NODES.pop(0))
@@ -39,22 +39,22 @@ def post(path, body):
 def lock(name):
     """Gives the fencing token, and a function that tells whether the lock is held: ask it before each write."""
     request = {"id": uuid.uuid4().hex, "lock": name, "ttl_ms": TTL * 1000, "wait_ms": 3000}
-    until, process, done = 0, os.getpid(), threading.Event()
+    deadline, pid, done = 0, os.getpid(), threading.Event()
 
     def is_held():
-        return clock() < until and not done.is_set() and os.getpid() == process
+        return clock() < deadline and not done.is_set() and os.getpid() == pid
 
     def hold():  # takes the lock, keeps the place in the queue, renews, and hears of a loss
-        nonlocal until
-        sent, answer = clock(), post("/v1/hold", request)
-        if answer.get("state") in ("lost", "refused"):
-            until = 0
-            raise SystemExit(f"{name} is {answer['state']}: {answer['reason']}")
-        if answer.get("state") == "held":
-            request["token"] = answer["locks"][0]["token"]
-            until = max(until, sent + answer["ttl_ms"] / 1000)
+        nonlocal deadline
+        sent_at, result = clock(), post("/v1/hold", request)
+        if result.get("state") in ("lost", "refused"):
+            deadline = 0
+            raise SystemExit(f"{name} is {result['state']}: {result['reason']}")
+        if result.get("state") == "held":
+            request["token"] = result["locks"][0]["token"]
+            deadline = max(deadline, sent_at + result["ttl_ms"] / 1000)
 
-    def keep():
+    def renew():
         try:
             while is_held():
                 hold()
@@ -65,12 +65,12 @@ def lock(name):
     try:
         while not is_held():
             hold()
-        threading.Thread(target=keep, daemon=True).start()
+        threading.Thread(target=renew, daemon=True).start()
         yield request["token"], is_held
     finally:
         done.set()
         end = clock() + TTL  # then it has run out by itself
-        while os.getpid() == process and clock() < end and not post("/v1/release", {"id": request["id"]}):
+        while os.getpid() == pid and clock() < end and not post("/v1/release", {"id": request["id"]}):
             pass
 
 

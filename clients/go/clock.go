@@ -6,39 +6,39 @@ import (
 )
 
 // clockNoise is the most that two readings of different clocks differ by chance. No machine suspends for so short a time.
-const clockNoise = 50 * time.Millisecond
+const clockJitterMax = 50 * time.Millisecond
 
 // suspendClock keeps running during suspend where the monotonic clock stops: it adds what the wall clock gains on that.
 // The larger of the two clocks would not do, because a corrected wall clock would revive a lost lock.
 type suspendClock struct {
 	read func() (monotonic, wall time.Duration)
 
-	mu    sync.Mutex
-	ahead time.Duration // how far the wall clock is ahead, as far as that is accounted for
-	slept time.Duration
+	mu           sync.Mutex
+	wallOffset   time.Duration // how far the wall clock is ahead, as far as that is accounted for
+	suspendedFor time.Duration
 }
 
 func newSuspendClock(read func() (monotonic, wall time.Duration)) *suspendClock {
 	monotonic, wall := read()
-	return &suspendClock{read: read, ahead: wall - monotonic}
+	return &suspendClock{read: read, wallOffset: wall - monotonic}
 }
 
 func (c *suspendClock) now() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	monotonic, wall := c.read()
-	gain := wall - monotonic - c.ahead
-	if gain > clockNoise {
-		c.slept += gain
+	gain := wall - monotonic - c.wallOffset
+	if gain > clockJitterMax {
+		c.suspendedFor += gain
 	}
-	if gain > clockNoise || gain < 0 {
-		c.ahead += gain
+	if gain > clockJitterMax || gain < 0 {
+		c.wallOffset += gain
 	}
-	return monotonic + c.slept
+	return monotonic + c.suspendedFor
 }
 
 // after returns now plus a duration, without overflow.
-func after(now, duration time.Duration) time.Duration { return now + min(duration, never-now) }
+func saturatingAdd(now, duration time.Duration) time.Duration { return now + min(duration, never-now) }
 
 var processStart = time.Now()
 

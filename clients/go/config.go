@@ -40,28 +40,28 @@ const defaultTTL = 30 * time.Second
 // between them, LEASEHOLD_TLS_CA, LEASEHOLD_TOKEN_FILE or LEASEHOLD_TOKEN, and LEASEHOLD_NAMESPACE.
 func FromEnv() Config {
 	config := Config{
-		TLSCA:     variable("LEASEHOLD_TLS_CA"),
-		TokenFile: variable("LEASEHOLD_TOKEN_FILE"),
-		Namespace: variable("LEASEHOLD_NAMESPACE"),
+		TLSCA:     readEnv("LEASEHOLD_TLS_CA"),
+		TokenFile: readEnv("LEASEHOLD_TOKEN_FILE"),
+		Namespace: readEnv("LEASEHOLD_NAMESPACE"),
 	}
-	if nodes := variable("LEASEHOLD_HTTP"); nodes != "" {
+	if nodes := readEnv("LEASEHOLD_HTTP"); nodes != "" {
 		if config.Nodes = splitEndpoints(nodes); len(config.Nodes) == 0 {
 			config.Nodes = []string{nodes} // New rejects it, instead of using the default address
 		}
 	}
 	// `leasehold lock` sets the same variable to a fencing token, for the command that it runs.
-	if token := variable("LEASEHOLD_TOKEN"); strings.HasPrefix(token, "lht_") {
+	if token := readEnv("LEASEHOLD_TOKEN"); strings.HasPrefix(token, "lht_") {
 		config.Token = token
 	}
 	return config
 }
 
 // variable returns a variable without the quotes and spaces that some env files leave around it.
-func variable(name string) string {
+func readEnv(name string) string {
 	return strings.Trim(os.Getenv(name), "\"' \t\r\n")
 }
 
-func (c Config) tls() (*tls.Config, error) {
+func (c Config) tlsConfig() (*tls.Config, error) {
 	if c.TLSCA == "" {
 		return nil, nil
 	}

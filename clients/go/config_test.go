@@ -9,15 +9,15 @@ import (
 	"unicode/utf16"
 )
 
-func TestFromEnvReadsTheVariablesOfAllClients(t *testing.T) {
+func TestFromEnvReadsStandardVariables(t *testing.T) {
 	t.Setenv("LEASEHOLD_HTTP", ` "10.0.0.1:7402,10.0.0.2:7402" `)
 	t.Setenv("LEASEHOLD_TLS_CA", "ca.pem")
 	t.Setenv("LEASEHOLD_TOKEN_FILE", "billing.token")
 	t.Setenv("LEASEHOLD_NAMESPACE", "billing")
 	for token, want := range map[string]string{"lht_secret": "lht_secret", "1000000000000001": ""} {
 		t.Setenv("LEASEHOLD_TOKEN", token)
-		got := jsonOf(FromEnv())
-		if want := jsonOf(Config{
+		got := toJSON(FromEnv())
+		if want := toJSON(Config{
 			Nodes: []string{"10.0.0.1:7402", "10.0.0.2:7402"}, TLSCA: "ca.pem", TokenFile: "billing.token", Token: want, Namespace: "billing",
 		}); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
@@ -25,7 +25,7 @@ func TestFromEnvReadsTheVariablesOfAllClients(t *testing.T) {
 	}
 }
 
-func TestAddressesOfNodes(t *testing.T) {
+func TestEndpointParsing(t *testing.T) {
 	for address, want := range map[string]string{
 		"10.0.0.1:7402":                       "http://10.0.0.1:7402",
 		" locks.internal ":                    "http://locks.internal:7402",
@@ -45,7 +45,7 @@ func TestAddressesOfNodes(t *testing.T) {
 	}
 }
 
-func TestMistakesInTheConfigAreNamed(t *testing.T) {
+func TestInvalidConfigReturnsDescriptiveError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "empty")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -80,21 +80,21 @@ func TestReadTextDecodesWindowsFiles(t *testing.T) {
 			little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)
 		}
 		for _, data := range []string{text, string(little), string(big)} {
-			if got, err := readText(write(t, data)); got != "lht_x\n" {
+			if got, err := readText(writeTempFile(t, data)); got != "lht_x\n" {
 				t.Errorf("%q: got %q, %v", data, got, err)
 			}
 		}
 	}
 }
 
-func TestBrieflyInvalidTokenFileDoesNoHarm(t *testing.T) {
-	cluster, file := newFakeCluster(t), write(t, "not a token")
+func TestClientToleratesTemporarilyInvalidTokenFile(t *testing.T) {
+	cluster, file := newFakeCluster(t), writeTempFile(t, "not a token")
 	replace := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	locks := cluster.connect(Config{Nodes: []string{cluster.start().address}, TokenFile: file})
+	locks := cluster.connect(Config{Nodes: []string{cluster.startNode().address}, TokenFile: file})
 	if _, err := locks.Acquire(testContext(t), "orders"); err == nil {
 		t.Fatal("an invalid token was accepted")
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // campaignPause is the time between two campaigns while no node can be reached.
-const campaignPause = time.Second
+const campaignRetryDelay = time.Second
 
 // Do acquires a lock, calls work, and releases the lock. If the lock was lost before work returned, the error matches [ErrLost] even
 // if work returned nil, because somebody else may have done the same work.
@@ -17,7 +17,7 @@ func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) 
 	if err != nil {
 		return err
 	}
-	err, loss := lock.run(work)
+	err, loss := lock.runAndRelease(work)
 	switch {
 	case loss == nil:
 		return err
@@ -28,7 +28,7 @@ func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) 
 }
 
 // run calls work and releases the lock. It returns the error of work, and apart from that whether the lock was lost.
-func (l *Lock) run(work func(context.Context) error) (err, loss error) {
+func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error) {
 	defer l.Release() // also if work panics
 	err = work(l.Context())
 	if loss = l.Release(); !errors.Is(loss, ErrLost) {
@@ -48,14 +48,14 @@ func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Contex
 		lock, err := l.Acquire(ctx, name, options...)
 		if errors.Is(err, ErrUnavailable) && ctx.Err() == nil {
 			l.log.Warn("cannot campaign", "election", name, "error", err)
-			pause(ctx, campaignPause)
+			sleep(ctx, campaignRetryDelay)
 			continue
 		}
 		if err != nil {
 			return err
 		}
 		l.log.Info("leading", "election", name, "token", lock.Token())
-		err, loss := lock.run(lead)
+		err, loss := lock.runAndRelease(lead)
 		if loss == nil {
 			return err
 		}
@@ -64,8 +64,8 @@ func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Contex
 }
 
 // pause ends early if the context does.
-func pause(ctx context.Context, span time.Duration) {
-	timer := time.NewTimer(span)
+func sleep(ctx context.Context, duration time.Duration) {
+	timer := time.NewTimer(duration)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

@@ -10,7 +10,7 @@ import (
 )
 
 // campaign runs for election until the end of the test. It sends a leader's context when it leads, and waits for stop to return.
-func campaign(t *testing.T, locks *Locks) (leaders <-chan context.Context, stop chan<- error, result <-chan error) {
+func startCampaign(t *testing.T, locks *Locks) (leaders <-chan context.Context, stop chan<- error, result <-chan error) {
 	leading, stopping, done := make(chan context.Context), make(chan error), make(chan error, 1)
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(func() {
@@ -26,29 +26,29 @@ func campaign(t *testing.T, locks *Locks) (leaders <-chan context.Context, stop 
 	return leading, stopping, done
 }
 
-func receive[T any](t *testing.T, what string, from <-chan T) T {
+func receive[T any](t *testing.T, description string, from <-chan T) T {
 	t.Helper()
 	select {
 	case got := <-from:
 		return got
-	case <-time.After(testMax):
-		t.Fatalf("no %s", what)
+	case <-time.After(testTimeout):
+		t.Fatalf("no %s", description)
 		panic("unreachable")
 	}
 }
 
-func TestElectReturnsWhatLeadReturns(t *testing.T) {
+func TestElectReturnsCallbackErrorAndResigns(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	leaders, stop, result := campaign(t, connect(t, cluster.start()))
+	leaders, stop, result := startCampaign(t, connect(t, cluster.startNode()))
 	ctx := receive(t, "leader", leaders)
 	if FromContext(ctx).Token() != 1001 {
 		t.Fatal("the leader has no token")
 	}
 	// Also if it is an error of this package: it is about another lock.
-	done := fmt.Errorf("of another lock: %w", ErrUnavailable)
-	stop <- done
-	if err := receive(t, "result", result); err != done {
+	leadErr := fmt.Errorf("of another lock: %w", ErrUnavailable)
+	stop <- leadErr
+	if err := receive(t, "result", result); err != leadErr {
 		t.Fatalf("got %v", err)
 	}
 	cluster.mu.Lock()
@@ -58,16 +58,16 @@ func TestElectReturnsWhatLeadReturns(t *testing.T) {
 	}
 }
 
-func TestALeaderCampaignsAgainAfterALoss(t *testing.T) {
+func TestElectCampaignsAgainAfterLoss(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	leaders, stop, _ := campaign(t, connect(t, cluster.start()))
+	leaders, stop, _ := startCampaign(t, connect(t, cluster.startNode()))
 	for token := int64(1001); token < 1003; token++ {
 		ctx := receive(t, "leader", leaders)
 		if got := FromContext(ctx).Token(); got != token {
 			t.Fatalf("token %d", got)
 		}
-		cluster.force("scheduler", "")
+		cluster.forceRelease("scheduler", "")
 		<-ctx.Done()
 		stop <- nil
 	}
@@ -75,61 +75,61 @@ func TestALeaderCampaignsAgainAfterALoss(t *testing.T) {
 	stop <- nil
 }
 
-func TestTwoNeverLeadAfterAPartition(t *testing.T) {
+func TestPartitionedLeaderStopsBeforeSuccessorStarts(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
 	// Each program reaches the cluster through a node of its own.
-	nodes := [2]*fakeNode{cluster.start(), cluster.start()}
-	first, clock := suspendable(t, nodes[0])
-	leaders, stop, _ := campaign(t, first)
+	nodes := [2]*fakeNode{cluster.startNode(), cluster.startNode()}
+	first, clock := connectWithFakeClock(t, nodes[0])
+	leaders, stop, _ := startCampaign(t, first)
 	old := receive(t, "leader", leaders)
-	others, stopOther, _ := campaign(t, connect(t, nodes[1]))
-	cluster.until("the other one campaigns", func() bool { return cluster.waiters() == 1 })
+	others, stopOther, _ := startCampaign(t, connect(t, nodes[1]))
+	cluster.waitUntil("the other one campaigns", func() bool { return cluster.waiterCount() == 1 })
 
-	nodes[0].set(hangs)
+	nodes[0].intercept(hang)
 	remaining := FromContext(old).Remaining()
-	clock.skip(remaining)
-	cluster.clock.skip(remaining + stopMax/2)
+	clock.advance(remaining)
+	cluster.clock.advance(remaining + stopMarginMax/2)
 	receive(t, "end of the leader's context", old.Done())
 	cluster.mu.Lock()
-	if cluster.waiters() != 1 {
+	if cluster.waiterCount() != 1 {
 		t.Error("the other one leads, though the first one was only told to stop")
 	}
 	cluster.mu.Unlock()
 
 	stop <- nil // it returns in time; its resignation does not reach the cluster
-	cluster.clock.skip(stopMax / 2)
+	cluster.clock.advance(stopMarginMax / 2)
 	receive(t, "next leader", others)
 	stopOther <- nil
-	nodes[0].set(nil)
+	nodes[0].intercept(nil)
 	receive(t, "leader after that", leaders)
 	stop <- nil
 }
 
-func TestElectGoesOnWhenTheClusterComesBack(t *testing.T) {
+func TestElectKeepsCampaigningThroughOutage(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	node.set(says(503, `{"reason": "NO_LEADER", "message": "no majority"}`))
-	locks, clock := suspendable(t, node)
-	leaders, stop, _ := campaign(t, locks)
-	cluster.until("it has asked", func() bool { return len(cluster.asked) > 1 })
-	clock.skip(unreachableAfter)
-	cluster.until("it gives up the wait", func() bool { return cluster.count(releasePath) > 0 })
-	node.set(nil)
+	node := cluster.startNode()
+	node.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`))
+	locks, clock := connectWithFakeClock(t, node)
+	leaders, stop, _ := startCampaign(t, locks)
+	cluster.waitUntil("it has asked", func() bool { return len(cluster.requests) > 1 })
+	clock.advance(unreachableTimeout)
+	cluster.waitUntil("it gives up the wait", func() bool { return cluster.countRequests(releasePath) > 0 })
+	node.intercept(nil)
 	receive(t, "leader", leaders)
 	stop <- nil
 }
 
-func TestElectEndsWithItsContext(t *testing.T) {
+func TestElectReturnsWhenContextIsCanceled(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 	leader := acquire(t, connect(t, node), "scheduler")
 	defer leader.Release()
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
-		cluster.until("it campaigns", func() bool { return cluster.waiters() == 1 })
+		cluster.waitUntil("it campaigns", func() bool { return cluster.waiterCount() == 1 })
 		cancel()
 	}()
 	var led atomic.Bool
@@ -142,10 +142,10 @@ func TestElectEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestAPanicResigns(t *testing.T) {
+func TestElectResignsWhenCallbackPanics(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	func() {
 		defer func() { _ = recover() }()
 		locks.Elect(testContext(t), "scheduler", func(context.Context) error { panic("a bug") })

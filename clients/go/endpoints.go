@@ -36,12 +36,12 @@ func (c Config) endpoints() ([]*url.URL, error) {
 	for _, entry := range splitEndpoints(list) {
 		node, err := parseEndpoint(entry, c.TLSCA != "")
 		if err != nil {
-			if at := strings.IndexAny(entry, "?#"); at >= 0 {
-				entry = entry[:at+1] + "…" // a query may contain a token
+			if index := strings.IndexAny(entry, "?#"); index >= 0 {
+				entry = entry[:index+1] + "…" // a query may contain a token
 			}
 			return nil, fmt.Errorf("leasehold: %q is not a valid node address: %w: use [http://|https://]HOST[:PORT][/PREFIX]", entry, err)
 		}
-		if (c.Token != "" || c.TokenFile != "") && node.Scheme != "https" && !isLocal(node.Hostname()) {
+		if (c.Token != "" || c.TokenFile != "") && node.Scheme != "https" && !isLoopback(node.Hostname()) {
 			return nil, fmt.Errorf("leasehold: the access token would be sent to %s in plaintext: use https://, or set TLSCA (LEASEHOLD_TLS_CA)", node.Host)
 		}
 		nodes = append(nodes, node)
@@ -85,7 +85,7 @@ func parseEndpoint(entry string, hasCA bool) (*url.URL, error) {
 	return node, nil
 }
 
-func isLocal(host string) bool {
+func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") || ip != nil && ip.IsLoopback()
 }

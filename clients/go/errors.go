@@ -34,7 +34,7 @@ type HeldError struct {
 	// DelayLeft is the rest of a [LockDelay], during which nobody can acquire the lock.
 	DelayLeft time.Duration
 
-	hasWaited bool
+	isTimeout bool
 }
 
 // Holder has a lock.
@@ -47,7 +47,7 @@ type Holder struct {
 
 func (e *HeldError) Error() string {
 	text := "leasehold: " + e.Name + " is not available"
-	if e.hasWaited {
+	if e.isTimeout {
 		text = "leasehold: timed out waiting for " + e.Name
 	}
 	if len(e.Holders) > 0 {
@@ -78,10 +78,10 @@ type LostError struct {
 	// Note is what an operator said who released the lock by force.
 	Note string
 
-	trouble string // with the nodes
+	detail string // with the nodes
 }
 
-var lossReasons = map[string]string{
+var lossDescriptions = map[string]string{
 	"expired":      "it could not be renewed in time",
 	"forced":       "it was force-released",
 	"released":     "it was released elsewhere",
@@ -91,16 +91,16 @@ var lossReasons = map[string]string{
 }
 
 func (e *LostError) Error() string {
-	why := e.Reason
-	if words := lossReasons[e.Reason]; words != "" {
-		why = words
+	description := e.Reason
+	if known := lossDescriptions[e.Reason]; known != "" {
+		description = known
 	}
-	text := fmt.Sprintf("leasehold: lost %s: %s", strings.Join(e.Names, ", "), why)
+	text := fmt.Sprintf("leasehold: lost %s: %s", strings.Join(e.Names, ", "), description)
 	if e.Note != "" {
 		text += fmt.Sprintf(" (%q)", e.Note)
 	}
-	if e.trouble != "" {
-		text += ": " + e.trouble
+	if e.detail != "" {
+		text += ": " + e.detail
 	}
 	return text
 }

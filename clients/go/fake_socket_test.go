@@ -13,15 +13,15 @@ import (
 )
 
 // accepts leaves the request to the node.
-func accepts(http.ResponseWriter, *http.Request) bool { return false }
+func passThrough(http.ResponseWriter, *http.Request) bool { return false }
 
-func (n *fakeNode) setUpgrade(upgrade mood) {
+func (n *fakeNode) interceptUpgrade(upgrade interceptor) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	n.upgrade = upgrade
+	n.upgradeInterceptor = upgrade
 }
 
-func (n *fakeNode) cutSockets() {
+func (n *fakeNode) closeSockets() {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	for socket := range n.sockets {
@@ -30,15 +30,15 @@ func (n *fakeNode) cutSockets() {
 }
 
 // connect serves a WebSocket. Each call goes through serve, as a request with the method GET.
-func (n *fakeNode) connect(w http.ResponseWriter, r *http.Request) {
+func (n *fakeNode) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	c := n.cluster
 	c.mu.Lock()
-	mood, isLeader := n.mood, n.isLeader
-	if n.upgrade != nil {
-		mood = n.upgrade
+	intercept, isLeader := n.interceptor, n.isLeader
+	if n.upgradeInterceptor != nil {
+		intercept = n.upgradeInterceptor
 	}
 	c.mu.Unlock()
-	if mood != nil && mood(w, r) {
+	if intercept != nil && intercept(w, r) {
 		return
 	}
 	socket, buffered, err := w.(http.Hijacker).Hijack()
@@ -49,7 +49,7 @@ func (n *fakeNode) connect(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	n.sockets[socket] = true
 	select {
-	case <-n.gone:
+	case <-n.killed:
 		socket.Close()
 	default:
 	}
@@ -64,7 +64,7 @@ func (n *fakeNode) connect(w http.ResponseWriter, r *http.Request) {
 	}()
 
 	respond := func(responses ...any) {
-		socket.Write(nodeFrame(finalBit|opText, jsonOf(map[string]any{"leader": isLeader, "responses": append([]any{}, responses...)})))
+		socket.Write(nodeFrame(finalBit|opText, toJSON(map[string]any{"leader": isLeader, "responses": append([]any{}, responses...)})))
 	}
 	fmt.Fprintf(socket, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: %s\r\n\r\n",
 		acceptKey(r.Header.Get("Sec-WebSocket-Key")))

@@ -16,7 +16,7 @@ const (
 
 	finalBit, maskBit = 0x80, 0x80
 
-	closeNormal, closeWithoutCode, closeRevoked = 1000, 1005, 1008
+	closeNormal, closeNoStatus, closeTokenRevoked = 1000, 1005, 1008
 
 	frameHeaderMax    = 14
 	controlPayloadMax = 125
@@ -43,7 +43,7 @@ type frameReader struct {
 func (r *frameReader) next() ([]byte, error) {
 	r.buffer = r.buffer[:0]
 	for expected := byte(opText); ; {
-		flags, length, err := r.header()
+		flags, length, err := r.readHeader()
 		if err != nil {
 			return nil, err
 		}
@@ -61,7 +61,7 @@ func (r *frameReader) next() ([]byte, error) {
 		case opcode == opClose && length >= 2:
 			return nil, closeError(binary.BigEndian.Uint16(payload))
 		case opcode == opClose:
-			return nil, closeError(closeWithoutCode)
+			return nil, closeError(closeNoStatus)
 		case opcode == opPing:
 			r.onPing(payload)
 		case !isControl:
@@ -73,7 +73,7 @@ func (r *frameReader) next() ([]byte, error) {
 	}
 }
 
-func (r *frameReader) header() (flags byte, length uint64, err error) {
+func (r *frameReader) readHeader() (flags byte, length uint64, err error) {
 	header, err := r.in.Peek(2)
 	if err != nil {
 		return 0, 0, err
@@ -92,15 +92,15 @@ func (r *frameReader) header() (flags byte, length uint64, err error) {
 	if header, err = r.in.Peek(size); err != nil {
 		return 0, 0, err
 	}
-	for _, digit := range header[2:] {
-		length = length<<8 | uint64(digit)
+	for _, b := range header[2:] {
+		length = length<<8 | uint64(b)
 	}
 	_, err = r.in.Discard(size)
 	return flags, length, err
 }
 
 // sealFrame turns buffer[frameHeaderMax:] into a masked frame, in place. The bytes before the payload are overwritten.
-func sealFrame(buffer []byte, opcode byte, random io.Reader) []byte {
+func encodeFrame(buffer []byte, opcode byte, random io.Reader) []byte {
 	payload, mask := buffer[frameHeaderMax:], buffer[frameHeaderMax-4:frameHeaderMax]
 	if _, err := io.ReadFull(random, mask); err != nil {
 		panic(err) // the id of the hold has come from the same source
@@ -121,9 +121,9 @@ func sealFrame(buffer []byte, opcode byte, random io.Reader) []byte {
 	}
 	frame[0] = finalBit | opcode
 
-	wide := uint64(binary.LittleEndian.Uint32(mask)) * (1<<32 + 1)
+	mask64 := uint64(binary.LittleEndian.Uint32(mask)) * (1<<32 + 1)
 	for ; len(payload) >= 8; payload = payload[8:] {
-		binary.LittleEndian.PutUint64(payload, binary.LittleEndian.Uint64(payload)^wide)
+		binary.LittleEndian.PutUint64(payload, binary.LittleEndian.Uint64(payload)^mask64)
 	}
 	for i := range payload {
 		payload[i] ^= mask[i%4]
@@ -132,5 +132,5 @@ func sealFrame(buffer []byte, opcode byte, random io.Reader) []byte {
 }
 
 func controlFrame(opcode byte, payload []byte, random io.Reader) []byte {
-	return sealFrame(append(make([]byte, frameHeaderMax), payload...), opcode, random)
+	return encodeFrame(append(make([]byte, frameHeaderMax), payload...), opcode, random)
 }

@@ -8,16 +8,16 @@ import (
 )
 
 // TestInstallFromAGitServer follows the README.md: git maps the address of the server to a repository on this machine.
-func TestInstallFromAGitServer(t *testing.T) {
-	folder := t.TempDir()
-	repository, program := filepath.Join(folder, "repository"), filepath.Join(folder, "program")
+func TestInstallFromGitServer(t *testing.T) {
+	dir := t.TempDir()
+	repository, program := filepath.Join(dir, "repository"), filepath.Join(dir, "program")
 	files, err := filepath.Glob("*.*")
 	if err != nil {
 		t.Fatal(err)
 	}
 	client := filepath.Join(repository, "clients", "go")
-	for _, folder := range []string{client, program} {
-		if err := os.MkdirAll(folder, 0o700); err != nil {
+	for _, dir := range []string{client, program} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -30,29 +30,29 @@ func TestInstallFromAGitServer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	run(t, repository, "git", "init", "--quiet")
-	run(t, repository, "git", "add", ".")
-	run(t, repository, "git", "-c", "user.name=tester", "-c", "user.email=tester@example.org", "commit", "--quiet", "-m", "A release")
-	run(t, repository, "git", "tag", "clients/go/v0.1.0")
+	runCommand(t, repository, "git", "init", "--quiet")
+	runCommand(t, repository, "git", "add", ".")
+	runCommand(t, repository, "git", "-c", "user.name=tester", "-c", "user.email=tester@example.org", "commit", "--quiet", "-m", "A release")
+	runCommand(t, repository, "git", "tag", "clients/go/v0.1.0")
 
 	for name, value := range map[string]string{
 		"GIT_CONFIG_COUNT":   "1",
 		"GIT_CONFIG_KEY_0":   "url.file://" + repository + ".insteadOf",
 		"GIT_CONFIG_VALUE_0": "https://git.example.org/infra/leasehold",
 		"GOPRIVATE":          "git.example.org",
-		"GOMODCACHE":         filepath.Join(folder, "cache"),
+		"GOMODCACHE":         filepath.Join(dir, "cache"),
 	} {
 		t.Setenv(name, value)
 	}
-	defer run(t, program, "go", "clean", "-modcache") // its files are read-only
+	defer runCommand(t, program, "go", "clean", "-modcache") // its files are read-only
 	main := "package main\n\nimport \"leasehold\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
 	if err := os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	run(t, program, "go", "mod", "init", "example/program")
-	run(t, program, "go", "mod", "edit", "-replace", "leasehold=git.example.org/infra/leasehold.git/clients/go@v0.1.0")
-	run(t, program, "go", "get", "leasehold")
-	if output := run(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {
+	runCommand(t, program, "go", "mod", "init", "example/program")
+	runCommand(t, program, "go", "mod", "edit", "-replace", "leasehold=git.example.org/infra/leasehold.git/clients/go@v0.1.0")
+	runCommand(t, program, "go", "get", "leasehold")
+	if output := runCommand(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {
 		t.Errorf("it prints %s", output)
 	}
 }

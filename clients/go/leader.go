@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-const searchPauseMin, searchPauseMax = time.Second, 30 * time.Second
+const searchBackoffMin, searchBackoffMax = time.Second, 30 * time.Second
 
 // leaderSearch paces the probes for the leader. Messages from a follower trigger them, so an idle client does not search.
 type leaderSearch struct {
 	isActive bool
 	nextAt   time.Time
-	pause    time.Duration
+	backoff  time.Duration
 }
 
 // The following need t.mu.
@@ -21,30 +21,30 @@ func (t *transport) observeLeader(s *socket, isLeader bool) {
 	a := s.address
 	switch {
 	case s.isRetired:
-	case isLeader && t.leader.Load() == nil && time.Since(a.demotedAt) >= replacePause:
-		t.follow(s)
-	case a == t.nodes[t.first.Load()].firstAddress():
+	case isLeader && t.leader.Load() == nil && time.Since(a.demotedAt) >= reconnectIntervalMin:
+		t.switchToLeader(s)
+	case a == t.nodes[t.firstNode.Load()].firstAddress():
 		if !isLeader {
 			t.leader.CompareAndSwap(s, nil)
-			t.searchLeader()
+			t.startLeaderSearch()
 		}
-	case s.sent == 0 && len(s.calls) == 0: // only a probe
+	case s.lastSent == 0 && len(s.calls) == 0: // only a probe
 		s.retire()
 	}
 }
 
 // follow starts new holds on the socket of the leader, and closes the others once they are idle.
-func (t *transport) follow(leader *socket) {
+func (t *transport) switchToLeader(leader *socket) {
 	n := leader.address.node
-	at := slices.Index(n.addresses, leader.address)
-	if at < 0 {
+	index := slices.Index(n.addresses, leader.address)
+	if index < 0 {
 		return // removed from DNS during the handshake
 	}
-	n.addresses = slices.Insert(slices.Delete(n.addresses, at, at+1), 0, leader.address)
-	n.publish()
-	t.first.Store(int32(n.index))
+	n.addresses = slices.Insert(slices.Delete(n.addresses, index, index+1), 0, leader.address)
+	n.publishProtocol()
+	t.firstNode.Store(int32(n.index))
 	t.leader.Store(leader)
-	t.search.isActive, t.search.pause = false, 0
+	t.search.isActive, t.search.backoff = false, 0
 	for s := range t.sockets {
 		if s != leader {
 			s.retire()
@@ -52,13 +52,13 @@ func (t *transport) follow(leader *socket) {
 	}
 }
 
-func (t *transport) searchLeader() {
+func (t *transport) startLeaderSearch() {
 	now := time.Now()
 	if now.Before(t.search.nextAt) {
 		return
 	}
-	pause := min(max(2*t.search.pause, searchPauseMin), searchPauseMax)
-	t.search = leaderSearch{isActive: true, nextAt: now.Add(pause), pause: pause}
+	backoff := min(max(2*t.search.backoff, searchBackoffMin), searchBackoffMax)
+	t.search = leaderSearch{isActive: true, nextAt: now.Add(backoff), backoff: backoff}
 	for _, n := range t.nodes {
 		t.probe(n)
 	}
@@ -66,16 +66,16 @@ func (t *transport) searchLeader() {
 
 // probe connects to the unused addresses of a node. The first message on each socket reports whether it leads.
 func (t *transport) probe(n *node) {
-	inUse := t.nodes[t.first.Load()].firstAddress()
+	inUse := t.nodes[t.firstNode.Load()].firstAddress()
 	for _, a := range n.addresses {
 		if a == inUse || t.isClosed {
 			continue
 		}
-		if s := a.socket; s != nil && s.phase == open && len(s.calls) == 0 {
+		if s := a.socket; s != nil && s.phase == phaseOpen && len(s.calls) == 0 {
 			s.retire() // without requests, it would report no change
 		}
 		if a.socket == nil && a.mayUpgrade() {
-			t.open(a)
+			t.openSocket(a)
 		}
 	}
 }

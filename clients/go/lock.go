@@ -13,17 +13,17 @@ import (
 
 // Lock is held until it is released or lost. Its methods are safe for concurrent use.
 type Lock struct {
-	hold   *hold
-	ctx    lockContext
-	parent context.Context // as passed to Acquire
-	locks  []lockRequest
-	tokens []int64
-	outer  *Lock         // the lock whose end also ends this context
-	keep   time.Duration // with AtLeast, the lock is held until then
+	hold      *hold
+	ctx       lockContext
+	parent    context.Context // as passed to Acquire
+	locks     []lockRequest
+	tokens    []int64
+	outer     *Lock         // the lock whose end also ends this context
+	holdUntil time.Duration // with AtLeast, the lock is held until then
 
-	releasedBy atomic.Int32 // the first of the two methods to be called
-	releasing  sync.Once
-	releaseErr error
+	releasedBy  atomic.Int32 // the first of the two methods to be called
+	releaseOnce sync.Once
+	releaseErr  error
 }
 
 const (
@@ -62,7 +62,7 @@ func (l *Lock) Tokens() map[string]int64 {
 func (l *Lock) Err() error { return l.hold.err() }
 
 // Remaining returns how long [Lock.Context] lasts if no node can be reached from now on.
-func (l *Lock) Remaining() time.Duration { return l.hold.left() }
+func (l *Lock) Remaining() time.Duration { return l.hold.remaining() }
 
 // Release ends [Lock.Context] and releases the lock, even if the context that was passed to Acquire has ended. It returns a
 // [*LostError] if the lock was lost before. If no node confirms the release within 3 s, the error matches [ErrUnavailable], and the
@@ -77,11 +77,11 @@ func (l *Lock) Release() error {
 		}
 		return nil
 	}
-	l.releasing.Do(func() {
-		if left := l.keepFor(); left > 0 {
-			pause(&l.ctx, left)
+	l.releaseOnce.Do(func() {
+		if remaining := l.minHoldRemaining(); remaining > 0 {
+			sleep(&l.ctx, remaining)
 		}
-		l.releaseErr = l.hold.giveBack()
+		l.releaseErr = l.hold.releaseAndWait()
 	})
 	return l.releaseErr
 }
@@ -93,8 +93,8 @@ func (l *Lock) ReleaseInBackground() {
 	if !l.releasedBy.CompareAndSwap(0, byReleaseInBackground) {
 		return
 	}
-	left := l.keepFor()
-	if left <= 0 || l.ctx.Err() != nil {
+	remaining := l.minHoldRemaining()
+	if remaining <= 0 || l.ctx.Err() != nil {
 		l.hold.releaseInBackground()
 		return
 	}
@@ -102,17 +102,17 @@ func (l *Lock) ReleaseInBackground() {
 	l.hold.markReleased(l.hold.client.now())
 	l.hold.unlock()
 	go func() {
-		l.hold.waitOver(l.parent, left)
+		l.hold.waitUntilDone(l.parent, remaining)
 		l.hold.releaseInBackground()
 	}()
 }
 
 // keepFor returns the rest of the time that [AtLeast] has set.
-func (l *Lock) keepFor() time.Duration {
-	if l.keep == 0 {
+func (l *Lock) minHoldRemaining() time.Duration {
+	if l.holdUntil == 0 {
 		return 0
 	}
-	return l.keep - l.hold.client.now()
+	return l.holdUntil - l.hold.client.now()
 }
 
 // FromContext returns the lock to whose [Lock.Context] ctx belongs, or nil.
@@ -144,47 +144,47 @@ func (c *lockContext) Value(key any) any {
 }
 
 // handOver gives the locks of a settled hold to their user.
-func (h *hold) handOver(ctx context.Context, w *spec) (*Lock, error) {
+func (h *hold) newLock(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 	h.mu.Lock()
 	defer h.unlock()
-	defer h.resume()
+	defer h.liftWriteDelay()
 	now := h.client.now()
 	if h.checkLoss(now) {
 		h.machine.release(now)
 		h.step(now)
 		return nil, h.loss
 	}
-	if h.machine.state != held {
-		return nil, h.refusal()
+	if h.machine.state != stateHeld {
+		return nil, h.acquireError()
 	}
 	inner, cancel := context.WithCancelCause(ctx)
 	h.cancel = cancel
-	lock := &Lock{hold: h, locks: w.locks, tokens: h.machine.tokens, parent: ctx, outer: outerLock(ctx)}
+	lock := &Lock{hold: h, locks: spec.locks, tokens: h.machine.tokens, parent: ctx, outer: outerLock(ctx)}
 	lock.ctx = lockContext{inner, lock}
-	if w.atLeast > 0 {
-		lock.keep = after(now, w.atLeast)
+	if spec.atLeast > 0 {
+		lock.holdUntil = saturatingAdd(now, spec.atLeast)
 	}
 	if h.client.log.Enabled(ctx, slog.LevelDebug) {
-		h.log(slog.LevelDebug, "acquired lock", "names", h.names, "token", lock.Token(), "node", h.responder.url.Host)
+		h.log(slog.LevelDebug, "acquired lock", "names", h.names, "token", lock.Token(), "node", h.lastResponder.url.Host)
 	}
 	return lock, nil
 }
 
 // giveBack releases the locks. It waits for the cluster, unless they are lost.
-func (h *hold) giveBack() error {
+func (h *hold) releaseAndWait() error {
 	h.mu.Lock()
 	now := h.client.now()
 	h.markReleased(now)
 	h.machine.release(now)
 	h.step(now)
-	isDone := h.loss != nil || h.waitOverLocked(context.Background(), now, now+releaseMax)
+	isDone := h.loss != nil || h.waitUntilDoneLocked(context.Background(), now, now+releaseTimeout)
 	loss := h.loss // the response to the release can report one, too
 	h.unlock()
 	if loss != nil {
 		return loss
 	}
 	if !isDone {
-		err := h.unconfirmed()
+		err := h.unconfirmedReleaseError()
 		h.client.log.Warn("release not confirmed", "error", err)
 		return err
 	}
@@ -192,23 +192,23 @@ func (h *hold) giveBack() error {
 }
 
 // giveUp ends a wait because its context has ended.
-func (h *hold) giveUp(cause error) error {
+func (h *hold) cancelAcquire(cause error) error {
 	h.mu.Lock()
 	names := strings.Join(h.names, ", ")
 	err := fmt.Errorf("leasehold: waiting for %s: %w", names, cause)
-	isReachable := h.machine.failure.why == ""
+	isReachable := h.machine.worstFailure.message == ""
 	if !isReachable {
-		err = fmt.Errorf("leasehold: waiting for %s: %w: %w: %s", names, cause, ErrUnavailable, h.trouble())
+		err = fmt.Errorf("leasehold: waiting for %s: %w: %w: %s", names, cause, ErrUnavailable, h.describeFailure())
 	}
 	h.unlock()
 	h.release()
 	if isReachable { // a program that ends right after this has left the queue
-		h.waitOver(context.Background(), cancelMax)
+		h.waitUntilDone(context.Background(), cancelTimeout)
 	}
 	return err
 }
 
-func (h *hold) unconfirmed() error {
+func (h *hold) unconfirmedReleaseError() error {
 	names := strings.Join(h.names, ", ")
 	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }
@@ -223,15 +223,15 @@ func outerLock(ctx context.Context) *Lock {
 }
 
 // checkReentrance finds a wait that cannot succeed, because the release of the lock would cancel it.
-func checkReentrance(ctx context.Context, client *Locks, w *spec) error {
+func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) error {
 	for lock := outerLock(ctx); lock != nil; lock = lock.outer {
 		if lock.hold.client != client || lock.Err() != nil {
 			continue
 		}
-		for _, has := range lock.locks {
-			for _, wants := range w.locks {
-				if has.Name == wants.Name && (has.isExclusive() || wants.isExclusive()) {
-					return &DeadlockError{Name: wants.Name}
+		for _, owned := range lock.locks {
+			for _, requested := range spec.locks {
+				if owned.Name == requested.Name && (owned.isExclusive() || requested.isExclusive()) {
+					return &DeadlockError{Name: requested.Name}
 				}
 			}
 		}

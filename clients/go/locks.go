@@ -11,20 +11,20 @@ import (
 )
 
 // Release waits this long for the cluster, and a cancelled wait for a lock this long. The rest happens in the background.
-const releaseMax, cancelMax = 3 * time.Second, 250 * time.Millisecond
+const releaseTimeout, cancelTimeout = 3 * time.Second, 250 * time.Millisecond
 
 // Locks is the client of a cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
 type Locks struct {
 	config    Config
-	err       error // what is wrong with the config
+	configErr error // what is wrong with the config
 	transport *transport
 	now       func() time.Duration
 	log       *slog.Logger
 
-	holds     schedule
-	releases  pendingReleases
-	starting  gate // holds that wait for their first response
-	longPolls gate // holds that may long-poll with plain requests
+	scheduler     scheduler
+	releases      pendingReleases
+	startSlots    semaphore // holds that wait for their first response
+	longPollSlots semaphore // holds that may long-poll with plain requests
 }
 
 // New returns a client. It does not connect yet, and does not fail: if the config is invalid, Acquire returns the error.
@@ -39,8 +39,8 @@ func New(config Config) *Locks {
 	if l.log == nil {
 		l.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.Level(127)}))
 	}
-	l.holds.now = func() time.Duration { return l.now() }
-	l.transport, l.err = newTransport(config)
+	l.scheduler.now = func() time.Duration { return l.now() }
+	l.transport, l.configErr = newTransport(config)
 	return l
 }
 
@@ -49,29 +49,29 @@ func New(config Config) *Locks {
 // If ctx ends while it waits, Acquire leaves the queue and returns an error that matches that of ctx. The context of the lock is
 // derived from ctx, too, so use [MaxWait] to limit the wait alone.
 func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*Lock, error) {
-	w, err := l.spec(name, options)
+	spec, err := l.newSpec(name, options)
 	if err != nil {
 		return nil, err
 	}
 	now := l.now()
-	deadline := w.deadline(now)
+	deadline := spec.deadline(now)
 	for ; ; now = l.now() {
 		if err := ctx.Err(); err != nil {
-			return nil, fmt.Errorf("leasehold: waiting for %s: %w", strings.Join(w.names(), ", "), err)
+			return nil, fmt.Errorf("leasehold: waiting for %s: %w", strings.Join(spec.names(), ", "), err)
 		}
-		if w.maxWait != 0 {
-			if err := checkReentrance(ctx, l, w); err != nil {
+		if spec.maxWait != 0 {
+			if err := checkReentrance(ctx, l, spec); err != nil {
 				return nil, err
 			}
 		}
-		if earlier := l.releases.before(w); earlier != nil {
-			if err := awaitReleases(ctx, w, earlier); err != nil {
+		if pending := l.releases.blockersOf(spec); pending != nil {
+			if err := waitForReleases(ctx, spec, pending); err != nil {
 				return nil, err
 			}
 			now = l.now()
 		}
-		h := newHold(l, w)
-		if !h.start(w, now, deadline) {
+		h := newHold(l, spec)
+		if !h.start(spec, now, deadline) {
 			return nil, ErrClosed
 		}
 		select {
@@ -79,14 +79,14 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 		case <-ctx.Done():
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, h.giveUp(err)
+			return nil, h.cancelAcquire(err)
 		}
-		lock, err := h.handOver(ctx, w)
+		lock, err := h.newLock(ctx, spec)
 		if err == nil {
 			return lock, nil
 		}
 		if errors.Is(err, ErrHeld) {
-			h.waitOver(context.Background(), cancelMax) // so that a program may end right after this
+			h.waitUntilDone(context.Background(), cancelTimeout) // so that a program may end right after this
 		}
 		// A client that was suspended has lost its place in the queue, and takes another one.
 		if lost := (*LostError)(nil); errors.As(err, &lost) && (lost.Reason == "expired" || lost.Reason == "unknown") {
@@ -105,18 +105,18 @@ func (l *Locks) TryAcquire(ctx context.Context, name string, options ...Option) 
 // release within 3 s, the error matches [ErrUnavailable], and the lock ends with its [TTL]. A program that has released its locks
 // with [Lock.Release] can end without Close.
 func (l *Locks) Close() error {
-	if l.err != nil {
+	if l.configErr != nil {
 		return nil
 	}
-	holds := l.holds.close()
+	holds := l.scheduler.close()
 	for _, h := range holds {
 		h.release()
 	}
 	var err error
-	end := time.Now().Add(releaseMax)
+	deadline := time.Now().Add(releaseTimeout)
 	for _, h := range holds {
-		if !h.waitOver(context.Background(), time.Until(end)) {
-			err = h.unconfirmed()
+		if !h.waitUntilDone(context.Background(), time.Until(deadline)) {
+			err = h.unconfirmedReleaseError()
 			h.abandon()
 		}
 	}
@@ -124,16 +124,16 @@ func (l *Locks) Close() error {
 	return err
 }
 
-func (l *Locks) spec(name string, options []Option) (*spec, error) {
-	if l.err != nil {
-		return nil, l.err
+func (l *Locks) newSpec(name string, options []Option) (*acquireSpec, error) {
+	if l.configErr != nil {
+		return nil, l.configErr
 	}
 	if err := l.transport.token.load(); err != nil {
 		return nil, err
 	}
-	w := &spec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner}
+	spec := &acquireSpec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner}
 	for _, option := range options {
-		option.apply(w)
+		option.apply(spec)
 	}
-	return w, w.check()
+	return spec, spec.validate()
 }

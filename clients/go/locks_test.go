@@ -31,39 +31,39 @@ func (c *fakeCluster) connect(config Config) *Locks {
 
 func TestMain(m *testing.M) {
 	status := m.Run()
-	if left := goroutines(); status == 0 && left != "" {
-		fmt.Printf("clients that are closed have left goroutines behind:\n%s", left)
+	if leaked := leakedGoroutines(); status == 0 && leaked != "" {
+		fmt.Printf("clients that are closed have left goroutines behind:\n%s", leaked)
 		status = 1
 	}
 	os.Exit(status)
 }
 
 // goroutines waits until none runs code of this package or of net/http. It returns those that stay.
-func goroutines() string {
-	return goroutinesIn("leasehold.", "net/http.")
+func leakedGoroutines() string {
+	return leakedGoroutinesIn("leasehold.", "net/http.")
 }
 
-func goroutinesIn(packages ...string) string {
-	var left string
-	for end := time.Now().Add(testMax); time.Now().Before(end); time.Sleep(time.Millisecond) {
+func leakedGoroutinesIn(patterns ...string) string {
+	var leaked string
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		stacks := make([]byte, 1<<20)
 		stacks = stacks[:runtime.Stack(stacks, true)]
-		left = ""
+		leaked = ""
 		for _, stack := range strings.Split(string(stacks), "\n\n") {
-			isThere := func(name string) bool { return strings.Contains(stack, name) }
-			if !isThere("leasehold.TestMain") && slices.ContainsFunc(packages, isThere) {
-				left += stack + "\n\n"
+			inStack := func(name string) bool { return strings.Contains(stack, name) }
+			if !inStack("leasehold.TestMain") && slices.ContainsFunc(patterns, inStack) {
+				leaked += stack + "\n\n"
 			}
 		}
-		if left == "" {
+		if leaked == "" {
 			break
 		}
 	}
-	return left
+	return leaked
 }
 
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), testMax)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -79,7 +79,7 @@ func acquire(t *testing.T, locks *Locks, name string, options ...Option) *Lock {
 
 func TestAcquireAndRelease(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	for token := int64(1001); token < 1004; token++ {
 		lock := acquire(t, locks, "orders")
 		if lock.Token() != token || lock.Err() != nil || lock.Context().Err() != nil || lock.Remaining() < 20*time.Second {
@@ -96,12 +96,12 @@ func TestAcquireAndRelease(t *testing.T) {
 	}
 }
 
-func TestTryAcquireSaysWhoHasTheLock(t *testing.T) {
+func TestTryAcquireReportsHolders(t *testing.T) {
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 	defer acquire(t, connect(t, node), "orders", Owner("alice")).Release()
 	go connect(t, node).Acquire(testContext(t), "orders")
-	cluster.until("somebody waits", func() bool { return cluster.waiters() == 1 })
+	cluster.waitUntil("somebody waits", func() bool { return cluster.waiterCount() == 1 })
 
 	_, err := connect(t, node).TryAcquire(testContext(t), "orders")
 	var held *HeldError
@@ -116,9 +116,9 @@ func TestTryAcquireSaysWhoHasTheLock(t *testing.T) {
 	}
 }
 
-func TestOptionsReachTheNode(t *testing.T) {
+func TestOptionsAreEncodedInRequest(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	lock := acquire(t, locks, "stock", Shared(), And("printer", Permits(1, 5)), And("prices"),
 		TTL(time.Minute), Owner("bob"), Metadata("run 7"), LockDelay(time.Second))
 	defer lock.Release()
@@ -127,9 +127,9 @@ func TestOptionsReachTheNode(t *testing.T) {
 	}
 	cluster.mu.Lock()
 	defer cluster.mu.Unlock()
-	body := cluster.asked[0].body
+	body := cluster.requests[0].body
 	delete(body, "id")
-	got := jsonOf(body)
+	got := toJSON(body)
 	want := `{"lock_delay_ms":1000,"locks":[{"mode":"shared","name":"stock"},{"limit":5,"mode":"permits","name":"printer","permits":1},` +
 		`"prices"],"metadata":"run 7","owner":"bob","send":1,"ttl_ms":60000,"wait_ms":0}`
 	if got != want {
@@ -137,9 +137,9 @@ func TestOptionsReachTheNode(t *testing.T) {
 	}
 }
 
-func TestMaxWaitLimitsTheWaitAlone(t *testing.T) {
+func TestMaxWaitDoesNotLimitLockContext(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	lock := acquire(t, locks, "orders", MaxWait(50*time.Millisecond))
 	defer lock.Release()
 	if _, err := locks.Acquire(testContext(t), "orders", MaxWait(50*time.Millisecond)); !errors.Is(err, ErrHeld) {
@@ -150,20 +150,20 @@ func TestMaxWaitLimitsTheWaitAlone(t *testing.T) {
 	}
 }
 
-func TestACancelledWaitLeavesNothingBehind(t *testing.T) {
+func TestCanceledAcquireLeavesQueue(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	first := acquire(t, locks, "orders")
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
-		cluster.until("it waits", func() bool { return cluster.waiters() == 1 })
+		cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
 		cancel()
 	}()
 	if _, err := locks.Acquire(ctx, "orders"); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
 	cluster.mu.Lock()
-	if cluster.waiters() != 0 {
+	if cluster.waiterCount() != 0 {
 		t.Error("it is still queued")
 	}
 	cluster.mu.Unlock()
@@ -175,9 +175,9 @@ func TestACancelledWaitLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestReleaseWorksAfterTheEndOfTheContext(t *testing.T) {
+func TestReleaseSucceedsAfterContextIsCanceled(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	ctx, cancel := context.WithCancelCause(testContext(t))
 	lock, err := locks.Acquire(ctx, "orders")
 	if err != nil {
@@ -199,9 +199,9 @@ func TestReleaseWorksAfterTheEndOfTheContext(t *testing.T) {
 	}
 }
 
-func TestAtLeastKeepsTheLockUnlessTheContextEnds(t *testing.T) {
+func TestAtLeastDelaysReleaseUntilContextIsCanceled(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	ctx, cancel := context.WithCancel(testContext(t))
 	lock, err := locks.Acquire(ctx, "report", AtLeast(time.Hour))
 	if err != nil {
@@ -209,7 +209,7 @@ func TestAtLeastKeepsTheLockUnlessTheContextEnds(t *testing.T) {
 	}
 	released := make(chan error)
 	go func() { released <- lock.Release() }()
-	cluster.until("it is renewed", func() bool { return len(cluster.asked) > 1 })
+	cluster.waitUntil("it is renewed", func() bool { return len(cluster.requests) > 1 })
 	cluster.mu.Lock()
 	if cluster.holder("report") == nil {
 		t.Error("the lock is released too early")
@@ -221,15 +221,15 @@ func TestAtLeastKeepsTheLockUnlessTheContextEnds(t *testing.T) {
 	}
 }
 
-func TestAtLeastKeepsTheLockAfterFailedWorkAndReportsALoss(t *testing.T) {
+func TestAtLeastKeepsLockAfterFailedWorkAndReportsLoss(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	ctx, failure, done := testContext(t), errors.New("out of paper"), make(chan error, 1)
 	go func() {
 		done <- locks.Do(ctx, "report", func(context.Context) error { return failure }, AtLeast(time.Hour))
 	}()
-	cluster.until("it is renewed", func() bool { return len(cluster.asked) > 1 })
-	cluster.force("report", "")
+	cluster.waitUntil("it is renewed", func() bool { return len(cluster.requests) > 1 })
+	cluster.forceRelease("report", "")
 	if err := receive(t, "Do", done); !errors.Is(err, ErrLost) || !errors.Is(err, failure) {
 		t.Errorf("Do returns %v", err)
 	}
@@ -237,7 +237,7 @@ func TestAtLeastKeepsTheLockAfterFailedWorkAndReportsALoss(t *testing.T) {
 
 func TestLocksAreNotReentrant(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	outer := acquire(t, locks, "orders")
 	inner, err := locks.Acquire(outer.Context(), "stock")
 	if err != nil {
@@ -247,36 +247,36 @@ func TestLocksAreNotReentrant(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	// Work that goes on after the release may wait for the lock.
-	rest, cancel := context.WithTimeout(context.WithoutCancel(outer.Context()), testMax)
+	detached, cancel := context.WithTimeout(context.WithoutCancel(outer.Context()), testTimeout)
 	defer cancel()
 	go func() {
-		cluster.until("it waits", func() bool { return cluster.waiters() == 1 })
+		cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
 		outer.Release()
 	}()
-	again, err := locks.Acquire(rest, "orders")
+	reacquired, err := locks.Acquire(detached, "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
-	again.Release()
+	reacquired.Release()
 }
 
-func TestCloseLeavesNoGoroutineBehind(t *testing.T) {
+func TestCloseDoesNotLeakGoroutines(t *testing.T) {
 	cluster := newFakeCluster(t)
-	silent, well := cluster.start(), cluster.start()
-	locks := connect(t, silent, well)
-	silent.set(hangs)
-	locks.transport.first.Store(0) // begin at the silent node
+	unresponsive, healthy := cluster.startNode(), cluster.startNode()
+	locks := connect(t, unresponsive, healthy)
+	unresponsive.intercept(hang)
+	locks.transport.firstNode.Store(0) // begin at the silent node
 	acquire(t, locks, "orders", TTL(time.Second)).Release()
 	acquire(t, locks, "stock")
 	locks.Close()
-	if left := goroutinesIn("leasehold.(*hold)", "leasehold.(*transport)", "leasehold.(*socket)", "http.(*persistConn)", "http.(*Transport)"); left != "" {
-		t.Errorf("goroutines are left:\n%s", left)
+	if leaked := leakedGoroutinesIn("leasehold.(*hold)", "leasehold.(*transport)", "leasehold.(*socket)", "http.(*persistConn)", "http.(*Transport)"); leaked != "" {
+		t.Errorf("goroutines are left:\n%s", leaked)
 	}
 }
 
-func TestCloseReleasesAndRefuses(t *testing.T) {
+func TestCloseReleasesLocksAndRejectsAcquire(t *testing.T) {
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	lock := acquire(t, locks, "orders")
 	if err := locks.Close(); err != nil {
 		t.Fatal(err)
@@ -292,20 +292,20 @@ func TestCloseReleasesAndRefuses(t *testing.T) {
 	}
 }
 
-func TestWaitLimitDoesNotApplyToFirstAttempt(t *testing.T) {
+func TestMaxWaitDoesNotApplyToFirstAttempt(t *testing.T) {
 	cluster := newFakeCluster(t)
-	dead := cluster.start()
+	dead := cluster.startNode()
 	dead.kill()
-	locks := connect(t, dead, cluster.start())
-	locks.transport.first.Store(0)
+	locks := connect(t, dead, cluster.startNode())
+	locks.transport.firstNode.Store(0)
 	defer acquire(t, locks, "orders", MaxWait(time.Nanosecond)).Release()
 	if _, err := locks.Acquire(testContext(t), "orders", MaxWait(time.Nanosecond)); !errors.Is(err, ErrHeld) {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func TestLongestWaitDoesNotOverflow(t *testing.T) {
-	if deadline := (&spec{maxWait: never}).deadline(time.Hour); deadline != never {
+func TestLargestMaxWaitDoesNotOverflow(t *testing.T) {
+	if deadline := (&acquireSpec{maxWait: never}).deadline(time.Hour); deadline != never {
 		t.Fatalf("the deadline is %s", deadline)
 	}
 }

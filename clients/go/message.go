@@ -71,9 +71,9 @@ func (m *message) scan(text []byte) bool {
 		if len(m.replies) > 0 {
 			s.expect(`,`)
 		}
-		m.replies = append(m.replies, reply{n: s.number(`{"n":`), status: int(s.number(`,"status":`))})
+		m.replies = append(m.replies, reply{n: s.readNumber(`{"n":`), status: int(s.readNumber(`,"status":`))})
 		s.expect(`,"body":`)
-		s.body(&m.replies[len(m.replies)-1].body)
+		s.readBody(&m.replies[len(m.replies)-1].body)
 		s.expect(`}`)
 	}
 	return !s.hasFailed && len(s.rest) == 0
@@ -84,11 +84,11 @@ type scanner struct {
 	hasFailed bool
 }
 
-var isReleased = true
+var releasedTrue = true
 
-func (s *scanner) body(r *response) {
-	if attempt := *s; s.hasFailed || attempt.commonBody(r) {
-		*s = attempt
+func (s *scanner) readBody(r *response) {
+	if lookahead := *s; s.hasFailed || lookahead.readCommonBody(r) {
+		*s = lookahead
 		return
 	}
 	var body json.RawMessage
@@ -97,23 +97,23 @@ func (s *scanner) body(r *response) {
 	*r, s.rest = parseResponse(body), s.rest[decoder.InputOffset():]
 }
 
-func (s *scanner) commonBody(r *response) bool {
+func (s *scanner) readCommonBody(r *response) bool {
 	switch {
 	case s.accept(`{"released":true}`):
-		r.Released = &isReleased
+		r.Released = &releasedTrue
 	case s.accept(`{"state":"held","locks":[`):
 		for hasMore := true; hasMore && !s.hasFailed; hasMore = s.accept(`,`) {
 			s.skipString(`{"name":"`)
 			s.skipString(`,"mode":"`)
-			token := s.number(`,"token":"`)
+			token := s.readNumber(`,"token":"`)
 			s.expect(`"}`)
 			s.hasFailed = s.hasFailed || token == 0
 			r.tokens = append(r.tokens, token)
 		}
-		r.State, r.TTL = "held", float64(s.number(`],"ttl_ms":`))
+		r.State, r.TTL = "held", float64(s.readNumber(`],"ttl_ms":`))
 		s.expect(`}`)
 	case s.accept(`{"state":"waiting"`):
-		r.State, r.Ahead, r.TTL = "waiting", int(s.number(`,"ahead":`)), float64(s.number(`,"ttl_ms":`))
+		r.State, r.Ahead, r.TTL = "waiting", int(s.readNumber(`,"ahead":`)), float64(s.readNumber(`,"ttl_ms":`))
 		s.expect(`}`)
 	default:
 		return false
@@ -136,7 +136,7 @@ func (s *scanner) expect(text string) {
 }
 
 // number reads prefix and the digits after it. 18 digits cannot overflow.
-func (s *scanner) number(prefix string) (value int64) {
+func (s *scanner) readNumber(prefix string) (value int64) {
 	s.expect(prefix)
 	digits := 0
 	for ; digits < len(s.rest) && s.rest[digits]-'0' <= 9; digits++ {

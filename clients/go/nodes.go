@@ -14,13 +14,13 @@ import (
 
 const (
 	// A host name is resolved at most this often, and at least every lookupInterval while the client is in use.
-	lookupPause, lookupInterval = 500 * time.Millisecond, time.Minute
-	lookupMax                   = 15 * time.Second
+	lookupIntervalMin, lookupIntervalMax = 500 * time.Millisecond, time.Minute
+	lookupTimeout                        = 15 * time.Second
 	// A dead address must not use up the time that the others need.
-	dialMax         = patienceMax
-	tlsHandshakeMax = 5 * time.Second
+	dialTimeout         = responseTimeoutMax
+	tlsHandshakeTimeout = 5 * time.Second
 	// The connections to a failing address are replaced at most this often.
-	replacePause = time.Second
+	reconnectIntervalMin = time.Second
 )
 
 // protocol is how requests currently reach a node.
@@ -29,7 +29,7 @@ type protocol int32
 const (
 	notConnected protocol = iota
 	webSocket
-	plainRequests
+	plainHTTP
 )
 
 // node is one configured endpoint. Its host name may stand for several servers.
@@ -41,11 +41,11 @@ type node struct {
 	addresses []*address // requests go to the first
 
 	// Only the first lookup is waited for: a name server may take longer than a lock lasts without a renewal.
-	unresolved  []*call
-	isLiteral   bool
-	isResolving bool
-	resolvedAt  time.Time
-	lookupErr   error
+	pendingCalls []*call
+	isIPLiteral  bool
+	isResolving  bool
+	resolvedAt   time.Time
+	lookupErr    error
 }
 
 // address is one IP address of a node.
@@ -54,12 +54,12 @@ type address struct {
 	ip   string
 	http *http.Transport // connects to this IP address only
 
-	socket    *socket // takes new requests, unless isPlain is set
-	isPlain   bool    // the last upgrade has failed or is slow
-	upgradeAt time.Time
+	socket        *socket // takes new requests, unless isPlain is set
+	isPlain       bool    // the last upgrade has failed or is slow
+	nextUpgradeAt time.Time
 
-	shortRequests chan struct{} // a semaphore for plain requests other than long polls
-	received      uint64        // counts plain responses
+	shortRequestSlots chan struct{} // a semaphore for plain requests other than long polls
+	responseCount     uint64        // counts plain responses
 
 	demotedAt, replacedAt time.Time
 }
@@ -69,24 +69,24 @@ func (n *node) uses(p protocol) bool { return protocol(n.protocol.Load()) == p }
 // The following need transport.mu.
 
 // publish must follow each change of the first address, or of its protocol.
-func (n *node) publish() {
+func (n *node) publishProtocol() {
 	p := notConnected
 	if a := n.addresses[0]; a.isPlain {
-		p = plainRequests
-	} else if a.socket != nil && a.socket.phase == open {
+		p = plainHTTP
+	} else if a.socket != nil && a.socket.phase == phaseOpen {
 		p = webSocket
 	}
 	n.protocol.Store(int32(p))
 }
 
-func (a *address) mayUpgrade() bool { return !a.isPlain || !time.Now().Before(a.upgradeAt) }
+func (a *address) mayUpgrade() bool { return !a.isPlain || !time.Now().Before(a.nextUpgradeAt) }
 
 func (t *transport) addNode(url *url.URL) {
 	n := &node{index: len(t.nodes), url: url}
 	t.nodes = append(t.nodes, n)
 	t.addressCount.Add(1)
 	if _, err := netip.ParseAddr(url.Hostname()); err == nil {
-		n.isLiteral = true
+		n.isIPLiteral = true
 		t.setAddresses(n, []string{url.Hostname()})
 	}
 }
@@ -99,12 +99,12 @@ func (t *transport) newAddress(n *node, ip string) *address {
 		}
 		return t.dial(ctx, network, net.JoinHostPort(ip, port))
 	}
-	return &address{node: n, ip: ip, shortRequests: make(chan struct{}, shortRequestsMax), http: &http.Transport{
+	return &address{node: n, ip: ip, shortRequestSlots: make(chan struct{}, shortRequestsMax), http: &http.Transport{
 		DialContext:         dial,
 		TLSClientConfig:     t.tls,
-		TLSHandshakeTimeout: tlsHandshakeMax,
+		TLSHandshakeTimeout: tlsHandshakeTimeout,
 		MaxIdleConnsPerHost: shortRequestsMax,
-		IdleConnTimeout:     idleMax,
+		IdleConnTimeout:     idleTimeout,
 		DisableCompression:  true,
 	}}
 }
@@ -126,57 +126,57 @@ func (t *transport) setAddresses(n *node, ips []string) {
 	}
 	t.addressCount.Add(int32(len(addresses) - max(len(n.addresses), 1)))
 	n.addresses = addresses
-	n.publish()
+	n.publishProtocol()
 }
 
 // demote moves requests away from an address that has failed: on the socket s, or with a plain request if s is nil.
 func (t *transport) demote(a *address, s *socket) {
-	if s != nil && s.isRetired || a.socket != nil && a.socket != s && a.socket.phase == open {
+	if s != nil && s.isRetired || a.socket != nil && a.socket != s && a.socket.phase == phaseOpen {
 		return // the failure does not concern the connection in use
 	}
 	n := a.node
-	if at := slices.Index(n.addresses, a); at >= 0 {
-		n.addresses = append(slices.Delete(n.addresses, at, at+1), a)
-		n.publish()
-		if at == 0 {
-			t.avoid(n)
+	if index := slices.Index(n.addresses, a); index >= 0 {
+		n.addresses = append(slices.Delete(n.addresses, index, index+1), a)
+		n.publishProtocol()
+		if index == 0 {
+			t.skipNode(n)
 		}
 	}
 	t.leader.CompareAndSwap(a.socket, nil)
 	a.demotedAt = time.Now()
-	if a.demotedAt.Sub(a.replacedAt) >= replacePause {
+	if a.demotedAt.Sub(a.replacedAt) >= reconnectIntervalMin {
 		a.replacedAt = a.demotedAt
 		a.replaceConnections()
 	}
-	t.refresh(n)
+	t.refreshAddresses(n)
 }
 
 // avoid makes new holds start at another node.
-func (t *transport) avoid(n *node) {
-	t.first.CompareAndSwap(int32(n.index), int32((n.index+1)%len(t.nodes)))
+func (t *transport) skipNode(n *node) {
+	t.firstNode.CompareAndSwap(int32(n.index), int32((n.index+1)%len(t.nodes)))
 }
 
 func (a *address) replaceConnections() {
 	// A slow upgrade takes no requests while the address is plain, and may still succeed.
-	if s := a.socket; s != nil && !(a.isPlain && s.phase == upgrading) {
+	if s := a.socket; s != nil && !(a.isPlain && s.phase == phaseUpgrading) {
 		s.retire()
 	}
 	go a.http.CloseIdleConnections()
 }
 
 // awaitLookup holds back a call to a node without addresses.
-func (t *transport) awaitLookup(c *call) {
-	if t.refresh(c.node); c.node.isResolving {
-		c.node.unresolved = append(c.node.unresolved, c)
+func (t *transport) queueForLookup(c *call) {
+	if t.refreshAddresses(c.node); c.node.isResolving {
+		c.node.pendingCalls = append(c.node.pendingCalls, c)
 	} else {
-		t.avoid(c.node)
+		t.skipNode(c.node)
 		failAll([]*call{c}, c.node.lookupErr)
 	}
 }
 
 // refresh resolves the node's host name in the background, unless that was done recently.
-func (t *transport) refresh(n *node) {
-	if !n.isLiteral && !n.isResolving && time.Since(n.resolvedAt) >= lookupPause {
+func (t *transport) refreshAddresses(n *node) {
+	if !n.isIPLiteral && !n.isResolving && time.Since(n.resolvedAt) >= lookupIntervalMin {
 		n.isResolving = true
 		go t.resolve(n)
 	}
@@ -184,7 +184,7 @@ func (t *transport) refresh(n *node) {
 
 // resolve runs on its own goroutine. After a failure the known addresses stay, because their servers may still be there.
 func (t *transport) resolve(n *node) {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupMax)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	ips, err := t.lookup(ctx, n.url.Hostname())
 	if err == nil && len(ips) == 0 {
@@ -200,8 +200,8 @@ func (t *transport) resolve(n *node) {
 			t.probe(n)
 		}
 	}
-	calls := n.unresolved
-	n.unresolved = nil
+	calls := n.pendingCalls
+	n.pendingCalls = nil
 	for _, c := range calls {
 		t.reroute(c)
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // fragment is the program around a block of the README.md that is not a program of its own.
-const fragment = `package main
+const snippetTemplate = `package main
 
 import (
 	"context"
@@ -38,7 +38,7 @@ func main() {
 `
 
 // buildReadme compiles the blocks of the README.md outside of this module, as its users do.
-func buildReadme(t *testing.T) []string {
+func buildReadmePrograms(t *testing.T) []string {
 	t.Helper()
 	readme, err := os.ReadFile("README.md")
 	if err != nil {
@@ -48,41 +48,41 @@ func buildReadme(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	skipOutsideOfCheckout(t)
+	skipOutsideCheckout(t)
 	project, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(readme)+string(project), -1)
-	folder := t.TempDir()
-	run(t, folder, "go", "mod", "init", "example/readme")
-	run(t, folder, "go", "mod", "edit", "-replace", "leasehold="+client)
+	dir := t.TempDir()
+	runCommand(t, dir, "go", "mod", "init", "example/readme")
+	runCommand(t, dir, "go", "mod", "edit", "-replace", "leasehold="+client)
 	var programs []string
 	for number, block := range blocks {
 		program := block[1]
 		if !strings.HasPrefix(program, "package") {
-			program = fmt.Sprintf(fragment, program)
+			program = fmt.Sprintf(snippetTemplate, program)
 		}
 		name := fmt.Sprintf("program%d", number)
-		if err := os.MkdirAll(filepath.Join(folder, name), 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(folder, name, "main.go"), []byte(program), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name, "main.go"), []byte(program), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		programs = append(programs, filepath.Join(folder, "bin", name))
+		programs = append(programs, filepath.Join(dir, "bin", name))
 	}
-	run(t, folder, "go", "get", "leasehold")
-	run(t, folder, "go", "build", "-o", "bin/", "./...")
+	runCommand(t, dir, "go", "get", "leasehold")
+	runCommand(t, dir, "go", "build", "-o", "bin/", "./...")
 	return programs
 }
 
-func run(t *testing.T, folder, program string, arguments ...string) string {
+func runCommand(t *testing.T, dir, program string, arguments ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 4*testMax)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*testTimeout)
 	defer cancel()
 	command := exec.CommandContext(ctx, program, arguments...)
-	command.Dir = folder
+	command.Dir = dir
 	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=mod", "GOTOOLCHAIN=local")
 	output, err := command.CombinedOutput()
 	if err != nil {
@@ -92,22 +92,22 @@ func run(t *testing.T, folder, program string, arguments ...string) string {
 }
 
 // program is one of the README.md that runs.
-type program struct {
+type readmeProcess struct {
 	command *exec.Cmd
 	cluster *fakeCluster
 	mu      sync.Mutex
-	printed bytes.Buffer
+	output  bytes.Buffer
 }
 
-func (p *program) Write(text []byte) (int, error) {
+func (p *readmeProcess) Write(text []byte) (int, error) {
 	p.mu.Lock()
 	defer p.cluster.broadcast()
 	defer p.mu.Unlock()
-	return p.printed.Write(text)
+	return p.output.Write(text)
 }
 
-func (c *fakeCluster) run(path string, node *fakeNode) *program {
-	p := &program{command: exec.Command(path), cluster: c}
+func (c *fakeCluster) startProcess(path string, node *fakeNode) *readmeProcess {
+	p := &readmeProcess{command: exec.Command(path), cluster: c}
 	p.command.Env = append(os.Environ(), "LEASEHOLD_HTTP="+node.address)
 	p.command.Stdout, p.command.Stderr = p, p
 	if err := p.command.Start(); err != nil {
@@ -117,20 +117,20 @@ func (c *fakeCluster) run(path string, node *fakeNode) *program {
 	return p
 }
 
-func (p *program) prints(text string) {
+func (p *readmeProcess) waitForOutput(text string) {
 	p.cluster.t.Helper()
-	p.cluster.until("it prints "+text, func() bool {
+	p.cluster.waitUntil("it prints "+text, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return strings.Contains(p.printed.String(), text)
+		return strings.Contains(p.output.String(), text)
 	})
 }
 
-func (p *program) terminate() {
+func (p *readmeProcess) terminate() {
 	p.cluster.t.Helper()
 	p.command.Process.Signal(syscall.SIGTERM)
 	if err := p.command.Wait(); err != nil {
-		p.cluster.t.Fatalf("after SIGTERM: %v\n%s", err, &p.printed)
+		p.cluster.t.Fatalf("after SIGTERM: %v\n%s", err, &p.output)
 	}
 	p.cluster.mu.Lock()
 	defer p.cluster.mu.Unlock()
@@ -141,41 +141,41 @@ func (p *program) terminate() {
 	}
 }
 
-func TestTheProgramsOfTheReadmeDoWhatTheyAreFor(t *testing.T) {
-	programs := buildReadme(t)
+func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
+	programs := buildReadmePrograms(t)
 	if len(programs) != 5 {
 		t.Fatalf("there are %d blocks", len(programs))
 	}
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 
 	for _, first := range []string{programs[0], programs[4]} {
-		run(t, ".", "env", "LEASEHOLD_HTTP="+node.address, first)
+		runCommand(t, ".", "env", "LEASEHOLD_HTTP="+node.address, first)
 	}
 
-	job := cluster.run(programs[1], node)
-	job.prints("writing the report")
-	second := cluster.run(programs[1], node)
-	second.prints("nightly-report is held by ")
+	job := cluster.startProcess(programs[1], node)
+	job.waitForOutput("writing the report")
+	second := cluster.startProcess(programs[1], node)
+	second.waitForOutput("nightly-report is held by ")
 	if err := second.command.Wait(); err != nil {
 		t.Error(err)
 	}
 	job.terminate()
 
-	worker := cluster.run(programs[2], node)
-	worker.prints("processing an order under token ")
-	cluster.force("orders", "maintenance")
-	worker.prints(`lost orders: it was force-released ("maintenance")`)
+	worker := cluster.startProcess(programs[2], node)
+	worker.waitForOutput("processing an order under token ")
+	cluster.forceRelease("orders", "maintenance")
+	worker.waitForOutput(`lost orders: it was force-released ("maintenance")`)
 	if err := worker.command.Wait(); err == nil {
 		t.Error("a worker without its lock reports success")
 	}
-	worker = cluster.run(programs[2], node)
-	worker.prints("processing")
+	worker = cluster.startProcess(programs[2], node)
+	worker.waitForOutput("processing")
 	worker.terminate()
 
-	leader := cluster.run(programs[3], node)
-	leader.prints("scheduling")
-	cluster.force("scheduler", "")
-	cluster.until("it leads again", func() bool { return cluster.holder("scheduler") != nil })
+	leader := cluster.startProcess(programs[3], node)
+	leader.waitForOutput("scheduling")
+	cluster.forceRelease("scheduler", "")
+	cluster.waitUntil("it leads again", func() bool { return cluster.holder("scheduler") != nil })
 	leader.terminate()
 }

@@ -47,17 +47,17 @@ func (p *pendingReleases) remove(h *hold) {
 }
 
 // awaitReleases waits for as long as the acquire would wait for a response.
-func awaitReleases(ctx context.Context, w *spec, earlier []*hold) error {
-	limit := unreachableAfter
-	if w.maxWait >= 0 {
-		limit = min(limit, max(w.maxWait, tryMax))
+func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold) error {
+	timeout := unreachableTimeout
+	if spec.maxWait >= 0 {
+		timeout = min(timeout, max(spec.maxWait, tryLockTimeout))
 	}
-	end := time.Now().Add(limit)
-	for _, h := range earlier {
-		if h.waitOver(ctx, time.Until(end)) {
+	deadline := time.Now().Add(timeout)
+	for _, h := range pending {
+		if h.waitUntilDone(ctx, time.Until(deadline)) {
 			continue
 		}
-		names := strings.Join(w.names(), ", ")
+		names := strings.Join(spec.names(), ", ")
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("leasehold: waiting for %s: %w", names, err)
 		}
@@ -67,19 +67,19 @@ func awaitReleases(ctx context.Context, w *spec, earlier []*hold) error {
 }
 
 // before returns the releases that must precede an acquire.
-func (p *pendingReleases) before(w *spec) (earlier []*hold) {
+func (p *pendingReleases) blockersOf(spec *acquireSpec) (pending []*hold) {
 	if p.count.Load() == 0 {
 		return nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, lock := range w.locks {
-		earlier = append(earlier, p.byName[lock.Name]...)
+	for _, lock := range spec.locks {
+		pending = append(pending, p.byName[lock.Name]...)
 	}
 	if p.count.Load() >= pendingReleasesMax {
 		for _, holds := range p.byName {
-			return append(earlier, holds[0])
+			return append(pending, holds[0])
 		}
 	}
-	return earlier
+	return pending
 }

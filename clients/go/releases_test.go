@@ -10,10 +10,10 @@ import (
 func TestNextAcquireWaitsForBackgroundRelease(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 	locks := connect(t, node)
 	lock := acquire(t, locks, "orders", And("stock"))
-	node.set(keepsLocks)
+	node.intercept(failReleases)
 	lock.ReleaseInBackground()
 	if cause := context.Cause(lock.Context()); cause != ErrReleased || lock.Err() != ErrReleased || lock.Release() != nil {
 		t.Fatalf("after the release: %v, %v", cause, lock.Err())
@@ -25,34 +25,34 @@ func TestNextAcquireWaitsForBackgroundRelease(t *testing.T) {
 		_, err := locks.Acquire(testContext(t), "stock")
 		done <- err
 	}()
-	cluster.until("the release is repeated", func() bool { return cluster.count(releasePath) > 2 })
+	cluster.waitUntil("the release is repeated", func() bool { return cluster.countRequests(releasePath) > 2 })
 	cluster.mu.Lock()
 	if len(cluster.holds) != 2 {
 		t.Error("the acquire has overtaken the release")
 	}
 	cluster.mu.Unlock()
-	node.set(nil)
+	node.intercept(nil)
 	if err := receive(t, "lock", done); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestTryLockAfterUnconfirmedBackgroundReleaseIsUnavailable(t *testing.T) {
+func TestTryAcquireFailsWhileBackgroundReleaseIsUnconfirmed(t *testing.T) {
 	t.Parallel()
-	node := newFakeCluster(t).start()
+	node := newFakeCluster(t).startNode()
 	locks := connect(t, node)
-	node.set(keepsLocks)
-	defer node.set(nil)
+	node.intercept(failReleases)
+	defer node.intercept(nil)
 	acquire(t, locks, "orders").ReleaseInBackground()
 	if _, err := locks.TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func TestBackgroundReleaseHonoursAtLeastUntilClose(t *testing.T) {
+func TestBackgroundReleaseHonorsAtLeastUntilClose(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	lock := acquire(t, locks, "report", AtLeast(time.Hour))
 	lock.ReleaseInBackground()
 	if _, err := locks.TryAcquire(testContext(t), "report"); !errors.Is(err, ErrHeld) || lock.Err() != ErrReleased {
@@ -69,10 +69,10 @@ func TestBackgroundReleaseHonoursAtLeastUntilClose(t *testing.T) {
 
 func TestTooManyPendingReleasesDelayEveryAcquire(t *testing.T) {
 	var pending pendingReleases
-	unrelated := &spec{locks: []lockRequest{{Name: "stock"}}}
+	unrelated := &acquireSpec{locks: []lockRequest{{Name: "stock"}}}
 	for count := 1; count <= pendingReleasesMax; count++ {
 		pending.add(&hold{names: []string{"orders"}})
-		if waits := len(pending.before(unrelated)) > 0; waits != (count == pendingReleasesMax) {
+		if waits := len(pending.blockersOf(unrelated)) > 0; waits != (count == pendingReleasesMax) {
 			t.Fatalf("with %d pending releases, an acquire waits: %v", count, waits)
 		}
 	}

@@ -8,29 +8,29 @@ import (
 
 // request is a hold or a release that the machine has decided to send. It is immutable.
 type request struct {
-	number int
-	node   int
-	path   string
-	sent   time.Duration
-	lateAt time.Duration // from then on, the next node is tried, too
+	number    int
+	node      int
+	path      string
+	sentAt    time.Duration
+	overdueAt time.Duration // from then on, the next node is tried, too
 
 	id      string
 	params  []byte // from encodeParams; nil in a release
-	send    int
+	attempt int
 	token   int64
 	hasWait bool
 	wait    time.Duration // how long the node may delay the response
 }
 
 // size returns an upper bound of the request's bytes in a WebSocket message.
-func (r *request) size() int { return len(r.params) + 192 }
+func (r *request) sizeBound() int { return len(r.params) + 192 }
 
 // appendBody appends the JSON body. Reflection in encoding/json would cost more than the rest of the request.
 func (r *request) appendBody(b []byte) []byte {
 	b = append(append(append(b, `{"id":"`...), r.id...), '"')
 	if r.path == holdPath {
 		b = append(b, r.params...)
-		b = strconv.AppendInt(append(b, `,"send":`...), int64(r.send), 10)
+		b = strconv.AppendInt(append(b, `,"send":`...), int64(r.attempt), 10)
 	}
 	if r.token != 0 {
 		b = append(strconv.AppendInt(append(b, `,"token":"`...), r.token, 10), '"')
@@ -42,10 +42,10 @@ func (r *request) appendBody(b []byte) []byte {
 }
 
 // encodeParams returns the JSON fields that all requests of a hold share, each preceded by a comma.
-func encodeParams(w *spec, namespace string) []byte {
-	b := make([]byte, 0, 64+len(w.locks[0].Name)+len(namespace)+len(w.owner)+len(w.metadata))
+func encodeParams(spec *acquireSpec, namespace string) []byte {
+	b := make([]byte, 0, 64+len(spec.locks[0].Name)+len(namespace)+len(spec.owner)+len(spec.metadata))
 	b = append(b, `,"locks":[`...)
-	for i, lock := range w.locks {
+	for i, lock := range spec.locks {
 		if i > 0 {
 			b = append(b, ',')
 		}
@@ -59,11 +59,11 @@ func encodeParams(w *spec, namespace string) []byte {
 		b = appendOptionalInt(b, `,"limit":`, int64(lock.Limit))
 		b = append(b, '}')
 	}
-	b = strconv.AppendInt(append(b, `],"ttl_ms":`...), w.ttl.Milliseconds(), 10)
+	b = strconv.AppendInt(append(b, `],"ttl_ms":`...), spec.ttl.Milliseconds(), 10)
 	b = appendOptionalString(b, `,"namespace":`, namespace)
-	b = appendOptionalString(b, `,"owner":`, w.owner)
-	b = appendOptionalString(b, `,"metadata":`, w.metadata)
-	return appendOptionalInt(b, `,"lock_delay_ms":`, w.lockDelay.Milliseconds())
+	b = appendOptionalString(b, `,"owner":`, spec.owner)
+	b = appendOptionalString(b, `,"metadata":`, spec.metadata)
+	return appendOptionalInt(b, `,"lock_delay_ms":`, spec.lockDelay.Milliseconds())
 }
 
 func appendOptionalInt(b []byte, key string, value int64) []byte {

@@ -61,20 +61,20 @@ func isFinalStatus(status int) bool {
 }
 
 // isHealthy reports whether a working node could have sent the response.
-func (a *response) isHealthy(status int) bool {
+func (r *response) isHealthy(status int) bool {
 	if status == http.StatusOK {
-		return a.State != "" || a.Released != nil
+		return r.State != "" || r.Released != nil
 	}
-	return isFinalStatus(status) && a.Reason != ""
+	return isFinalStatus(status) && r.Reason != ""
 }
 
 // flaw says what is wrong with an answer that does not help.
-func (a response) flaw(status int) string {
+func (r response) describeFailure(status int) string {
 	switch {
-	case a.Message != "":
-		return fmt.Sprintf("%s (HTTP %d)", a.Message, status)
-	case a.Reason != "":
-		return fmt.Sprintf("%s (HTTP %d)", a.Reason, status)
+	case r.Message != "":
+		return fmt.Sprintf("%s (HTTP %d)", r.Message, status)
+	case r.Reason != "":
+		return fmt.Sprintf("%s (HTTP %d)", r.Reason, status)
 	case status == http.StatusNotFound:
 		return "HTTP 404: this is an older node, or not a Leasehold node"
 	}

@@ -17,20 +17,20 @@ import (
 
 const (
 	// After this time without the node's first message, requests stop waiting for the upgrade.
-	upgradePatience = time.Second
+	upgradeFallbackDelay = time.Second
 	// An upgrade is abandoned after this time, and a failed one is repeated this long after its start.
-	upgradeInterval = 10 * time.Second
-	closeFrameMax   = time.Second
-	readBufferSize  = 32 << 10
+	upgradeInterval   = 10 * time.Second
+	closeFrameTimeout = time.Second
+	readBufferSize    = 32 << 10
 )
 
 type phase int
 
 const (
-	dialing   phase = iota // TCP and TLS
-	upgrading              // until the node's first message
-	open
-	closed
+	phaseDialing   phase = iota // TCP and TLS
+	phaseUpgrading              // until the node's first message
+	phaseOpen
+	phaseClosed
 )
 
 // socket is a WebSocket to one address. One goroutine connects, reads and dispatches responses; writer.go has the other one.
@@ -41,47 +41,47 @@ type socket struct {
 	token     string
 	abort     context.CancelFunc // closes the connection
 
-	phase     phase
-	isRetired bool            // takes no new calls, and closes after the last one
-	calls     map[int64]*call // queued or sent, by number
-	numbered  int64           // the highest number given to a call
-	received  uint64          // counts messages with responses
-	idleSince time.Time
-	timer     *time.Timer // of the current phase
+	phase         phase
+	isRetired     bool            // takes no new calls, and closes after the last one
+	calls         map[int64]*call // queued or sent, by number
+	lastAssigned  int64           // the highest number given to a call
+	responseCount uint64          // counts messages with responses
+	idleSince     time.Time
+	timer         *time.Timer // of the current phase
 
 	writer
 }
 
 // open starts a socket for an address without one. It needs t.mu.
-func (t *transport) open(a *address) {
+func (t *transport) openSocket(a *address) {
 	ctx, abort := context.WithCancel(context.Background())
 	s := &socket{transport: t, address: a, token: t.token.get(), abort: abort, calls: map[int64]*call{}}
 	s.hasWork = sync.NewCond(&t.mu)
 	t.sockets[s] = struct{}{}
-	a.socket, a.upgradeAt = s, time.Now().Add(upgradeInterval)
-	t.refresh(a.node)
+	a.socket, a.nextUpgradeAt = s, time.Now().Add(upgradeInterval)
+	t.refreshAddresses(a.node)
 	go s.run(ctx)
 }
 
 func (s *socket) run(ctx context.Context) {
-	err := s.read(ctx)
-	isTokenRejected := errors.Is(err, errUnauthorized) || errors.Is(err, closeError(closeRevoked))
+	err := s.readLoop(ctx)
+	isTokenRejected := errors.Is(err, errUnauthorized) || errors.Is(err, closeError(closeTokenRevoked))
 	hasNewToken := isTokenRejected && s.transport.token.reload(s.token)
 
 	t, a := s.transport, s.address
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case s.phase == closed:
+	case s.phase == phaseClosed:
 	case hasNewToken:
-		a.upgradeAt = time.Time{}
+		a.nextUpgradeAt = time.Time{}
 		failAll(s.takeCalls(), errInterrupted)
-	case s.phase == upgrading:
+	case s.phase == phaseUpgrading:
 		s.fallBack()
-	case s.received > 0 && !errors.Is(err, errMalformed):
+	case s.responseCount > 0 && !errors.Is(err, errMalformed):
 		failAll(s.takeCalls(), errInterrupted)
 	default:
-		wasOpen := s.phase == open
+		wasOpen := s.phase == phaseOpen
 		t.demote(a, s)
 		s.retire()
 		for _, c := range s.takeCalls() {
@@ -96,7 +96,7 @@ func (s *socket) run(ctx context.Context) {
 }
 
 // read connects, and dispatches responses until the connection ends.
-func (s *socket) read(ctx context.Context) error {
+func (s *socket) readLoop(ctx context.Context) error {
 	timeout := time.AfterFunc(upgradeInterval, s.abort)
 	defer timeout.Stop()
 	connection, err := s.address.upgrade(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: s.onConnect}), s.token)
@@ -123,7 +123,7 @@ func (s *socket) read(ctx context.Context) error {
 }
 
 func closeConnection(connection io.WriteCloser) {
-	defer time.AfterFunc(closeFrameMax, func() { connection.Close() }).Stop()
+	defer time.AfterFunc(closeFrameTimeout, func() { connection.Close() }).Stop()
 	_, _ = connection.Write(controlFrame(opClose, binary.BigEndian.AppendUint16(nil, closeNormal), rand.Reader))
 	connection.Close()
 }
@@ -131,21 +131,21 @@ func closeConnection(connection io.WriteCloser) {
 func (s *socket) onConnect(httptrace.GotConnInfo) {
 	s.transport.mu.Lock()
 	defer s.transport.mu.Unlock()
-	if s.phase == dialing {
-		s.enter(upgrading, upgradePatience, s.fallBack)
+	if s.phase == phaseDialing {
+		s.enterPhase(phaseUpgrading, upgradeFallbackDelay, s.fallBack)
 	}
 }
 
 func (s *socket) onOpen(connection io.Writer) {
 	s.transport.mu.Lock()
 	defer s.transport.mu.Unlock()
-	if s.phase == closed {
+	if s.phase == phaseClosed {
 		return
 	}
-	s.enter(open, idleMax, s.closeIfIdle)
+	s.enterPhase(phaseOpen, idleTimeout, s.closeIfIdle)
 	s.idleSince = time.Now()
 	s.address.isPlain = false
-	s.address.node.publish()
+	s.address.node.publishProtocol()
 	s.startWriter(connection)
 }
 
@@ -157,14 +157,14 @@ func (s *socket) dispatch(m *message) {
 		r := &m.replies[i]
 		r.call = s.calls[r.n]
 		delete(s.calls, r.n)
-		s.confirmed = max(s.confirmed, r.n)
+		s.lastConfirmed = max(s.lastConfirmed, r.n)
 		if r.call != nil && r.call.hasWaiter {
-			s.woken++
+			s.wokenCount++
 		}
 		isHealthy = isHealthy && (r.call == nil || r.body.isHealthy(r.status))
 	}
 	if len(m.replies) > 0 {
-		s.received++
+		s.responseCount++
 		s.checkIdle()
 	}
 	if isHealthy {
@@ -184,12 +184,12 @@ func (s *socket) dispatch(m *message) {
 			t.mu.Lock()
 			s.retire()
 			t.mu.Unlock()
-			r.call.hold.fail(r.call, errInterrupted)
+			r.call.hold.onFailure(r.call, errInterrupted)
 		default:
 			if now == 0 {
 				now = r.call.hold.client.now()
 			}
-			r.call.hold.receive(r.call, r.status, &r.body, now)
+			r.call.hold.onResponse(r.call, r.status, &r.body, now)
 		}
 	}
 	clear(m.replies)
@@ -198,7 +198,7 @@ func (s *socket) dispatch(m *message) {
 // The following need transport.mu.
 
 // enter starts a phase, and calls onTimeout if the socket is still in it after the given time.
-func (s *socket) enter(next phase, timeout time.Duration, onTimeout func()) {
+func (s *socket) enterPhase(next phase, timeout time.Duration, onTimeout func()) {
 	if s.timer != nil {
 		s.timer.Stop()
 	}
@@ -216,8 +216,8 @@ func (s *socket) enter(next phase, timeout time.Duration, onTimeout func()) {
 }
 
 func (s *socket) enqueue(c *call) {
-	s.numbered++
-	c.socket, c.n, c.received = s, s.numbered, s.received
+	s.lastAssigned++
+	c.socket, c.n, c.responseCountAtSend = s, s.lastAssigned, s.responseCount
 	s.calls[c.n] = c
 	s.queue = append(s.queue, c)
 	s.hasRenewal = s.hasRenewal || c.token != 0
@@ -237,9 +237,9 @@ func (s *socket) takeCalls() []*call {
 
 // fallBack serves the address with plain requests until an upgrade succeeds, which may still be this one.
 func (s *socket) fallBack() {
-	if a := s.address; a.socket == nil || a.socket.phase != open {
+	if a := s.address; a.socket == nil || a.socket.phase != phaseOpen {
 		a.isPlain = true
-		a.node.publish()
+		a.node.publishProtocol()
 	}
 	for _, c := range s.takeCalls() {
 		s.transport.reroute(c)
@@ -252,7 +252,7 @@ func (s *socket) retire() {
 	s.transport.leader.CompareAndSwap(s, nil)
 	if a := s.address; a.socket == s {
 		a.socket = nil
-		a.node.publish()
+		a.node.publishProtocol()
 	}
 	s.checkIdle()
 }
@@ -270,19 +270,19 @@ func (s *socket) checkIdle() {
 
 func (s *socket) closeIfIdle() {
 	if len(s.calls) > 0 {
-		s.timer.Reset(idleMax)
-	} else if left := idleMax - time.Since(s.idleSince); left > 0 {
-		s.timer.Reset(left)
+		s.timer.Reset(idleTimeout)
+	} else if remaining := idleTimeout - time.Since(s.idleSince); remaining > 0 {
+		s.timer.Reset(remaining)
 	} else {
 		s.close()
 	}
 }
 
 func (s *socket) close() {
-	if s.phase == closed {
+	if s.phase == phaseClosed {
 		return
 	}
-	s.enter(closed, 0, nil)
+	s.enterPhase(phaseClosed, 0, nil)
 	s.retire()
 	delete(s.transport.sockets, s)
 	s.abort()

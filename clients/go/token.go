@@ -10,9 +10,9 @@ import (
 
 // accessToken may be replaced in its file while the program runs.
 type accessToken struct {
-	file    string
-	text    atomic.Pointer[string] // nil until the file has been read
-	reading sync.Mutex
+	file     string
+	text     atomic.Pointer[string] // nil until the file has been read
+	reloadMu sync.Mutex
 }
 
 func newAccessToken(config Config) (*accessToken, error) {
@@ -60,8 +60,8 @@ func (t *accessToken) get() string { return *t.text.Load() }
 // reload reads the file after a node has rejected a token, and reports whether there is a different one. A missing, empty or
 // invalid file is probably being replaced, and leaves the token as it is.
 func (t *accessToken) reload(rejected string) bool {
-	t.reading.Lock()
-	defer t.reading.Unlock()
+	t.reloadMu.Lock()
+	defer t.reloadMu.Unlock()
 	if t.file != "" && t.get() == rejected {
 		if text, err := t.read(); err == nil && text != "" {
 			t.text.Store(&text)

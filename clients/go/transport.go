@@ -16,7 +16,7 @@ import (
 
 const (
 	// Firewalls drop idle connections silently. This is shorter than their usual limits.
-	idleMax = 15 * time.Second
+	idleTimeout = 15 * time.Second
 	// A WebSocket message takes no more requests beyond this size. A larger request is sent as a plain one.
 	batchBytesMax = 64 << 10
 )
@@ -36,15 +36,15 @@ type transport struct {
 	dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Written with mu locked.
-	first        atomic.Int32           // the node at which new holds start
+	firstNode    atomic.Int32           // the node at which new holds start
 	leader       atomic.Pointer[socket] // nil unless an open socket reports that its node leads
 	addressCount atomic.Int32           // of all nodes
 
-	mu       sync.Mutex // also guards all nodes, addresses, sockets and calls
-	sockets  map[*socket]struct{}
-	lookupAt time.Duration // of all host names, on the clock of request.sent
-	search   leaderSearch
-	isClosed bool
+	mu           sync.Mutex // also guards all nodes, addresses, sockets and calls
+	sockets      map[*socket]struct{}
+	nextLookupAt time.Duration // of all host names, on the clock of request.sent
+	search       leaderSearch
+	isClosed     bool
 }
 
 // call is a request in flight.
@@ -54,13 +54,13 @@ type call struct {
 	node      *node
 	hasWaiter bool // a goroutine of the application waits for the response
 
-	address     *address
-	socket      *socket            // nil for a plain request
-	n           int64              // the number on the socket
-	abort       context.CancelFunc // of a plain request
-	received    uint64             // that counter of the socket or address when the call was sent
-	failedDials int
-	isCancelled bool
+	address             *address
+	socket              *socket            // nil for a plain request
+	n                   int64              // the number on the socket
+	abort               context.CancelFunc // of a plain request
+	responseCountAtSend uint64             // that counter of the socket or address when the call was sent
+	failedDials         int
+	isCancelled         bool
 }
 
 func newTransport(config Config) (*transport, error) {
@@ -68,8 +68,8 @@ func newTransport(config Config) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &transport{lookup: net.DefaultResolver.LookupHost, dial: (&net.Dialer{Timeout: dialMax}).DialContext, sockets: map[*socket]struct{}{}}
-	if t.tls, err = config.tls(); err != nil {
+	t := &transport{lookup: net.DefaultResolver.LookupHost, dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, sockets: map[*socket]struct{}{}}
+	if t.tls, err = config.tlsConfig(); err != nil {
 		return nil, err
 	}
 	if t.token, err = newAccessToken(config); err != nil {
@@ -78,23 +78,23 @@ func newTransport(config Config) (*transport, error) {
 	for _, url := range urls {
 		t.addNode(url)
 	}
-	t.first.Store(int32(rand.Intn(len(t.nodes))))
+	t.firstNode.Store(int32(rand.Intn(len(t.nodes))))
 	return t, nil
 }
 
 func (t *transport) send(c *call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c.sent >= t.lookupAt {
-		t.lookupAt = c.sent + lookupInterval
+	if c.sentAt >= t.nextLookupAt {
+		t.nextLookupAt = c.sentAt + lookupIntervalMax
 		for _, n := range t.nodes {
-			t.refresh(n)
+			t.refreshAddresses(n)
 		}
 	}
-	if s := t.route(c); s != nil && c.hasWaiter && s.isSequential() {
+	if s := t.route(c); s != nil && c.hasWaiter && s.canWriteDirectly() {
 		s.flush()
 	} else if s != nil {
-		s.notify()
+		s.notifyWriter()
 	}
 }
 
@@ -110,19 +110,19 @@ func (t *transport) cancel(c *call) {
 	case c.abort != nil:
 		c.abort()
 	default:
-		c.node.unresolved = slices.DeleteFunc(c.node.unresolved, func(other *call) bool { return other == c })
+		c.node.pendingCalls = slices.DeleteFunc(c.node.pendingCalls, func(other *call) bool { return other == c })
 	}
 }
 
 // late demotes the address of a call that is overdue, unless other responses have arrived since the call was sent.
-func (t *transport) late(c *call) {
+func (t *transport) onOverdue(c *call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch a, s := c.address, c.socket; {
 	case a == nil:
-		t.avoid(c.node)
-	case s == nil && c.received == a.received, s != nil && c.received == s.received:
-		if s != nil && s.phase == upgrading {
+		t.skipNode(c.node)
+	case s == nil && c.responseCountAtSend == a.responseCount, s != nil && c.responseCountAtSend == s.responseCount:
+		if s != nil && s.phase == phaseUpgrading {
 			s.fallBack()
 		}
 		t.demote(a, s)
@@ -167,15 +167,15 @@ func (t *transport) route(c *call) *socket {
 		return nil
 	}
 	if len(n.addresses) == 0 {
-		t.awaitLookup(c)
+		t.queueForLookup(c)
 		return nil
 	}
 	a := n.addresses[0]
 	c.address = a
 	if a.socket == nil && a.mayUpgrade() {
-		t.open(a)
+		t.openSocket(a)
 	}
-	if a.isPlain || c.size() > batchBytesMax {
+	if a.isPlain || c.sizeBound() > batchBytesMax {
 		t.post(c)
 		return nil
 	}
@@ -189,15 +189,15 @@ func (t *transport) reroute(c *call) {
 		c.address, c.socket, c.abort = nil, nil, nil
 		failAll([]*call{c}, errInterrupted)
 	} else if s := t.route(c); s != nil {
-		s.notify()
+		s.notifyWriter()
 	}
 }
 
 // failOver tries the other addresses of the node if a call could not connect. Otherwise the call fails.
 func (t *transport) failOver(c *call, err error) {
-	var network *net.OpError
+	var opErr *net.OpError
 	c.failedDials++
-	if errors.As(err, &network) && network.Op == "dial" && c.failedDials < len(c.node.addresses) && c.wait == 0 {
+	if errors.As(err, &opErr) && opErr.Op == "dial" && c.failedDials < len(c.node.addresses) && c.wait == 0 {
 		t.reroute(c)
 	} else {
 		failAll([]*call{c}, err)
@@ -207,7 +207,7 @@ func (t *transport) failOver(c *call, err error) {
 func failAll(calls []*call, err error) {
 	go func() {
 		for _, c := range calls {
-			c.hold.fail(c, err)
+			c.hold.onFailure(c, err)
 		}
 	}()
 }

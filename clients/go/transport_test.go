@@ -21,7 +21,7 @@ import (
 )
 
 // write returns a file with this text.
-func write(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -30,40 +30,40 @@ func write(t *testing.T, text string) string {
 	return file
 }
 
-func TestTLSWithTheCertificateOfTheCluster(t *testing.T) {
+func TestTLSConnectsOnlyWithClusterCA(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start(func(server *httptest.Server) { server.TLS = &tls.Config{} })
-	ca := write(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.server.Certificate().Raw})))
+	node := cluster.startNode(func(server *httptest.Server) { server.TLS = &tls.Config{} })
+	ca := writeTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.server.Certificate().Raw})))
 	lock := acquire(t, cluster.connect(Config{Nodes: []string{node.address}, TLSCA: ca, Token: "lht_x"}), "orders")
 	lock.Release()
 
-	failed := newFailures("certificate")
-	stranger := cluster.connect(Config{Nodes: []string{"https://" + node.address}, Logger: slog.New(failed)})
+	failures := newFailureLog("certificate")
+	untrusting := cluster.connect(Config{Nodes: []string{"https://" + node.address}, Logger: slog.New(failures)})
 	clock := &fakeClock{}
-	stranger.now = clock.now
+	untrusting.now = clock.now
 	go func() {
-		<-failed.seen
-		clock.skip(unreachableAfter)
+		<-failures.seen
+		clock.advance(unreachableTimeout)
 	}()
-	_, err := stranger.Acquire(testContext(t), "orders")
+	_, err := untrusting.Acquire(testContext(t), "orders")
 	if !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "LEASEHOLD_TLS_CA") {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func TestAReplacedTokenIsReadFromItsFile(t *testing.T) {
+func TestRotatedTokenIsReloadedFromFile(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 	valid := "lht_1"
-	node.set(func(w http.ResponseWriter, r *http.Request) bool {
+	node.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		cluster.mu.Lock()
 		isValid := r.Header.Get("Authorization") == "Bearer "+valid
 		cluster.mu.Unlock()
-		return !isValid && says(401, `{"reason": "TOKEN_UNKNOWN", "message": "the token is unknown"}`)(w, r)
+		return !isValid && respondWith(401, `{"reason": "TOKEN_UNKNOWN", "message": "the token is unknown"}`)(w, r)
 	})
-	file := write(t, "lht_1\n")
+	file := writeTempFile(t, "lht_1\n")
 	locks := cluster.connect(Config{Nodes: []string{node.address}, TokenFile: file})
 	acquire(t, locks, "orders").Release()
 
@@ -81,18 +81,18 @@ func TestAReplacedTokenIsReadFromItsFile(t *testing.T) {
 	acquire(t, locks, "orders").Release()
 }
 
-func TestAConnectionThatIsClosedWhileIdleIsNoFailure(t *testing.T) {
+func TestClosedIdleConnectionDoesNotCountAsFailure(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	node.setUpgrade(says(404, ""))
-	failed := newFailures("")
-	locks := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failed)})
-	answered := map[string]bool{}
-	node.set(func(w http.ResponseWriter, r *http.Request) bool {
+	node := cluster.startNode()
+	node.interceptUpgrade(respondWith(404, ""))
+	failures := newFailureLog("")
+	locks := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failures)})
+	seen := map[string]bool{}
+	node.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		cluster.mu.Lock()
-		isReused := answered[r.RemoteAddr]
-		answered[r.RemoteAddr] = true
+		isReused := seen[r.RemoteAddr]
+		seen[r.RemoteAddr] = true
 		cluster.mu.Unlock()
 		if !isReused {
 			return false
@@ -109,13 +109,13 @@ func TestAConnectionThatIsClosedWhileIdleIsNoFailure(t *testing.T) {
 	for range [3]int{} {
 		acquire(t, locks, "orders").Release()
 	}
-	if len(answered) < 6 || len(failed.seen) > 0 {
-		t.Fatalf("%d connections, %d failures", len(answered), len(failed.seen))
+	if len(seen) < 6 || len(failures.seen) > 0 {
+		t.Fatalf("%d connections, %d failures", len(seen), len(failures.seen))
 	}
 }
 
 // byName returns a client of one host name, whose addresses 10.0.0.1, 10.0.0.2 and so on are mapped to the nodes.
-func byName(nodes ...*fakeNode) *Locks {
+func connectByHostName(nodes ...*fakeNode) *Locks {
 	locks := nodes[0].cluster.connect(Config{Nodes: []string{"locks.test"}})
 	var ips []string
 	for i := range nodes {
@@ -129,52 +129,55 @@ func byName(nodes ...*fakeNode) *Locks {
 	return locks
 }
 
-func TestSlowLookupDelaysNoConnection(t *testing.T) {
+func TestSlowDNSLookupDoesNotDelayReconnect(t *testing.T) {
 	t.Parallel()
-	node := newFakeCluster(t).start()
-	locks := byName(node)
+	node := newFakeCluster(t).startNode()
+	locks := connectByHostName(node)
 	acquire(t, locks, "orders").Release()
 
-	asked, silence := make(chan bool, 1), make(chan struct{})
-	defer close(silence)
+	lookupStarted, unblock := make(chan bool, 1), make(chan struct{})
+	defer close(unblock)
 	locks.transport.mu.Lock()
 	locks.transport.nodes[0].resolvedAt = time.Time{}
 	locks.transport.lookup = func(context.Context, string) ([]string, error) {
-		asked <- true
-		<-silence
+		lookupStarted <- true
+		<-unblock
 		return nil, errors.New("no response")
 	}
 	locks.transport.mu.Unlock()
-	node.cutSockets()
+	node.closeSockets()
 	acquire(t, locks, "orders").Release()
-	receive(t, "lookup", asked)
+	receive(t, "lookup", lookupStarted)
 }
 
 func TestFailingAddressOfHostNameIsSkipped(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*fakeNode){
 		"refuses connections": (*fakeNode).kill,
-		"hangs":               func(n *fakeNode) { n.set(hangs) },
-		"hangs after upgrade": func(n *fakeNode) { n.set(hangs); n.setUpgrade(accepts) },
-		"hangs without one":   func(n *fakeNode) { n.set(hangs); n.setUpgrade(says(404, "")) },
-		"returns 503":         func(n *fakeNode) { n.set(says(503, `{"reason": "NO_LEADER"}`)); n.setUpgrade(accepts) },
-		"returns garbage":     func(n *fakeNode) { n.set(says(200, "<html>")) },
+		"hangs":               func(n *fakeNode) { n.intercept(hang) },
+		"hangs after upgrade": func(n *fakeNode) { n.intercept(hang); n.interceptUpgrade(passThrough) },
+		"hangs without one":   func(n *fakeNode) { n.intercept(hang); n.interceptUpgrade(respondWith(404, "")) },
+		"returns 503": func(n *fakeNode) {
+			n.intercept(respondWith(503, `{"reason": "NO_LEADER"}`))
+			n.interceptUpgrade(passThrough)
+		},
+		"returns garbage": func(n *fakeNode) { n.intercept(respondWith(200, "<html>")) },
 	} {
 		fail := fail
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster := newFakeCluster(t)
-			bad := cluster.start()
+			bad := cluster.startNode()
 			fail(bad)
-			acquire(t, byName(bad, cluster.start()), "orders", TTL(6*time.Second)).Release()
+			acquire(t, connectByHostName(bad, cluster.startNode()), "orders", TTL(6*time.Second)).Release()
 		})
 	}
 }
 
 func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 	t.Parallel()
-	for name, upgrade := range map[string]mood{
-		"hangs": hangs,
+	for name, upgrade := range map[string]interceptor{
+		"hangs": hang,
 		"drops": func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
 		"wrong accept key": func(_ http.ResponseWriter, r *http.Request) bool {
 			r.Header.Set("Sec-WebSocket-Key", "another")
@@ -184,18 +187,18 @@ func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 		upgrade := upgrade
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			node := newFakeCluster(t).start()
-			node.setUpgrade(upgrade)
+			node := newFakeCluster(t).startNode()
+			node.interceptUpgrade(upgrade)
 			locks := connect(t, node)
 			acquire(t, locks, "orders").Release()
-			if !locks.transport.nodes[0].uses(plainRequests) {
+			if !locks.transport.nodes[0].uses(plainHTTP) {
 				t.Fatal("the client uses the WebSocket")
 			}
 
-			node.setUpgrade(nil)
+			node.interceptUpgrade(nil)
 			locks.transport.mu.Lock()
 			a := locks.transport.nodes[0].addresses[0]
-			if a.upgradeAt = (time.Time{}); a.socket != nil {
+			if a.nextUpgradeAt = (time.Time{}); a.socket != nil {
 				a.socket.close()
 			}
 			locks.transport.mu.Unlock()
@@ -208,30 +211,30 @@ func TestFailedUpgradeFallsBackAndIsRetried(t *testing.T) {
 	}
 }
 
-func TestCutSocketIsNoFailure(t *testing.T) {
+func TestDroppedWebSocketDoesNotCountAsFailure(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node, failed := cluster.start(), newFailures("")
+	node, failures := cluster.startNode(), newFailureLog("")
 	first := acquire(t, connect(t, node), "orders")
-	locks, done := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failed)}), make(chan error)
+	locks, done := cluster.connect(Config{Nodes: []string{node.address}, Logger: slog.New(failures)}), make(chan error)
 	go func() { done <- locks.Do(testContext(t), "orders", func(context.Context) error { return nil }) }()
-	cluster.until("the waiter long-polls", func() bool {
-		return slices.ContainsFunc(cluster.asked, func(a asked) bool { return a.body["token"] == nil && a.body["wait_ms"] != 0.0 })
+	cluster.waitUntil("the waiter long-polls", func() bool {
+		return slices.ContainsFunc(cluster.requests, func(a recordedRequest) bool { return a.body["token"] == nil && a.body["wait_ms"] != 0.0 })
 	})
-	node.cutSockets()
+	node.closeSockets()
 	first.Release()
-	if err := receive(t, "lock", done); err != nil || len(failed.seen) > 0 {
-		t.Fatalf("%v, %d failures", err, len(failed.seen))
+	if err := receive(t, "lock", done); err != nil || len(failures.seen) > 0 {
+		t.Fatalf("%v, %d failures", err, len(failures.seen))
 	}
 }
 
 func TestHeldLockMovesToLeaderAndFollowerSocketsClose(t *testing.T) {
 	t.Parallel()
 	for name, client := range map[string]func(...*fakeNode) *Locks{
-		"one name": byName,
+		"one name": connectByHostName,
 		"three nodes": func(nodes ...*fakeNode) *Locks {
 			locks := connect(t, nodes...)
-			locks.transport.first.Store(0)
+			locks.transport.firstNode.Store(0)
 			return locks
 		},
 	} {
@@ -239,11 +242,11 @@ func TestHeldLockMovesToLeaderAndFollowerSocketsClose(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster := newFakeCluster(t)
-			nodes := []*fakeNode{cluster.start(), cluster.start(), cluster.start()}
+			nodes := []*fakeNode{cluster.startNode(), cluster.startNode(), cluster.startNode()}
 			nodes[2].isLeader = true
 			lock := acquire(t, client(nodes...), "orders")
-			cluster.until("only the leader is in use", func() bool {
-				return cluster.asked[len(cluster.asked)-1].node == nodes[2] && len(nodes[0].sockets)+len(nodes[1].sockets) == 0
+			cluster.waitUntil("only the leader is in use", func() bool {
+				return cluster.requests[len(cluster.requests)-1].node == nodes[2] && len(nodes[0].sockets)+len(nodes[1].sockets) == 0
 			})
 			if err := lock.Release(); err != nil {
 				t.Fatal(err)
@@ -252,12 +255,12 @@ func TestHeldLockMovesToLeaderAndFollowerSocketsClose(t *testing.T) {
 	}
 }
 
-func TestLargeRequestIsSentPlain(t *testing.T) {
+func TestLargeRequestIsSentOverPlainHTTP(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	node.set(func(w http.ResponseWriter, r *http.Request) bool {
-		return r.Method == http.MethodPost && says(413, `{"reason": "TOO_LARGE"}`)(w, r)
+	node := cluster.startNode()
+	node.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+		return r.Method == http.MethodPost && respondWith(413, `{"reason": "TOO_LARGE"}`)(w, r)
 	})
 	_, err := connect(t, node).Acquire(testContext(t), "orders", Metadata(strings.Repeat("x", batchBytesMax)))
 	if rejected := (*RejectedError)(nil); !errors.As(err, &rejected) || rejected.Reason != "TOO_LARGE" {
@@ -266,18 +269,18 @@ func TestLargeRequestIsSentPlain(t *testing.T) {
 }
 
 // A delay that is never lifted would hold back all requests but renewals.
-func TestCancelledAndFinishedCallersLiftTheirWriteDelays(t *testing.T) {
+func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 	t.Parallel()
-	node := newFakeCluster(t).start()
+	node := newFakeCluster(t).startNode()
 	node.isLeader = true
 	locks := connect(t, node)
 	acquire(t, locks, "orders").Release()
 	socket := locks.transport.leader.Load()
-	var callers sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := 0; i < 64; i++ {
-		callers.Add(1)
+		wg.Add(1)
 		go func(i int) {
-			defer callers.Done()
+			defer wg.Done()
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(i)*time.Millisecond)
 			defer cancel()
 			if lock, err := locks.Acquire(ctx, fmt.Sprint(i%16)); err == nil && i%2 == 0 {
@@ -287,11 +290,11 @@ func TestCancelledAndFinishedCallersLiftTheirWriteDelays(t *testing.T) {
 			}
 		}(i)
 	}
-	callers.Wait()
+	wg.Wait()
 	locks.Close()
-	for ctx := testContext(t); socket != nil && socket.delays.Load() != 0; runtime.Gosched() {
+	for ctx := testContext(t); socket != nil && socket.writeDelays.Load() != 0; runtime.Gosched() {
 		if ctx.Err() != nil {
-			t.Fatalf("%d delays are left", socket.delays.Load())
+			t.Fatalf("%d delays are left", socket.writeDelays.Load())
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const vectors = "../../tests/vectors"
+const vectorsDir = "../../tests/vectors"
 
 // step has one field, as the README.md of the scripts says.
 type step struct {
@@ -22,7 +22,7 @@ type step struct {
 		Timeout *int64 `json:"timeout_ms"`
 		Locks   json.RawMessage
 	}
-	Sends   *sends
+	Sends   *expectedRequest
 	Answers *struct {
 		Send   int
 		Failed string
@@ -38,80 +38,80 @@ type step struct {
 	Is      map[string]any
 }
 
-type sends struct {
+type expectedRequest struct {
 	Node int
 	Path string
 	Body map[string]any
 }
 
 // player runs a script against the machine.
-type player struct {
+type vectorRunner struct {
 	monotonic, wall time.Duration
 	clock           *suspendClock
-	machine         machine
-	sent            []*request // that no step has named yet
-	asked           []*request
-	unanswered      []*request
+	machine         stateMachine
+	unchecked       []*request // that no step has named yet
+	sent            []*request
+	inFlight        []*request
 }
 
-func (p *player) play(s step) error {
+func (runner *vectorRunner) runStep(s step) error {
 	switch {
 	case s.Sends != nil:
-		return p.compareRequest(*s.Sends)
+		return runner.checkRequest(*s.Sends)
 	case s.Is != nil:
-		return p.compareState(s.Is)
-	case len(p.sent) > 0:
-		return fmt.Errorf("it also sends %+v", p.sent[0])
+		return runner.checkState(s.Is)
+	case len(runner.unchecked) > 0:
+		return fmt.Errorf("it also sends %+v", runner.unchecked[0])
 	case s.Start != nil:
 		deadline := never
 		if s.Start.Timeout != nil {
-			deadline = p.clock.now() + milliseconds(*s.Start.Timeout)
+			deadline = runner.clock.now() + milliseconds(*s.Start.Timeout)
 		}
 		params := fmt.Appendf(nil, `,"locks":%s,"ttl_ms":%d`, s.Start.Locks, s.Start.TTL)
-		p.machine = newMachine("0123456789abcdef0123456789abcdef", params, milliseconds(s.Start.TTL), s.Start.Nodes, s.Start.Wait, p.clock.now(), deadline)
+		runner.machine = newStateMachine("0123456789abcdef0123456789abcdef", params, milliseconds(s.Start.TTL), s.Start.Nodes, s.Start.Wait, runner.clock.now(), deadline)
 	case s.Answers != nil:
-		candidates := p.unanswered
+		candidates := runner.inFlight
 		if s.Answers.Send != 0 {
-			candidates = slices.DeleteFunc(slices.Clone(p.asked), func(r *request) bool { return r.send != s.Answers.Send })
+			candidates = slices.DeleteFunc(slices.Clone(runner.sent), func(r *request) bool { return r.attempt != s.Answers.Send })
 		}
 		r := candidates[len(candidates)-1]
-		p.unanswered = slices.DeleteFunc(p.unanswered, func(other *request) bool { return other == r })
+		runner.inFlight = slices.DeleteFunc(runner.inFlight, func(other *request) bool { return other == r })
 		if s.Answers.Failed != "" {
-			p.machine.failed(r.number, s.Answers.Failed, noConnection, p.clock.now())
+			runner.machine.onFailure(r.number, s.Answers.Failed, noConnection, runner.clock.now())
 		} else {
-			p.machine.answered(r.number, s.Answers.Status, parseResponse(s.Answers.Body), p.clock.now())
+			runner.machine.onResponse(r.number, s.Answers.Status, parseResponse(s.Answers.Body), runner.clock.now())
 		}
 	case s.Clock != nil:
-		p.monotonic += milliseconds(s.Clock.Monotonic)
-		p.wall += milliseconds(s.Clock.Wall)
+		runner.monotonic += milliseconds(s.Clock.Monotonic)
+		runner.wall += milliseconds(s.Clock.Wall)
 	case s.Linger != nil:
-		p.machine.mayLinger = *s.Linger
+		runner.machine.mayLongPoll = *s.Linger
 	case s.Release != nil:
-		p.machine.release(p.clock.now())
+		runner.machine.release(runner.clock.now())
 	default:
 		return fmt.Errorf("this player does not know the step")
 	}
-	now := p.clock.now()
-	for r := p.machine.next(now); r != nil; r = p.machine.next(now) {
-		p.sent = append(p.sent, r)
+	now := runner.clock.now()
+	for r := runner.machine.nextRequest(now); r != nil; r = runner.machine.nextRequest(now) {
+		runner.unchecked = append(runner.unchecked, r)
 	}
 	return nil
 }
 
-func (p *player) compareRequest(want sends) error {
-	if len(p.sent) == 0 {
+func (runner *vectorRunner) checkRequest(want expectedRequest) error {
+	if len(runner.unchecked) == 0 {
 		return fmt.Errorf("it sends nothing")
 	}
-	r := p.sent[0]
-	p.sent = p.sent[1:]
-	p.asked = append(p.asked, r)
-	p.unanswered = append(p.unanswered, r)
+	r := runner.unchecked[0]
+	runner.unchecked = runner.unchecked[1:]
+	runner.sent = append(runner.sent, r)
+	runner.inFlight = append(runner.inFlight, r)
 	text := r.appendBody(nil)
 	var body map[string]any
 	if err := json.Unmarshal(text, &body); err != nil {
 		return err
 	}
-	got := sends{Node: r.node, Path: r.path, Body: map[string]any{}}
+	got := expectedRequest{Node: r.node, Path: r.path, Body: map[string]any{}}
 	for field := range want.Body {
 		got.Body[field] = body[field]
 	}
@@ -121,11 +121,11 @@ func (p *player) compareRequest(want sends) error {
 	return nil
 }
 
-func (p *player) compareState(want map[string]any) error {
-	m := &p.machine
+func (runner *vectorRunner) checkState(want map[string]any) error {
+	m := &runner.machine
 	got := map[string]any{
 		"state":   []string{"waiting", "held", "lost", "refused", "failed", "released"}[m.state],
-		"left_ms": float64(max(0, m.until-p.clock.now()).Milliseconds()),
+		"left_ms": float64(max(0, m.localDeadline-runner.clock.now()).Milliseconds()),
 		"reason":  m.reason,
 		"token":   nil,
 	}
@@ -142,11 +142,11 @@ func (p *player) compareState(want map[string]any) error {
 
 func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
 
-func TestMachineFollowsTheScriptsOfAllClients(t *testing.T) {
-	scripts, _ := filepath.Glob(filepath.Join(vectors, "*.json"))
+func TestStateMachinePassesSharedVectors(t *testing.T) {
+	scripts, _ := filepath.Glob(filepath.Join(vectorsDir, "*.json"))
 	if len(scripts) == 0 {
-		skipOutsideOfCheckout(t)
-		t.Fatalf("there are no scripts in %s", vectors)
+		skipOutsideCheckout(t)
+		t.Fatalf("there are no scripts in %s", vectorsDir)
 	}
 	for _, script := range scripts {
 		script := script
@@ -159,26 +159,26 @@ func TestMachineFollowsTheScriptsOfAllClients(t *testing.T) {
 			if err := json.Unmarshal(text, &file); err != nil {
 				t.Fatal(err)
 			}
-			p := &player{monotonic: time.Hour, wall: time.Hour}
-			p.clock = newSuspendClock(func() (time.Duration, time.Duration) { return p.monotonic, p.wall })
+			runner := &vectorRunner{monotonic: time.Hour, wall: time.Hour}
+			runner.clock = newSuspendClock(func() (time.Duration, time.Duration) { return runner.monotonic, runner.wall })
 			for number, text := range file.Steps {
 				var s step
 				if err := json.Unmarshal(text, &s); err != nil {
 					t.Fatal(err)
 				}
-				if err := p.play(s); err != nil {
+				if err := runner.runStep(s); err != nil {
 					t.Fatalf("step %d, %s: %v", number+1, text, err)
 				}
 			}
-			if len(p.sent) > 0 {
-				t.Fatalf("at the end it also sends %+v", p.sent[0])
+			if len(runner.unchecked) > 0 {
+				t.Fatalf("at the end it also sends %+v", runner.unchecked[0])
 			}
 		})
 	}
 }
 
 // skipOutsideOfCheckout ends a test of a copy of this module, which lacks the rest of Leasehold.
-func skipOutsideOfCheckout(t *testing.T) {
+func skipOutsideCheckout(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat("../../proto/leasehold"); err != nil {
 		t.Skip("SKIPPED: this is not a checkout of Leasehold")

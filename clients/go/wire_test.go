@@ -18,11 +18,11 @@ func TestAcceptKeyMatchesRFC6455(t *testing.T) {
 	}
 }
 
-func TestFramesOfAllLengthsSurviveFragmentsAndPings(t *testing.T) {
+func TestFrameCodecHandlesAllLengthsFragmentsAndPings(t *testing.T) {
 	for _, length := range []int{0, 7, 125, 126, 0xffff, 0x10000} {
 		text := strings.Repeat("x", length)
-		sealed := sealFrame(append(make([]byte, frameHeaderMax), text...), opText, rand.Reader)
-		if got := readClientFrame(bufio.NewReader(bytes.NewReader(sealed))); string(got) != text {
+		frame := encodeFrame(append(make([]byte, frameHeaderMax), text...), opText, rand.Reader)
+		if got := readClientFrame(bufio.NewReader(bytes.NewReader(frame))); string(got) != text {
 			t.Errorf("sent %d bytes, received %d", length, len(got))
 		}
 
@@ -35,7 +35,7 @@ func TestFramesOfAllLengthsSurviveFragmentsAndPings(t *testing.T) {
 		if got, err := r.next(); string(got) != text+"end" || pings != "ping" {
 			t.Errorf("%d bytes: received %d, pings %q, %v", length, len(got), pings, err)
 		}
-		if _, err := r.next(); err != closeError(closeRevoked) {
+		if _, err := r.next(); err != closeError(closeTokenRevoked) {
 			t.Errorf("got %v", err)
 		}
 	}
@@ -82,10 +82,10 @@ func FuzzScanAgreesWithUnmarshal(f *testing.F) {
 	})
 }
 
-func TestRequestEscapesStringsAndFitsItsSize(t *testing.T) {
+func TestEncodedRequestIsEscapedAndWithinSizeBound(t *testing.T) {
 	const text = "a\"\\\n\x00ü"
-	params := encodeParams(&spec{locks: []lockRequest{{Name: text}}, owner: text}, text)
-	r := &request{path: holdPath, id: strings.Repeat("f", 32), params: params, send: 1<<31 - 1, token: 1<<63 - 1, hasWait: true, wait: lingerMax}
+	params := encodeParams(&acquireSpec{locks: []lockRequest{{Name: text}}, owner: text}, text)
+	r := &request{path: holdPath, id: strings.Repeat("f", 32), params: params, attempt: 1<<31 - 1, token: 1<<63 - 1, hasWait: true, wait: longPollWaitMax}
 	var parsed struct {
 		Body struct {
 			Locks            []string
@@ -94,7 +94,7 @@ func TestRequestEscapesStringsAndFitsItsSize(t *testing.T) {
 	}
 	encoded := appendCall(nil, 1<<63-1, r)
 	err := json.Unmarshal(encoded, &parsed)
-	if got := parsed.Body; err != nil || got.Locks[0] != text || got.Owner != text || got.Namespace != text || len(encoded) >= r.size() {
+	if got := parsed.Body; err != nil || got.Locks[0] != text || got.Owner != text || got.Namespace != text || len(encoded) >= r.sizeBound() {
 		t.Fatalf("%s: %v", encoded, err)
 	}
 }

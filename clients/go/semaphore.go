@@ -6,7 +6,7 @@ import (
 )
 
 // gate is a semaphore for holds. It never blocks: a hold without a slot is queued, and woken when it gets one.
-type gate struct {
+type semaphore struct {
 	mu    sync.Mutex
 	used  int
 	queue list.List // of *ticket, the longest-waiting first
@@ -17,54 +17,54 @@ type ticket struct {
 	isActive bool // has a slot or is queued; guarded by hold.mu
 
 	// Guarded by gate.mu.
-	hold   *hold
-	queued *list.Element
+	hold    *hold
+	element *list.Element
 }
 
 // enter reports whether the hold has a slot, and queues it otherwise.
-func (g *gate) enter(h *hold, t *ticket, limit int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (s *semaphore) acquire(h *hold, t *ticket, limit int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if !t.isActive {
 		t.isActive = true
-		if g.used < limit && g.queue.Len() == 0 {
-			g.used++
+		if s.used < limit && s.queue.Len() == 0 {
+			s.used++
 		} else {
-			t.hold, t.queued = h, g.queue.PushBack(t)
+			t.hold, t.element = h, s.queue.PushBack(t)
 		}
 	}
-	return t.queued == nil
+	return t.element == nil
 }
 
 // tryEnter is like enter, but does not queue.
-func (g *gate) tryEnter(t *ticket, limit int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if !t.isActive && g.used < limit {
+func (s *semaphore) tryAcquire(t *ticket, limit int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !t.isActive && s.used < limit {
 		t.isActive = true
-		g.used++
+		s.used++
 	}
-	return t.isActive && t.queued == nil
+	return t.isActive && t.element == nil
 }
 
 // leave frees the hold's slot or queue position, if it has one, and hands out slots up to the limit.
-func (g *gate) leave(t *ticket, limit int) {
+func (s *semaphore) release(t *ticket, limit int) {
 	if !t.isActive {
 		return
 	}
 	t.isActive = false
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if t.queued != nil {
-		g.queue.Remove(t.queued)
-		t.queued = nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t.element != nil {
+		s.queue.Remove(t.element)
+		t.element = nil
 	} else {
-		g.used--
+		s.used--
 	}
-	for g.used < limit && g.queue.Len() > 0 {
-		next := g.queue.Remove(g.queue.Front()).(*ticket)
-		next.queued = nil
-		g.used++
+	for s.used < limit && s.queue.Len() > 0 {
+		next := s.queue.Remove(s.queue.Front()).(*ticket)
+		next.element = nil
+		s.used++
 		go next.hold.wake()
 	}
 }

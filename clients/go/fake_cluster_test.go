@@ -21,11 +21,11 @@ type fakeCluster struct {
 	t     *testing.T
 	clock fakeClock
 
-	mu      sync.Mutex
-	changed *sync.Cond
-	token   int
-	holds   []*fakeHold // in the order in which they came
-	asked   []asked
+	mu        sync.Mutex
+	changed   *sync.Cond
+	lastToken int
+	holds     []*fakeHold // in the order in which they came
+	requests  []recordedRequest
 }
 
 type fakeHold struct {
@@ -34,32 +34,32 @@ type fakeHold struct {
 	token     int
 	reason    string // why it has ended
 	note      string
-	until     time.Duration
+	expiresAt time.Duration
 }
 
 // fakeClock runs like the real one, and can skip time.
-type fakeClock struct{ skipped atomic.Int64 }
+type fakeClock struct{ offset atomic.Int64 }
 
 func (c *fakeClock) now() time.Duration {
-	return time.Since(processStart) + time.Duration(c.skipped.Load())
+	return time.Since(processStart) + time.Duration(c.offset.Load())
 }
-func (c *fakeClock) skip(time time.Duration) { c.skipped.Add(int64(time)) }
+func (c *fakeClock) advance(duration time.Duration) { c.offset.Add(int64(duration)) }
 
 // asked is a request to a node.
-type asked struct {
+type recordedRequest struct {
 	node *fakeNode
 	path string
 	body map[string]any
 }
 
 func newFakeCluster(t *testing.T) *fakeCluster {
-	c := &fakeCluster{t: t, token: 1000}
+	c := &fakeCluster{t: t, lastToken: 1000}
 	c.changed = sync.NewCond(&c.mu)
 	return c
 }
 
 // mood is how a node answers.
-type mood func(w http.ResponseWriter, r *http.Request) (isAnswered bool)
+type interceptor func(w http.ResponseWriter, r *http.Request) (isAnswered bool)
 
 // fakeNode is one node on a port of its own.
 type fakeNode struct {
@@ -67,17 +67,17 @@ type fakeNode struct {
 	server  *httptest.Server
 	address string
 
-	mood mood // guarded by cluster.mu
-	gone chan struct{}
+	interceptor interceptor // guarded by cluster.mu
+	killed      chan struct{}
 
 	// Guarded by cluster.mu.
-	upgrade  mood // replaces mood for the upgrade
-	isLeader bool
-	sockets  map[net.Conn]bool
+	upgradeInterceptor interceptor // replaces mood for the upgrade
+	isLeader           bool
+	sockets            map[net.Conn]bool
 }
 
-func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
-	n := &fakeNode{cluster: c, gone: make(chan struct{}), sockets: map[net.Conn]bool{}}
+func (c *fakeCluster) startNode(configure ...func(*httptest.Server)) *fakeNode {
+	n := &fakeNode{cluster: c, killed: make(chan struct{}), sockets: map[net.Conn]bool{}}
 	n.server = httptest.NewUnstartedServer(http.HandlerFunc(n.serve))
 	c.reservePort(n.server.Listener)
 	n.server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -95,7 +95,7 @@ func (c *fakeCluster) start(configure ...func(*httptest.Server)) *fakeNode {
 }
 
 // reservations keeps the connections of reservePort from the garbage collector, which would close them.
-var reservations sync.Map
+var portReservations sync.Map
 
 // reservePort keeps the listener's port in use until the process exits. Clients keep retrying a killed node, and must not
 // reach the node of another test there.
@@ -108,41 +108,41 @@ func (c *fakeCluster) reservePort(listener net.Listener) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	reservations.Store(dialed, accepted)
+	portReservations.Store(dialed, accepted)
 }
 
 // kill closes the port and all connections, as when a node dies.
 func (n *fakeNode) kill() {
 	n.cluster.mu.Lock()
 	select {
-	case <-n.gone:
+	case <-n.killed:
 		n.cluster.mu.Unlock()
 		return
 	default:
-		close(n.gone)
+		close(n.killed)
 	}
 	n.cluster.changed.Broadcast()
 	n.cluster.mu.Unlock()
 	n.server.Listener.Close()
 	n.server.CloseClientConnections()
-	n.cutSockets()
+	n.closeSockets()
 	n.server.Close()
 }
 
-func (n *fakeNode) set(mood mood) {
+func (n *fakeNode) intercept(intercept interceptor) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	n.mood = mood
+	n.interceptor = intercept
 }
 
 // hangs accepts requests and never answers.
-func hangs(_ http.ResponseWriter, r *http.Request) bool {
+func hang(_ http.ResponseWriter, r *http.Request) bool {
 	<-r.Context().Done()
 	return true
 }
 
 // says answers everything with this.
-func says(status int, text string) mood {
+func respondWith(status int, text string) interceptor {
 	return func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(status)
 		io.WriteString(w, text)
@@ -151,55 +151,55 @@ func says(status int, text string) mood {
 }
 
 // keepsLocks rejects releases only.
-func keepsLocks(w http.ResponseWriter, r *http.Request) bool {
-	return r.URL.Path == releasePath && says(503, `{"reason": "NO_LEADER", "message": "no majority"}`)(w, r)
+func failReleases(w http.ResponseWriter, r *http.Request) bool {
+	return r.URL.Path == releasePath && respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`)(w, r)
 }
 
 func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == connectPath {
-		n.connect(w, r)
+		n.serveWebSocket(w, r)
 		return
 	}
 	c := n.cluster
 	text, err := io.ReadAll(r.Body)
 	var body map[string]any
 	if err != nil || json.Unmarshal(text, &body) != nil {
-		says(400, `{"reason": "NOT_JSON", "message": "this is not JSON"}`)(w, r)
+		respondWith(400, `{"reason": "NOT_JSON", "message": "this is not JSON"}`)(w, r)
 		return
 	}
 	c.mu.Lock()
-	c.asked = append(c.asked, asked{n, r.URL.Path, body})
+	c.requests = append(c.requests, recordedRequest{n, r.URL.Path, body})
 	c.changed.Broadcast()
-	mood := n.mood
+	intercept := n.interceptor
 	c.mu.Unlock()
-	if mood != nil && mood(w, r) {
+	if intercept != nil && intercept(w, r) {
 		return
 	}
-	var answer any
+	var result any
 	if r.URL.Path == releasePath {
-		answer = c.release(body["id"].(string))
+		result = c.handleRelease(body["id"].(string))
 	} else {
-		answer = c.hold(body, r)
+		result = c.handleHold(body, r)
 	}
-	json.NewEncoder(w).Encode(answer)
+	json.NewEncoder(w).Encode(result)
 }
 
-func (c *fakeCluster) release(id string) any {
+func (c *fakeCluster) handleRelease(id string) any {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if reason := c.end(id, "released", ""); reason != "released" {
+	if reason := c.endHold(id, "released", ""); reason != "released" {
 		return map[string]any{"released": false, "reason": reason}
 	}
 	return map[string]any{"released": true}
 }
 
 // hold answers once there is something to tell, or after wait_ms.
-func (c *fakeCluster) hold(body map[string]any, r *http.Request) any {
+func (c *fakeCluster) handleHold(body map[string]any, r *http.Request) any {
 	ttl := time.Duration(body["ttl_ms"].(float64)) * time.Millisecond
-	wait, waits := body["wait_ms"].(float64)
+	wait, mayQueue := body["wait_ms"].(float64)
 	defer time.AfterFunc(time.Duration(wait)*time.Millisecond, c.broadcast).Stop()
 	defer time.AfterFunc(ttl, c.broadcast).Stop()
-	answerBy := time.Now().Add(time.Duration(wait) * time.Millisecond)
+	respondBy := time.Now().Add(time.Duration(wait) * time.Millisecond)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -214,25 +214,25 @@ func (c *fakeCluster) hold(body map[string]any, r *http.Request) any {
 		}
 		c.holds = append(c.holds, h)
 	}
-	h.until = c.clock.now() + ttl
+	h.expiresAt = c.clock.now() + ttl
 	for {
 		isNew := h.token == 0 && h.reason == ""
 		if isNew && c.isFree(h) {
-			c.token++
-			h.token, h.until = c.token, c.clock.now()+ttl
+			c.lastToken++
+			h.token, h.expiresAt = c.lastToken, c.clock.now()+ttl
 			c.changed.Broadcast()
 			break
 		}
-		if isNew && !waits {
+		if isNew && !mayQueue {
 			h.reason = "released"
 			holder := c.holder(h.names[0])
 			holders := []any{}
 			if holder != nil {
 				holders = append(holders, map[string]any{"owner": holder.owner, "token": strconv.Itoa(holder.token)})
 			}
-			return map[string]any{"state": "refused", "reason": "held", "name": h.names[0], "holders": holders, "waiters": c.waiters()}
+			return map[string]any{"state": "refused", "reason": "held", "name": h.names[0], "holders": holders, "waiters": c.waiterCount()}
 		}
-		if h.reason != "" || !time.Now().Before(answerBy) || r.Context().Err() != nil {
+		if h.reason != "" || !time.Now().Before(respondBy) || r.Context().Err() != nil {
 			break
 		}
 		c.changed.Wait()
@@ -241,7 +241,7 @@ func (c *fakeCluster) hold(body map[string]any, r *http.Request) any {
 	case h.reason != "":
 		return map[string]any{"state": "lost", "reason": h.reason, "note": h.note}
 	case h.token == 0:
-		return map[string]any{"state": "waiting", "ttl_ms": ttl.Milliseconds(), "ahead": c.ahead(h)}
+		return map[string]any{"state": "waiting", "ttl_ms": ttl.Milliseconds(), "ahead": c.waitersAhead(h)}
 	}
 	locks := []any{}
 	for _, name := range h.names {
@@ -267,7 +267,7 @@ func (c *fakeCluster) find(id string) *fakeHold {
 
 func (c *fakeCluster) holder(name string) *fakeHold {
 	for _, h := range c.holds {
-		if h.token != 0 && h.reason == "" && c.clock.now() > h.until {
+		if h.token != 0 && h.reason == "" && c.clock.now() > h.expiresAt {
 			h.reason = "expired"
 		}
 		if h.token != 0 && h.reason == "" && slices.Contains(h.names, name) {
@@ -292,7 +292,7 @@ func (c *fakeCluster) isFree(h *fakeHold) bool {
 	return true
 }
 
-func (c *fakeCluster) ahead(h *fakeHold) int {
+func (c *fakeCluster) waitersAhead(h *fakeHold) int {
 	count := 0
 	for _, other := range c.holds[:slices.Index(c.holds, h)] {
 		if other.token == 0 && other.reason == "" {
@@ -302,7 +302,7 @@ func (c *fakeCluster) ahead(h *fakeHold) int {
 	return count
 }
 
-func (c *fakeCluster) waiters() int {
+func (c *fakeCluster) waiterCount() int {
 	count := 0
 	for _, h := range c.holds {
 		if h.token == 0 && h.reason == "" {
@@ -312,7 +312,7 @@ func (c *fakeCluster) waiters() int {
 	return count
 }
 
-func (c *fakeCluster) end(id, reason, note string) string {
+func (c *fakeCluster) endHold(id, reason, note string) string {
 	h := c.find(id)
 	if h == nil {
 		h = &fakeHold{id: id}
@@ -326,32 +326,32 @@ func (c *fakeCluster) end(id, reason, note string) string {
 }
 
 // force takes a lock from its holder, as an operator does.
-func (c *fakeCluster) force(name, note string) {
+func (c *fakeCluster) forceRelease(name, note string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.end(c.holder(name).id, "forced", note)
+	c.endHold(c.holder(name).id, "forced", note)
 }
 
 // until waits for a condition of the cluster, which is locked meanwhile.
-func (c *fakeCluster) until(what string, isTrue func() bool) {
+func (c *fakeCluster) waitUntil(description string, condition func() bool) {
 	c.t.Helper()
-	end := time.Now().Add(testMax)
-	defer time.AfterFunc(testMax, c.broadcast).Stop()
+	deadline := time.Now().Add(testTimeout)
+	defer time.AfterFunc(testTimeout, c.broadcast).Stop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for !isTrue() {
-		if time.Now().After(end) {
-			c.t.Fatalf("it never happens that %s; the nodes were asked %d times", what, len(c.asked))
+	for !condition() {
+		if time.Now().After(deadline) {
+			c.t.Fatalf("it never happens that %s; the nodes were asked %d times", description, len(c.requests))
 		}
 		c.changed.Wait()
 	}
 }
 
 // count returns how many requests with this path there were.
-func (c *fakeCluster) count(path string) int {
+func (c *fakeCluster) countRequests(path string) int {
 	count := 0
-	for _, asked := range c.asked {
-		if strings.HasPrefix(asked.path, path) {
+	for _, request := range c.requests {
+		if strings.HasPrefix(request.path, path) {
 			count++
 		}
 	}
@@ -359,9 +359,9 @@ func (c *fakeCluster) count(path string) int {
 }
 
 // testMax is how long a test waits for what must happen.
-const testMax = 30 * time.Second
+const testTimeout = 30 * time.Second
 
-func jsonOf(value any) string {
+func toJSON(value any) string {
 	text, _ := json.Marshal(value)
 	return string(text)
 }

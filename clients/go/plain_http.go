@@ -18,7 +18,7 @@ const (
 func (t *transport) post(c *call) {
 	a := c.address
 	ctx, abort := context.WithCancel(context.Background())
-	c.abort, c.received = abort, a.received
+	c.abort, c.responseCountAtSend = abort, a.responseCount
 	go func() {
 		defer abort()
 		status, text, err := t.exchange(ctx, a, c.request)
@@ -29,19 +29,19 @@ func (t *transport) post(c *call) {
 		case c.isCancelled:
 		case err != nil:
 			// The upgrade may have failed for the same reason, or the node may return with a newer version.
-			if soon := time.Now().Add(replacePause); soon.Before(a.upgradeAt) {
-				a.upgradeAt = soon
+			if retryAt := time.Now().Add(reconnectIntervalMin); retryAt.Before(a.nextUpgradeAt) {
+				a.nextUpgradeAt = retryAt
 			}
 			t.demote(a, nil)
 			t.failOver(c, err)
 		case body.isHealthy(status):
-			a.received++
+			a.responseCount++
 		default:
 			t.demote(a, nil)
 		}
 		t.mu.Unlock()
 		if err == nil {
-			c.hold.receive(c, status, &body, c.hold.client.now())
+			c.hold.onResponse(c, status, &body, c.hold.client.now())
 		}
 	}()
 }
@@ -50,13 +50,13 @@ func (t *transport) post(c *call) {
 func (t *transport) exchange(ctx context.Context, a *address, r *request) (int, []byte, error) {
 	if r.wait == 0 {
 		select {
-		case a.shortRequests <- struct{}{}:
-			defer func() { <-a.shortRequests }()
+		case a.shortRequestSlots <- struct{}{}:
+			defer func() { <-a.shortRequestSlots }()
 		case <-ctx.Done():
 			return 0, nil, ctx.Err()
 		}
 	}
-	body, token := r.appendBody(make([]byte, 0, r.size())), t.token.get()
+	body, token := r.appendBody(make([]byte, 0, r.sizeBound())), t.token.get()
 	status, text, err := a.roundTrip(ctx, r.path, token, body)
 	if status == http.StatusUnauthorized && t.token.reload(token) {
 		return a.roundTrip(ctx, r.path, t.token.get(), body)

@@ -13,7 +13,7 @@ import (
 )
 
 // suspendable returns a client whose clock can skip time.
-func suspendable(t *testing.T, nodes ...*fakeNode) (*Locks, *fakeClock) {
+func connectWithFakeClock(t *testing.T, nodes ...*fakeNode) (*Locks, *fakeClock) {
 	t.Helper()
 	locks, clock := connect(t, nodes...), &fakeClock{}
 	locks.now = clock.now
@@ -21,18 +21,18 @@ func suspendable(t *testing.T, nodes ...*fakeNode) (*Locks, *fakeClock) {
 }
 
 // nodeOf returns the node that was asked by this request.
-func (c *fakeCluster) nodeOf(request int) *fakeNode {
+func (c *fakeCluster) nodeForRequest(index int) *fakeNode {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.asked[request].node
+	return c.requests[index].node
 }
 
 // waitLost waits for the end of a lock, and returns its cause.
-func waitLost(t *testing.T, lock *Lock) *LostError {
+func waitForLoss(t *testing.T, lock *Lock) *LostError {
 	t.Helper()
 	select {
 	case <-lock.Context().Done():
-	case <-time.After(testMax):
+	case <-time.After(testTimeout):
 		t.Fatal("the context of the lock does not end")
 	}
 	var lost *LostError
@@ -45,23 +45,23 @@ func waitLost(t *testing.T, lock *Lock) *LostError {
 	return lost
 }
 
-func TestALockIsKeptWhileItsNodeFails(t *testing.T) {
+func TestLockSurvivesNodeFailure(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*fakeNode){
 		"killed":              (*fakeNode).kill,
-		"hangs":               func(n *fakeNode) { n.set(hangs) },
-		"without a leader":    func(n *fakeNode) { n.set(says(503, `{"reason": "NO_LEADER", "message": "no majority"}`)) },
-		"behind a login page": func(n *fakeNode) { n.set(says(200, "<html>Please log in</html>")) },
+		"hangs":               func(n *fakeNode) { n.intercept(hang) },
+		"without a leader":    func(n *fakeNode) { n.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`)) },
+		"behind a login page": func(n *fakeNode) { n.intercept(respondWith(200, "<html>Please log in</html>")) },
 	} {
 		fail := fail
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster := newFakeCluster(t)
-			lock := acquire(t, connect(t, cluster.start(), cluster.start(), cluster.start()), "orders", TTL(6*time.Second))
-			first := cluster.nodeOf(0)
+			lock := acquire(t, connect(t, cluster.startNode(), cluster.startNode(), cluster.startNode()), "orders", TTL(6*time.Second))
+			first := cluster.nodeForRequest(0)
 			fail(first)
-			cluster.until("another node renews the lock", func() bool {
-				last := cluster.asked[len(cluster.asked)-1]
+			cluster.waitUntil("another node renews the lock", func() bool {
+				last := cluster.requests[len(cluster.requests)-1]
 				return last.node != first && last.body["token"] != nil
 			})
 			if err := lock.Release(); errors.Is(err, ErrLost) {
@@ -71,19 +71,19 @@ func TestALockIsKeptWhileItsNodeFails(t *testing.T) {
 	}
 }
 
-func TestALockIsLostBeforeOthersCanHaveIt(t *testing.T) {
+func TestLossIsReportedBeforeLeaseExpires(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	locks, clock := suspendable(t, node)
+	node := cluster.startNode()
+	locks, clock := connectWithFakeClock(t, node)
 	lock := acquire(t, locks, "orders")
-	node.set(says(503, `{"reason": "NO_LEADER", "message": "no majority"}`))
-	cluster.until("a renewal fails", func() bool { return len(cluster.asked) > 2 })
+	node.intercept(respondWith(503, `{"reason": "NO_LEADER", "message": "no majority"}`))
+	cluster.waitUntil("a renewal fails", func() bool { return len(cluster.requests) > 2 })
 
 	remaining := lock.Remaining()
-	clock.skip(remaining)
-	cluster.clock.skip(remaining + stopMax/2) // for the work to stop
-	if lost := waitLost(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "no majority") {
+	clock.advance(remaining)
+	cluster.clock.advance(remaining + stopMarginMax/2) // for the work to stop
+	if lost := waitForLoss(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "no majority") {
 		t.Fatalf("got %v", lost)
 	}
 	cluster.mu.Lock()
@@ -91,33 +91,33 @@ func TestALockIsLostBeforeOthersCanHaveIt(t *testing.T) {
 	if cluster.holder("orders") == nil {
 		t.Fatal("somebody else could have acquired the lock")
 	}
-	node.mood = nil
+	node.interceptor = nil
 
 	// A lost lock is not renewed, even if nobody releases it.
 	requests := func() int {
 		lock.hold.mu.Lock()
 		defer lock.hold.mu.Unlock()
-		return lock.hold.machine.requests
+		return lock.hold.machine.requestCount
 	}
 	before := requests()
-	clock.skip(stopMax / 2)
+	clock.advance(stopMarginMax / 2)
 	lock.hold.wake()
 	if after := requests(); after != before {
 		t.Fatalf("%d requests after the loss", after-before)
 	}
 }
 
-func TestAForcedReleaseEndsTheContextWithItsNote(t *testing.T) {
+func TestForceReleaseCancelsContextWithNote(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	ctx := testContext(t)
 	lock, err := locks.Acquire(ctx, "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster.force("orders", "bob rolls back")
-	if lost := waitLost(t, lock); lost.Reason != "forced" || lost.Note != "bob rolls back" {
+	cluster.forceRelease("orders", "bob rolls back")
+	if lost := waitForLoss(t, lock); lost.Reason != "forced" || lost.Note != "bob rolls back" {
 		t.Fatalf("got %+v", lost)
 	}
 	if ctx.Err() != nil {
@@ -127,35 +127,35 @@ func TestAForcedReleaseEndsTheContextWithItsNote(t *testing.T) {
 		t.Fatalf("the release returns %v", err)
 	}
 	// The next lock is another one, and as good as the first.
-	again := acquire(t, locks, "orders")
-	if again.Token() <= lock.Token() || again.Context().Err() != nil {
-		t.Fatalf("token %d after %d: %v", again.Token(), lock.Token(), again.Err())
+	reacquired := acquire(t, locks, "orders")
+	if reacquired.Token() <= lock.Token() || reacquired.Context().Err() != nil {
+		t.Fatalf("token %d after %d: %v", reacquired.Token(), lock.Token(), reacquired.Err())
 	}
-	if err := again.Release(); err != nil {
+	if err := reacquired.Release(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAfterASuspendTheContextHasEndedAtTheFirstLook(t *testing.T) {
+func TestContextErrReportsLossImmediatelyAfterSuspend(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks, clock := suspendable(t, cluster.start())
+	locks, clock := connectWithFakeClock(t, cluster.startNode())
 	lock := acquire(t, locks, "orders")
 	child, cancel := context.WithCancel(lock.Context())
 	defer cancel()
-	clock.skip(time.Hour)
+	clock.advance(time.Hour)
 	if lock.Context().Err() == nil || child.Err() == nil {
 		t.Fatal("the context goes on")
 	}
-	if lost := waitLost(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "suspended") {
+	if lost := waitForLoss(t, lock); lost.Reason != "expired" || !strings.Contains(lost.Error(), "suspended") {
 		t.Fatalf("got %v", lost)
 	}
 }
 
-func TestAWaiterWhoseSessionHasExpiredQueuesAgain(t *testing.T) {
+func TestWaiterRequeuesAfterSessionExpiry(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	first := acquire(t, locks, "orders")
 	done := make(chan error)
 	go func() {
@@ -165,25 +165,25 @@ func TestAWaiterWhoseSessionHasExpiredQueuesAgain(t *testing.T) {
 		}
 		done <- err
 	}()
-	cluster.until("it waits", func() bool { return cluster.waiters() == 1 })
+	cluster.waitUntil("it waits", func() bool { return cluster.waiterCount() == 1 })
 	cluster.mu.Lock()
-	cluster.end(cluster.holds[1].id, "expired", "")
+	cluster.endHold(cluster.holds[1].id, "expired", "")
 	cluster.mu.Unlock()
-	cluster.until("it waits again", func() bool { return cluster.waiters() == 1 })
+	cluster.waitUntil("it waits again", func() bool { return cluster.waiterCount() == 1 })
 	first.Release()
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAGrantThatHasExpiredIsNotHandedOver(t *testing.T) {
+func TestAcquireDoesNotReturnExpiredGrant(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	locks, clock := suspendable(t, node)
-	node.set(func(_ http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Path == holdPath && clock.skipped.Load() == 0 {
-			clock.skip(time.Hour) // between the request and its answer
+	node := cluster.startNode()
+	locks, clock := connectWithFakeClock(t, node)
+	node.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == holdPath && clock.offset.Load() == 0 {
+			clock.advance(time.Hour) // between the request and its answer
 		}
 		return false
 	})
@@ -194,14 +194,14 @@ func TestAGrantThatHasExpiredIsNotHandedOver(t *testing.T) {
 	lock.Release()
 }
 
-func TestSuccessIsNotReportedWithoutTheLock(t *testing.T) {
+func TestDoAndReleaseReturnErrLostAfterLoss(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	locks := connect(t, cluster.start())
+	locks := connect(t, cluster.startNode())
 	failure := errors.New("disk full")
 	for _, result := range []error{nil, failure, context.Canceled} {
 		err := locks.Do(testContext(t), "orders", func(ctx context.Context) error {
-			cluster.force("orders", "")
+			cluster.forceRelease("orders", "")
 			<-ctx.Done()
 			return result
 		})
@@ -211,41 +211,41 @@ func TestSuccessIsNotReportedWithoutTheLock(t *testing.T) {
 	}
 	// A loss that only the release finds out.
 	lock := acquire(t, locks, "orders", TTL(24*time.Hour))
-	cluster.force("orders", "")
+	cluster.forceRelease("orders", "")
 	if err := lock.Release(); !errors.Is(err, ErrLost) {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func TestAReleaseGoesOnInTheBackground(t *testing.T) {
+func TestUnconfirmedReleaseIsRetriedInBackground(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	node := cluster.start()
+	node := cluster.startNode()
 	lock := acquire(t, connect(t, node), "orders")
-	node.set(keepsLocks)
+	node.intercept(failReleases)
 	if err := lock.Release(); !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("got %v", err)
 	}
 	if lock.Context().Err() == nil {
 		t.Fatal("the context goes on")
 	}
-	node.set(nil)
-	cluster.until("the lock is free", func() bool { return cluster.holder("orders") == nil })
+	node.intercept(nil)
+	cluster.waitUntil("the lock is free", func() bool { return cluster.holder("orders") == nil })
 }
 
-func TestNoNodeAnswers(t *testing.T) {
+func TestAcquireReturnsErrUnavailableWhenNodeIsDown(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	dead := cluster.start()
+	dead := cluster.startNode()
 	dead.kill()
 	// connect returns a client, and calls then after its first failure.
-	connect := func(then func(*fakeClock)) *Locks {
-		failed, clock := newFailures("refused"), &fakeClock{}
-		locks := cluster.connect(Config{Nodes: []string{dead.address}, Logger: slog.New(failed)})
+	connect := func(afterFailure func(*fakeClock)) *Locks {
+		failures, clock := newFailureLog("refused"), &fakeClock{}
+		locks := cluster.connect(Config{Nodes: []string{dead.address}, Logger: slog.New(failures)})
 		locks.now = clock.now
 		go func() {
-			<-failed.seen
-			then(clock)
+			<-failures.seen
+			afterFailure(clock)
 		}()
 		return locks
 	}
@@ -255,27 +255,27 @@ func TestNoNodeAnswers(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("after a cancellation: %v", err)
 	}
-	_, err = connect(func(clock *fakeClock) { clock.skip(unreachableAfter) }).Acquire(testContext(t), "orders")
+	_, err = connect(func(clock *fakeClock) { clock.advance(unreachableTimeout) }).Acquire(testContext(t), "orders")
 	if !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), dead.address+": connection refused: is the node running?") {
 		t.Fatalf("got %v", err)
 	}
 }
 
 // failures is a log that reports requests without an answer, if their error has this text.
-type failures struct {
-	text string
-	seen chan struct{}
+type failureLog struct {
+	substring string
+	seen      chan struct{}
 }
 
-func newFailures(text string) failures { return failures{text, make(chan struct{}, 1)} }
+func newFailureLog(substring string) failureLog { return failureLog{substring, make(chan struct{}, 1)} }
 
-func (f failures) Enabled(context.Context, slog.Level) bool { return true }
-func (f failures) WithAttrs([]slog.Attr) slog.Handler       { return f }
-func (f failures) WithGroup(string) slog.Handler            { return f }
+func (f failureLog) Enabled(context.Context, slog.Level) bool { return true }
+func (f failureLog) WithAttrs([]slog.Attr) slog.Handler       { return f }
+func (f failureLog) WithGroup(string) slog.Handler            { return f }
 
-func (f failures) Handle(_ context.Context, record slog.Record) error {
+func (f failureLog) Handle(_ context.Context, record slog.Record) error {
 	record.Attrs(func(attribute slog.Attr) bool {
-		if record.Message == "request failed" && attribute.Key == "error" && strings.Contains(attribute.Value.String(), f.text) {
+		if record.Message == "request failed" && attribute.Key == "error" && strings.Contains(attribute.Value.String(), f.substring) {
 			select {
 			case f.seen <- struct{}{}:
 			default:
@@ -286,12 +286,12 @@ func (f failures) Handle(_ context.Context, record slog.Record) error {
 	return nil
 }
 
-func TestATryGivesUpSoonIfNoNodeAnswers(t *testing.T) {
+func TestTryAcquireReturnsErrUnavailableWhenNodeHangs(t *testing.T) {
 	t.Parallel()
 	cluster := newFakeCluster(t)
-	silent := cluster.start()
-	silent.set(hangs)
-	if _, err := connect(t, silent).TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrUnavailable) {
+	unresponsive := cluster.startNode()
+	unresponsive.intercept(hang)
+	if _, err := connect(t, unresponsive).TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -300,30 +300,30 @@ func TestPlainLongPollsAreBounded(t *testing.T) {
 	t.Parallel()
 	const waiters = 200
 	cluster := newFakeCluster(t)
-	node := cluster.start()
-	node.setUpgrade(says(404, ""))
+	node := cluster.startNode()
+	node.interceptUpgrade(respondWith(404, ""))
 	locks := connect(t, node)
 	first := acquire(t, locks, "orders")
-	var all sync.WaitGroup
-	failed := make(chan error, waiters)
-	var inside sync.Mutex
+	var wg sync.WaitGroup
+	results := make(chan error, waiters)
+	var criticalSection sync.Mutex
 	for i := 0; i < waiters; i++ {
-		all.Add(1)
+		wg.Add(1)
 		go func() {
-			defer all.Done()
-			failed <- locks.Do(testContext(t), "orders", func(context.Context) error {
-				if !inside.TryLock() {
+			defer wg.Done()
+			results <- locks.Do(testContext(t), "orders", func(context.Context) error {
+				if !criticalSection.TryLock() {
 					return fmt.Errorf("two hold the lock")
 				}
-				defer inside.Unlock()
+				defer criticalSection.Unlock()
 				return nil
 			})
 		}()
 	}
-	cluster.until("all wait", func() bool { return cluster.waiters() == waiters })
+	cluster.waitUntil("all wait", func() bool { return cluster.waiterCount() == waiters })
 	longPolling := map[any]bool{}
 	cluster.mu.Lock()
-	for _, request := range cluster.asked {
+	for _, request := range cluster.requests {
 		if wait, _ := request.body["wait_ms"].(float64); wait > 0 && request.body["token"] == nil {
 			longPolling[request.body["id"]] = true
 		}
@@ -333,9 +333,9 @@ func TestPlainLongPollsAreBounded(t *testing.T) {
 		t.Errorf("%d waiters long-poll", len(longPolling))
 	}
 	first.Release()
-	all.Wait()
+	wg.Wait()
 	for i := 0; i < waiters; i++ {
-		if err := <-failed; err != nil {
+		if err := <-results; err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,7 +12,7 @@ const clockCheckInterval = time.Second
 
 // schedule lists the unfinished holds of a client, and wakes them with one timer. Resetting a runtime timer for each request
 // would often wake another thread.
-type schedule struct {
+type scheduler struct {
 	now func() time.Duration
 
 	mu       sync.Mutex
@@ -23,23 +23,23 @@ type schedule struct {
 }
 
 // scheduleEntry is guarded by schedule.mu.
-type scheduleEntry struct {
-	at       time.Duration
+type schedulerEntry struct {
+	wakeAt   time.Duration
 	position int // the index in the heap plus one; 0 if the hold is not listed
 }
 
 // add returns false if the client is closed.
-func (s *schedule) add(h *hold) bool {
+func (s *scheduler) add(h *hold) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.isClosed {
-		h.entry.at = never
+		h.entry.wakeAt = never
 		heap.Push(&s.holds, h)
 	}
 	return !s.isClosed
 }
 
-func (s *schedule) remove(h *hold) {
+func (s *scheduler) remove(h *hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.entry.position > 0 {
@@ -48,10 +48,10 @@ func (s *schedule) remove(h *hold) {
 }
 
 // set wakes a listed hold once, at the given time.
-func (s *schedule) set(h *hold, at, now time.Duration) {
+func (s *scheduler) wakeAt(h *hold, at, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h.entry.at = at
+	h.entry.wakeAt = at
 	heap.Fix(&s.holds, h.entry.position-1)
 	if at < s.firesAt || s.firesAt < now { // the latter also after a suspend
 		s.arm(s.now())
@@ -59,15 +59,15 @@ func (s *schedule) set(h *hold, at, now time.Duration) {
 }
 
 // close rejects further holds, and returns the listed ones.
-func (s *schedule) close() []*hold {
+func (s *scheduler) close() []*hold {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.isClosed = true
 	return slices.Clone(s.holds)
 }
 
-func (s *schedule) arm(now time.Duration) {
-	s.firesAt = min(s.holds[0].entry.at, now+clockCheckInterval)
+func (s *scheduler) arm(now time.Duration) {
+	s.firesAt = min(s.holds[0].entry.wakeAt, now+clockCheckInterval)
 	if s.timer == nil {
 		s.timer = time.AfterFunc(s.firesAt-now, s.fire)
 	} else {
@@ -75,15 +75,15 @@ func (s *schedule) arm(now time.Duration) {
 	}
 }
 
-func (s *schedule) fire() {
+func (s *scheduler) fire() {
 	var due []*hold
 	s.mu.Lock()
 	s.firesAt = 0
 	if len(s.holds) > 0 {
 		now := s.now()
-		for s.holds[0].entry.at <= now {
+		for s.holds[0].entry.wakeAt <= now {
 			due = append(due, s.holds[0])
-			s.holds[0].entry.at = never
+			s.holds[0].entry.wakeAt = never
 			heap.Fix(&s.holds, 0)
 		}
 		s.arm(now)
@@ -97,7 +97,7 @@ func (s *schedule) fire() {
 type holdHeap []*hold
 
 func (q holdHeap) Len() int           { return len(q) }
-func (q holdHeap) Less(i, j int) bool { return q[i].entry.at < q[j].entry.at }
+func (q holdHeap) Less(i, j int) bool { return q[i].entry.wakeAt < q[j].entry.wakeAt }
 
 func (q holdHeap) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
